@@ -43,6 +43,7 @@ pub mod proof;
 pub mod rejection;
 pub mod rng;
 pub mod seed_list;
+pub mod service;
 pub mod shards;
 pub mod timeouts;
 pub mod token;
@@ -82,6 +83,10 @@ pub use probe_table::{ProbeTable, RunningProbe};
 pub use proof::Proof;
 pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
+pub use service::{
+    Advertisement, Catalog, CatalogUpdate, Instance, InvalidServiceName, Service, ServiceError,
+    ServiceUpdate, check_service_name,
+};
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Token, TokenId};
 pub use version::{Build, Version, VersionRange};

@@ -333,3 +333,16 @@ pub const CAMPAIGNS_PER_MEMBER_MAX: usize = 32;
 
 /// The maximum number of elections with a candidate. Every member receives all leaders whenever one changes.
 pub const ELECTIONS_MAX: usize = 256;
+
+// ---- services ----
+
+/// The maximum length of a service's name, in bytes. It is that of a DNS label.
+pub const SERVICE_NAME_BYTES_MAX: usize = 63;
+
+/// The maximum number of services of one member. Each update lists all of them.
+pub const SERVICES_PER_MEMBER_MAX: usize = 32;
+
+/// The maximum number of instances of all services together: one for each member.
+///
+/// An instance takes up to 68 bytes and a member up to 42, so the whole catalog fits in [`MESSAGE_BYTES_MAX`].
+pub const INSTANCES_MAX: usize = MEMBERS_MAX;

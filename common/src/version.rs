@@ -32,7 +32,7 @@ impl Version {
     pub const SECOND: Version = Version(2);
     /// Adds leader elections.
     pub const THIRD: Version = Version(3);
-    /// Adds reusable join tokens, and revocations that keep the member's token.
+    /// Adds services, reusable join tokens, and revocations that keep the member's token.
     pub const FOURTH: Version = Version(4);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::FOURTH;

@@ -33,7 +33,7 @@ pub enum Event {
     Left(MemberId),
     /// The seeds declared a member dead, with the given certainty.
     Died(MemberId, Certainty),
-    /// A member's tags changed.
+    /// A member's tags or services changed.
     Updated(Arc<Member>),
 }
 

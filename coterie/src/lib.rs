@@ -13,6 +13,7 @@ mod messages;
 mod node_config;
 #[cfg(feature = "seed")]
 mod seed;
+mod services;
 mod shards;
 #[cfg(all(feature = "testing", coterie_simulated))]
 mod simulated;
@@ -26,6 +27,9 @@ pub use coterie_common::RunId as Life;
 pub use coterie_common::message::ClusterId;
 pub use coterie_common::metric::{Metrics, Sample};
 pub use coterie_common::network::NetworkKind;
+pub use coterie_common::service::{
+    Advertisement, Catalog, Instance, InvalidServiceName, Service, check_service_name,
+};
 pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use coterie_peer::core::LossReason;
@@ -37,4 +41,5 @@ pub use member::LocalMember;
 pub use messages::{Delivery, Messages};
 #[cfg(feature = "seed")]
 pub use seed::{LocalSeed, StartSeed, seed};
+pub use services::CatalogChanges;
 pub use shards::{ShardEvent, ShardEvents};

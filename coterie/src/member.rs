@@ -11,7 +11,7 @@ use coterie_common::metric::Metrics;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
-use coterie_peer::tokio_shell::{Elections, Handle};
+use coterie_peer::tokio_shell::{Elections, Handle, Services};
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
@@ -216,6 +216,10 @@ impl LocalMember {
 
     pub(crate) fn elections(&self) -> &Elections {
         self.handle.elections()
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        self.handle.services()
     }
 
     /// Returns a stream of the messages that other members broadcast from now on.

@@ -1,4 +1,4 @@
-//! Follows a seed's view and the elections' leaders through an observer session.
+//! Follows a seed's view, its catalog and the elections' leaders through an observer session.
 //!
 //! A seed opens such a session to itself, because it publishes view changes only to its sessions.
 
@@ -6,10 +6,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Leaders;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::{Catalog, Leaders, View};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -18,16 +18,17 @@ use crate::known::KnownMembers;
 /// The pause before a session is reopened. A seed rejects sessions until it has known a leader.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keeps `known` equal to the view of `seed`, and `leaders` equal to its leaders. Never returns.
+/// Keeps `known` equal to the view of `seed`, and `leaders` and `catalog` equal to its own. Never returns.
 pub async fn follow_seed(
     auth: Authenticator,
     seed: String,
     known: Arc<watch::Sender<KnownMembers>>,
     leaders: watch::Sender<Arc<Leaders>>,
+    catalog: watch::Sender<Option<Arc<Catalog>>>,
 ) {
     loop {
         if let Ok(mut session) = Observer::open(&auth, &seed).await {
-            let Err(failure) = follow_session(&mut session, &known, &leaders).await;
+            let Err(failure) = follow_session(&mut session, &known, &leaders, &catalog).await;
             tracing::debug!("the session that follows the view ended; reconnecting: {failure}");
         }
         sleep(RECONNECT_INTERVAL).await;
@@ -38,6 +39,7 @@ async fn follow_session(
     session: &mut Observer,
     known: &watch::Sender<KnownMembers>,
     leaders: &watch::Sender<Arc<Leaders>>,
+    catalog: &watch::Sender<Option<Arc<Catalog>>>,
 ) -> Result<Infallible, Failure> {
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });
@@ -52,16 +54,31 @@ async fn follow_session(
     session.request(SessionMessage::StatusRequest, collect).await?;
     leaders.send_replace(Arc::default());
     let mut cluster = None;
+    // The services of the next view message. The catalog is always published before that view.
+    let mut services = None;
     let mut handle_message = |session: &Observer, message| match message {
         SessionMessage::Cluster(id) => cluster = id,
+        SessionMessage::Catalog(update) => services = Some(update),
         SessionMessage::Whole { roster, .. } => {
-            known.send_modify(|known| known.reset(roster.view().with_cluster(cluster)));
+            let view = roster.view().with_cluster(cluster);
+            let mut whole = Catalog::default();
+            whole.apply(&services.take().unwrap_or_default(), &view);
+            catalog.send_replace(Some(Arc::new(whole)));
+            known.send_modify(|known| known.reset(view));
         }
         SessionMessage::Changes { previous, epoch, changes } => {
             let known_epoch = known.borrow().view().epoch;
+            let services = services.take().filter(|_| epoch > known_epoch);
             if previous > known_epoch {
                 session.send(SessionMessage::ChangesSince(known_epoch));
             } else {
+                if let Some(update) = services {
+                    let mut view = View::clone(known.borrow().view());
+                    view.apply(epoch, changes.clone());
+                    let mut next = catalog.borrow().as_deref().cloned().unwrap_or_default();
+                    next.apply(&update, &view);
+                    catalog.send_replace(Some(Arc::new(next)));
+                }
                 known.send_modify(|known| known.apply(epoch, &changes));
             }
         }

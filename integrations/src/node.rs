@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::Leaders;
+use coterie_common::{Catalog, Leaders};
 use tokio::sync::watch;
 
 use crate::Metric;
@@ -23,6 +23,10 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Returns a receiver of the elections' leaders. It is current while [`follow`](Self::follow) runs.
     fn leaders(&self) -> watch::Receiver<Arc<Leaders>>;
+
+    /// Returns a receiver of the catalog, which is `None` until the node has a view. While [`follow`](Self::follow)
+    /// runs, the catalog is updated no later than the view.
+    fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>>;
 
     /// Returns the address at which this host reaches the node now, if the node can change its address.
     fn local_address(&self) -> Option<SocketAddr> {

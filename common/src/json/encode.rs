@@ -143,6 +143,8 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Revocation(_)
         | SessionMessage::Leaders { .. }
         | SessionMessage::CampaignsUpdated { .. }
+        | SessionMessage::Catalog(_)
+        | SessionMessage::ServicesRejected { .. }
         | SessionMessage::ClusterVersion(_)
         | SessionMessage::Upgrade(_)
         | SessionMessage::Upgraded(_)

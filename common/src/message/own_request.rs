@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::binary::to_bytes;
-use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, Tags, Version};
+use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags, Version};
 
 /// A member's action, signed with the key from which its run ID is derived.
 ///
@@ -25,6 +25,8 @@ pub enum OwnAction {
     Update(TagUpdate),
     /// Replaces the member's campaigns.
     Campaigns(CampaignUpdate),
+    /// Replaces the member's services.
+    Services(ServiceUpdate),
 }
 
 /// A replacement of a member's tags.
@@ -49,6 +51,7 @@ impl OwnRequest {
         match &self.action {
             OwnAction::Leave(member)
             | OwnAction::Update(TagUpdate { member, .. })
+            | OwnAction::Services(ServiceUpdate { member, .. })
             | OwnAction::Campaigns(CampaignUpdate { member, .. }) => *member,
         }
     }
@@ -56,7 +59,7 @@ impl OwnRequest {
     /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
     pub fn is_stale(&self, current: &Member) -> bool {
         match &self.action {
-            OwnAction::Leave(_) | OwnAction::Campaigns(_) => false,
+            OwnAction::Leave(_) | OwnAction::Campaigns(_) | OwnAction::Services(_) => false,
             OwnAction::Update(update) => current.updated != update.after,
         }
     }
@@ -66,6 +69,7 @@ impl OwnRequest {
         match self.action {
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
+            OwnAction::Services(_) => Version::FOURTH,
         }
     }
 

@@ -32,8 +32,8 @@ use super::{
     SharedRoster, ViewDigest,
 };
 use crate::{
-    Address, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past, PublicKey,
-    Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
+    Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past,
+    PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -98,7 +98,7 @@ pub enum SessionMessage {
         /// The reason.
         rejection: Rejection,
     },
-    /// Peer: requests to leave, or to change its tags or campaigns.
+    /// Peer: requests to leave, or to change its tags, campaigns or services.
     Own(OwnRequest),
     /// Seed: rejects a tag update.
     TagsRejected {
@@ -228,6 +228,20 @@ pub enum SessionMessage {
         /// Whether the update is committed.
         result: Result<(), Rejection>,
     },
+
+    // ---- version 4 ----
+    /// Seed: carries the services that belong to the next `Changes`, `Whole` or `Registered` on this session.
+    ///
+    /// The client applies both messages together, or neither. The seed omits this message if the changes leave the
+    /// catalog as it is, or if no member has ever advertised anything.
+    Catalog(Arc<CatalogUpdate>),
+    /// Seed: rejects an update of the member's services. A committed update arrives in `Catalog` instead.
+    ServicesRejected {
+        /// The update's sequence number.
+        sequence: u64,
+        /// The reason.
+        rejection: Rejection,
+    },
 }
 
 impl SessionMessage {
@@ -243,6 +257,7 @@ impl SessionMessage {
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
+            SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
             SessionMessage::Own(request) => request.version(),
             SessionMessage::Revoke(revoked) => revoked.version(),
             _ => Version::FIRST,

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::{
-    Address, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders, MemberId,
-    Message, ProbeOrder, Rejection, Tags, Token, Wire,
+    Address, Advertisement, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders,
+    MemberId, Message, ProbeOrder, Rejection, Tags, Token, Wire,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -177,6 +177,8 @@ pub enum Input {
     },
     /// The application replaces this peer's tags.
     SetTags(Tags),
+    /// The application replaces this peer's services. The advertisement must pass [`Advertisement::check`].
+    SetServices(Advertisement),
     /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.

@@ -4,7 +4,7 @@
 //! Input --> Peer::step(now) --> [Effect]        Peer::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Six modules each own one part of the state:
+//! Seven modules each own one part of the state:
 //!
 //! ```text
 //! seeds        sessions with seeds, and the registration
@@ -13,6 +13,7 @@
 //! failure      detectors, suspicions, juries, probes           reads membership and overlay
 //! gossip       broadcasts sent and received                    reads membership and overlay
 //! elections    this peer's campaigns, and the known leaders
+//! services     this peer's advertisement, and the catalog
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -34,12 +35,17 @@ mod membership;
 mod overlay;
 mod routes;
 mod seeds;
+mod services;
 mod token;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Histogram, Incarnation, Instant, Leaders, MemberId, RunId, SecretKey, View};
+use coterie_common::{
+    Address, Catalog, Histogram, Incarnation, Instant, Leaders, MemberId, RunId, SecretKey, ServiceError,
+    View,
+};
 
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
@@ -55,6 +61,7 @@ use gossip::Gossip;
 use membership::Membership;
 use overlay::Overlay;
 use seeds::SeedSessions;
+use services::Services;
 
 /// The state machine of a peer. It can be cloned, for example to keep a snapshot in a test.
 #[derive(Clone, Debug)]
@@ -66,6 +73,7 @@ pub struct Peer {
     failure: FailureDetection,
     gossip: Gossip,
     elections: Elections,
+    services: Services,
     demo: Demo,
     token: token::JoinToken,
     /// The next deadline, as computed at the end of the last step.
@@ -87,6 +95,7 @@ impl Peer {
             failure: FailureDetection::default(),
             gossip: Gossip::default(),
             elections: Elections::default(),
+            services: Services::default(),
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
             deadline: Instant::NEVER,
@@ -138,7 +147,7 @@ impl Peer {
         let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
         let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        own.min(modules).min(demo).min(warnings).min(self.elections_deadline())
+        own.min(modules).min(demo).min(warnings).min(self.elections_deadline()).min(self.services_deadline())
     }
 
     /// Checks the invariants within and across modules.
@@ -173,6 +182,19 @@ impl Peer {
     /// Returns the leaders of the elections. They may lag behind the Raft log.
     pub fn leaders(&self) -> &Leaders {
         self.elections.leaders()
+    }
+
+    /// Returns the catalog that belongs to the view, or `None` while the view is empty.
+    pub fn catalog(&self) -> Option<&Arc<Catalog>> {
+        (!self.view().is_empty()).then(|| self.services.catalog())
+    }
+
+    /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.
+    pub fn services_outcome(&self) -> Option<Result<(), ServiceError>> {
+        if self.services.is_committed(self.member()) {
+            return Some(Ok(()));
+        }
+        self.services.rejection().map(|rejection| Err(rejection.into()))
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::{Epoch, Leaders};
+use coterie_common::{Catalog, Epoch, Leaders};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -46,6 +46,10 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
         self.0.elections().leaders()
+    }
+
+    fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
+        self.0.services().catalog()
     }
 
     fn local_address(&self) -> Option<SocketAddr> {

@@ -18,8 +18,11 @@ mod relocation;
 #[cfg(coterie_simulated)]
 pub mod tap;
 
+pub use coterie_common::ServiceError;
 pub use metrics::metric_catalog;
-pub use node::{CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, start, start_since};
+pub use node::{
+    CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, Services, start, start_since,
+};
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
 pub use options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election, parse_tag};

@@ -5,6 +5,7 @@ mod campaigns;
 mod effects;
 mod handle;
 mod inbound;
+mod services;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,10 +38,12 @@ use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
 pub use handle::{Handle, PeerEvent, PeerStatus};
+pub use services::Services;
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;
 use handle::NodeEvent;
+use services::ServiceChannels;
 
 /// The timeout for dialling a peer or a seed.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -181,6 +184,7 @@ struct Probing {
 struct Node {
     /// Declared first so that it is dropped first: leadership ends before the connections close.
     campaigns: CampaignTable,
+    services: ServiceChannels,
     options: Options,
     clock: Clock,
     core: Peer,
@@ -226,17 +230,20 @@ impl Node {
         let accepting = accept_on(listener, &options.auth, &node_events.0)?;
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(1);
+        let (services, services_handle) = ServiceChannels::new();
         let (handle, campaigns) = Handle::new(
             node_events.0.clone(),
             broadcasts.0.clone(),
             events.clone(),
             local_address.subscribe(),
+            services_handle,
         );
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
         let core = Peer::new(options.address, options.core.clone(), entropy());
         options.auth.set_key(&core.key().into());
         let node = Node {
             campaigns,
+            services,
             clock,
             run_id: core.run_id(),
             core,
@@ -286,6 +293,7 @@ impl Node {
                 Some((key, event)) = self.inbox.1.recv() => self.handle_event(key, event),
                 Some(arrival) = self.node_events.1.recv() => self.handle_node_event(arrival),
                 Some(input) = self.campaigns.next() => self.step(input),
+                Some(input) = self.services.next() => self.step(input),
                 Some(content) = self.app.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
                 () = timer.until(self.core.next_deadline()) => self.handle_deadline(),
@@ -387,6 +395,7 @@ impl Node {
         let effects = self.core.step(now, input);
         #[cfg(coterie_simulated)]
         let effects = super::tap::step(&mut self.core, self.options.address, now, input);
+        self.services.publish(&self.core);
         if let Some(observer) = &mut self.observer {
             observer(&effects, self.core.view());
         }

@@ -203,6 +203,9 @@ impl fmt::Display for Entry {
             Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }) => {
                 write!(f, "Campaigns of {} at {}: {:?}", update.member, update.sequence, update.campaigns)
             }
+            Body::Own(OwnRequest { action: OwnAction::Services(update), .. }) => {
+                write!(f, "Services of {} at {}: {}", update.member, update.sequence, update.advertisement)
+            }
             Body::Deaths(records) => write!(f, "Deaths of {}", records.len()),
             Body::SeedKey { seed, .. } => write!(f, "SeedKey of {seed}"),
             Body::Secure(keys) => write!(f, "Close with {} keys", keys.len()),

@@ -325,7 +325,8 @@ impl Store {
 fn size(entry: &LogEntry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(e) => match &e.body {
-            Body::Deaths(_) | Body::Own(OwnRequest { action: OwnAction::Campaigns(_), .. }) => {
+            Body::Deaths(_)
+            | Body::Own(OwnRequest { action: OwnAction::Campaigns(_) | OwnAction::Services(_), .. }) => {
                 to_bytes(e).len()
             }
             Body::Join { candidate: Candidate { tags, .. }, .. }

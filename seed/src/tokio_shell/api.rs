@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Build, Leaders, Version};
+use coterie_common::{Build, Catalog, Leaders, Version};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
 use tokio::sync::watch;
 
@@ -28,11 +28,18 @@ pub(super) struct SeedApi {
     pub(super) max_version: Version,
     /// The leaders of the elections, which `follow` keeps up to date.
     pub(super) leaders: watch::Sender<Arc<Leaders>>,
+    /// The catalog, which `follow` keeps up to date.
+    pub(super) catalog: watch::Sender<Option<Arc<Catalog>>>,
 }
 
 impl coterie_integrations::NodeApi for SeedApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
-        Box::pin(follow_seed(self.auth.clone(), self.local.to_string(), known, self.leaders.clone()))
+        let (leaders, catalog) = (self.leaders.clone(), self.catalog.clone());
+        Box::pin(follow_seed(self.auth.clone(), self.local.to_string(), known, leaders, catalog))
+    }
+
+    fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
+        self.catalog.subscribe()
     }
 
     fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {

@@ -245,7 +245,9 @@ impl SeedArgs {
         let max_version = options.max_version;
         let (handle, running) = spawn_node(store, listeners, options)?;
         let leaders = tokio::sync::watch::Sender::default();
-        let api = SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders };
+        let catalog = tokio::sync::watch::Sender::default();
+        let api =
+            SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders, catalog };
         integrations.start(Role::Seed, local, auth, Arc::new(api))?;
         until_stopped(running, stopped, async || handle.stop().await).await
     }

@@ -49,6 +49,13 @@ impl DesiredTags {
         is_desired
     }
 
+    /// Makes an update due immediately, unless it waits after a rejection.
+    pub(super) fn handle_superseded(&mut self, now: Instant) {
+        if self.retry_at <= now + UPDATE_RETRY.get() {
+            self.retry_at = now;
+        }
+    }
+
     /// Returns the attempt number and the update, if one is due. `own` is this member's entry in the view.
     pub(super) fn poll_update(&mut self, now: Instant, own: &Member) -> Option<(usize, TagUpdate)> {
         if now < self.deadline(own) {

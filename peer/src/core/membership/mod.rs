@@ -335,6 +335,11 @@ impl Membership {
         self.tags.handle_rejected(now, tags)
     }
 
+    /// Handles a committed change of this member's services, which supersedes any tag update in flight.
+    pub(crate) fn handle_own_services_changed(&mut self, now: Instant) {
+        self.tags.handle_superseded(now);
+    }
+
     /// Returns whether the view shows the desired tags.
     pub(crate) fn has_desired_tags(&self) -> bool {
         self.id().and_then(|id| self.view.get(id)).is_some_and(|own| own.tags == *self.tags.get())

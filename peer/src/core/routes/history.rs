@@ -1,7 +1,7 @@
 //! Recovery when the seeds have a different history from this peer's view. `seeds/history` explains the check.
 
 use coterie_common::message::Roster;
-use coterie_common::{Ended, Epoch, EventLine, Incarnation, MemberId};
+use coterie_common::{CatalogUpdate, Ended, Epoch, EventLine, Incarnation, MemberId};
 
 use crate::core::Counter;
 use crate::core::Peer;
@@ -41,7 +41,13 @@ impl Peer {
     }
 
     /// Handles a whole view, which a seed sends when it no longer has all the changes that this peer missed.
-    pub(super) fn handle_whole_view(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+    pub(super) fn handle_whole_view(
+        &mut self,
+        seed: SeedSlot,
+        roster: Roster,
+        ended: &[Ended],
+        services: Option<&CatalogUpdate>,
+    ) {
         if self.contradicts_view(seed, &roster, ended) {
             // A leaving peer does not rejoin. It keeps its view, because no changes lead to the seed's.
             if self.membership.is_leaving() {
@@ -53,7 +59,7 @@ impl Peer {
                 return;
             }
         }
-        self.apply_whole_view(seed, roster, ended);
+        self.apply_whole_view(seed, roster, ended, services);
     }
 
     /// Discards the view if the admission that `seed` reports cannot belong to the view's history.
@@ -82,10 +88,19 @@ impl Peer {
     }
 
     /// Applies a whole view, and reports that changes were skipped if it replaces an earlier one.
-    pub(super) fn apply_whole_view(&mut self, seed: SeedSlot, roster: Roster, ended: &[Ended]) {
+    pub(super) fn apply_whole_view(
+        &mut self,
+        seed: SeedSlot,
+        roster: Roster,
+        ended: &[Ended],
+        services: Option<&CatalogUpdate>,
+    ) {
         let had_view = self.membership.view().epoch != Epoch(0);
         let from = self.seeds.name_of(seed);
         let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
+        if delta.is_some() {
+            self.services.replace(&mut self.cx, services, self.membership.view());
+        }
         if let Some(delta) = delta.as_ref().filter(|_| had_view) {
             delta.changes().iter().for_each(|change| self.count_change(change));
             self.cx.emit(Effect::ChangesSkipped);
@@ -117,6 +132,7 @@ impl Peer {
         }
         self.seeds.forget_history();
         self.membership.forget_view(&mut self.cx);
+        self.services.forget_history();
         self.gossip.reset_epochs(self.membership.run_id());
     }
 }

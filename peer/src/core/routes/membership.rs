@@ -3,7 +3,7 @@
 use coterie_common::message::{
     CloseReason, Credentials, OwnAction, OwnRequest, Registration, SessionMessage,
 };
-use coterie_common::{Message, RejectReason, Rejection, Token};
+use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -12,7 +12,12 @@ use crate::core::membership::LeaveAction;
 impl Peer {
     /// Handles the answer to a registration. Ignores a rejection of an abandoned attempt, because another may be in
     /// flight. Ignores any answer unless this peer is joining.
-    pub(super) fn handle_registration(&mut self, seed: SeedSlot, answer: Registration) {
+    pub(super) fn handle_registration(
+        &mut self,
+        seed: SeedSlot,
+        answer: Registration,
+        services: Option<&CatalogUpdate>,
+    ) {
         let admits = matches!(answer, Registration::Admitted { .. });
         if !self.seeds.handle_registration_answer(seed, admits) || !self.membership.is_joining() {
             return;
@@ -35,7 +40,7 @@ impl Peer {
                 self.seeds.record_quorum(&self.cx, cluster, seed);
                 // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
                 self.overlay.sample_wanted(&mut self.cx);
-                self.apply_whole_view(seed, roster.into_inner(), &[]);
+                self.apply_whole_view(seed, roster.into_inner(), &[], services);
             }
             Registration::Rejected(rejection) => self.handle_rejection(seed, &rejection),
         }

@@ -12,6 +12,7 @@ mod membership;
 mod neighbours;
 mod relocation;
 mod seeds;
+mod services;
 
 use bytes::Bytes;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
@@ -56,6 +57,8 @@ impl Peer {
                 }
             }
             Input::SessionUp { seed } => {
+                // The previous session may have ended between the two messages of a push.
+                self.services.take_pending(seed);
                 self.seeds.handle_opened(&mut self.cx, seed);
                 // A member presents its token on each new session. A joiner reads the file when it registers.
                 if self.membership.is_member() {
@@ -90,6 +93,7 @@ impl Peer {
                 }
             }
             Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
+            Input::SetServices(advertisement) => self.services.set(advertisement),
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),
@@ -111,6 +115,7 @@ impl Peer {
             return;
         }
         self.poll_elections();
+        self.poll_services();
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.poll_suspicions();
         self.poll_links();

@@ -4,7 +4,7 @@
 //! arrive late, so each is compared with the view's epoch.
 
 use coterie_common::message::{CloseReason, SessionMessage};
-use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
+use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
 use crate::core::Counter;
 use crate::core::Peer;
@@ -88,13 +88,17 @@ impl Peer {
             SessionMessage::Cluster(Some(id)) => {
                 self.handle_seed_cluster(seed, SeedCluster { id, is_successor: false });
             }
-            SessionMessage::Registered(registration) => self.handle_registration(seed, registration),
+            SessionMessage::Registered(registration) => {
+                let services = self.services.take_pending(seed);
+                self.handle_registration(seed, registration, services.as_deref());
+            }
             SessionMessage::Changes { epoch, previous, changes } => {
                 self.handle_changes(seed, previous, epoch, changes);
             }
             SessionMessage::Whole { roster, ended } => {
                 self.cx.count(Counter::ViewsWhole);
-                self.handle_whole_view(seed, roster.into_inner(), &ended);
+                let services = self.services.take_pending(seed);
+                self.handle_whole_view(seed, roster.into_inner(), &ended, services.as_deref());
             }
             SessionMessage::Confirmed { member, epoch, is_member } => {
                 self.handle_confirmed(seed, member, epoch, is_member);
@@ -122,7 +126,16 @@ impl Peer {
             SessionMessage::Lease(lease) => {
                 self.seeds.handle_lease(self.cx.now, seed, lease, self.membership.incarnation());
             }
-            SessionMessage::ClusterVersion(version) => self.seeds.set_cluster_version(seed, version),
+            SessionMessage::ClusterVersion(version) => {
+                self.seeds.set_cluster_version(seed, version);
+                if version >= Version::FOURTH {
+                    self.services.handle_upgraded();
+                }
+            }
+            SessionMessage::Catalog(update) => self.services.handle_catalog(seed, update),
+            SessionMessage::ServicesRejected { sequence, rejection } => {
+                self.services.handle_rejected(self.cx.now, sequence, rejection);
+            }
             SessionMessage::Leaders { leaders, needs_lease } => {
                 self.seeds.record_leaders(seed, leaders.clone());
                 let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
@@ -172,6 +185,7 @@ impl Peer {
     /// Applies changes that continue the view. If there is a gap, requests the missing changes instead.
     fn handle_changes(&mut self, seed: SeedSlot, previous: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let known = self.membership.view().epoch;
+        let services = self.services.take_pending(seed).filter(|_| epoch > known);
         if previous > known {
             // Applying them out of order could keep a member that ended in the gap.
             self.cx.count(Counter::SessionGaps);
@@ -179,6 +193,11 @@ impl Peer {
             return self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }
         let delta = self.membership.apply_changes(epoch, changes);
+        if let Some(update) = services
+            && self.services.apply(&mut self.cx, &update, self.membership.view())
+        {
+            self.membership.handle_own_services_changed(self.cx.now);
+        }
         delta.changes().iter().for_each(|change| self.count_change(change));
         self.handle_view_delta(Some(delta));
     }
@@ -279,6 +298,7 @@ impl Peer {
             let _ = self.membership.begin_rejoin(&mut self.cx, 0);
         }
         self.membership.follow_cluster(&mut self.cx, cluster);
+        self.services.forget_history();
         self.seeds.restart_sessions(&mut self.cx);
         self.gossip.clear();
     }

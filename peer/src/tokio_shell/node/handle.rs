@@ -16,6 +16,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
+use super::services::Services;
 use crate::core::{Input, SeedSlot};
 
 /// An event that a peer sends to its subscribers.
@@ -101,6 +102,7 @@ pub struct Handle {
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
     elections: Elections,
+    services: Services,
     local_address: watch::Receiver<SocketAddr>,
 }
 
@@ -110,15 +112,24 @@ impl Handle {
         broadcasts: mpsc::Sender<Bytes>,
         events: broadcast::Sender<PeerEvent>,
         local_address: watch::Receiver<SocketAddr>,
+        services: Services,
     ) -> (Self, CampaignTable) {
         let active_until = ActiveUntil::default();
         let (campaigns, elections) = CampaignTable::new(active_until.clone());
-        (Handle { node_events, broadcasts, events, active_until, elections, local_address }, campaigns)
+        (
+            Handle { node_events, broadcasts, events, active_until, elections, services, local_address },
+            campaigns,
+        )
     }
 
     /// Returns the handle for starting campaigns and reading the leaders.
     pub fn elections(&self) -> &Elections {
         &self.elections
+    }
+
+    /// Returns the handle for advertising services and reading the catalog.
+    pub fn services(&self) -> &Services {
+        &self.services
     }
 
     /// Returns the shared handle that shows until when the peer is active.

@@ -54,6 +54,7 @@ impl Registry {
             self.admissions.check_count()?;
             self.header.fourth.reusable.check(|address| self.at(address).is_some())?;
             self.header.fourth.bars.check()?;
+            self.check_services()?;
             self.header.elections.check(|member| self.member(member).is_some())
         }
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::bars::Bars;
 use super::elections::Elections;
 use super::reusable::ReusableTokens;
+use super::services::Services;
 
 /// The part of the registry whose encoding depends on the cluster version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +30,7 @@ pub(super) struct Header {
 pub(super) struct FourthState {
     pub(super) reusable: ReusableTokens,
     pub(super) bars: Bars,
+    pub(super) services: Services,
 }
 
 #[derive(Serialize, Deserialize)]

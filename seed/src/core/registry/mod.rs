@@ -19,6 +19,7 @@ mod header;
 mod reusable;
 mod revocations;
 mod seed_set;
+mod services;
 mod succession;
 mod tokens;
 mod tombstones;
@@ -235,6 +236,7 @@ impl Registry {
                 Applied::Left
             }
             OwnAction::Update(update) => self.update_tags(index, &member, update, changes),
+            OwnAction::Services(update) => self.update_services(index, &member, update, changes),
             OwnAction::Campaigns(update) => self
                 .header
                 .elections
@@ -310,6 +312,7 @@ impl Registry {
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
         self.header.elections.remove_member(epoch.0, member.id);
+        self.header.fourth.services.remove_member(epoch.0, member.id);
         self.header.fourth.reusable.remove_member(epoch.0, address);
         Some(member.id)
     }
@@ -450,6 +453,12 @@ impl Registry {
     /// Returns the seed with this address.
     pub fn seed_at(&self, address: &str) -> Option<SeedId> {
         self.seeds.iter().find(|(_, record)| record.address == address).map(|(id, _)| *id)
+    }
+
+    /// Returns whether `request` would have no effect, because its member is removed or it was applied or superseded.
+    pub fn is_obsolete(&self, request: &OwnRequest) -> bool {
+        self.member(request.member()).is_none_or(|known| request.is_stale(known))
+            || matches!(&request.action, OwnAction::Services(update) if self.has_applied_services(update))
     }
 
     /// Returns whether `id` is a member, or may have been admitted by an entry that is not applied here yet.

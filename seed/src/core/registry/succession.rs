@@ -36,6 +36,7 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);
     registry.header.elections.clear(index);
+    registry.header.fourth.services.continue_at(index);
     registry.applied = index;
     registry.voters.changed_at = index;
     registry.epoch = Epoch(index);

@@ -351,7 +351,7 @@ impl Seed {
 
     pub(super) fn open_own_request(&mut self, own_request: OwnRequest, request: RequestId) {
         // The member may be removed already. It also sends its request to two seeds, so the other copy may be applied.
-        if self.registry.member(own_request.member()).is_none_or(|known| own_request.is_stale(known)) {
+        if self.registry.is_obsolete(&own_request) {
             self.reply(request, Answer::Recorded { index: self.registry.applied() });
         } else {
             self.leader.own_requests.open(&mut self.cx, own_request, request);

@@ -127,6 +127,12 @@ impl Seed {
     }
 
     fn change_line(&self, change: &Change) -> EventLine {
+        if let Event::Updated(member) = &change.event
+            && let Some((epoch, update)) = self.registry.services_of(member.id)
+            && epoch == change.epoch
+        {
+            return update.line(epoch);
+        }
         let (line, id) = match &change.event {
             Event::Joined(new) | Event::Replaced { new, .. } => {
                 (EventLine::new("REGISTERED").with("peer", new.id.address), new.id)

@@ -11,6 +11,7 @@ mod lease;
 mod log;
 mod queries;
 mod seed_set;
+mod services;
 mod session;
 mod startup;
 mod upkeep;

@@ -152,6 +152,8 @@ impl Seed {
             | SessionMessage::Revocation(_)
             | SessionMessage::Leaders { .. }
             | SessionMessage::CampaignsUpdated { .. }
+            | SessionMessage::Catalog(_)
+            | SessionMessage::ServicesRejected { .. }
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgraded(_)
             | SessionMessage::Reports(_)
@@ -262,6 +264,11 @@ impl Seed {
         {
             return;
         }
+        if let OwnAction::Services(update) = &request.action
+            && !self.accept_services(id, update)
+        {
+            return;
+        }
         match self.registry.member(member) {
             Some(known) if request.is_signed_by(known.life) => {
                 self.forward(ForwardedRequest::Own(request), Caller::Session(id));
@@ -324,6 +331,9 @@ impl Seed {
                 let result = if let Answer::Rejected(rejection) = answer { Err(rejection) } else { Ok(()) };
                 let answer = SessionMessage::CampaignsUpdated { sequence: update.sequence, result };
                 self.sessions.send(&mut self.cx, session, answer);
+            }
+            (ForwardedRequest::Own(OwnRequest { action: OwnAction::Services(update), .. }), answer) => {
+                self.answer_services(session, &update, answer);
             }
             (ForwardedRequest::Upgrade(_), answer) => {
                 let answer = match answer {

@@ -8,6 +8,7 @@
 //! `routes` dispatches each request, and the answer follows the commit.
 
 mod backup;
+mod catalog;
 mod leaders;
 mod member_index;
 mod pings;

@@ -42,6 +42,7 @@ impl Sessions {
     /// Pushes new changes to every session that has no push in flight. Removals go out at once, and joins are
     /// coalesced. With thousands of sessions, joins wait for each session's next ping.
     pub(crate) fn push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
+        self.recent.mark_urgent(registry.last_withdrawal());
         let epoch = registry.epoch();
         let can_wait = |session: &Session| session.sent_epoch >= Some(self.recent.urgent());
         let waits_for_pings = !pings::interval(self.by_member.len()).is_zero();
@@ -77,6 +78,19 @@ impl Sessions {
         self.joins.deadline()
     }
 
+    /// Pushes the coalesced changes to one session, unless it has a push in flight.
+    pub(crate) fn push_now(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        presence: &Presence,
+        id: SessionId,
+    ) {
+        if self.all.get(&id).is_some_and(|session| !session.in_flight) {
+            self.push_to(cx, registry, presence, &[id]);
+        }
+    }
+
     /// Sends `sessions` their pending changes, even if a push is in flight. Call it before an answer that must not
     /// overtake the changes that caused it.
     fn push_to(
@@ -104,6 +118,7 @@ impl Sessions {
                 session.sent_epoch = Some(epoch);
                 session.in_flight = true;
             }
+            self.send_catalog_since(cx, registry, &to, previous, &changes);
             let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
             cx.emit(Effect::Push { to, message });
         }
@@ -173,6 +188,7 @@ impl Sessions {
                 let to = registry.epoch();
                 // Subscribe the session to pushes, even if its peer has not been readmitted yet.
                 self.session(id).sent_epoch.get_or_insert(to);
+                self.send_catalog_since(cx, registry, &[id], epoch, &changes);
                 self.send(cx, id, SessionMessage::Changes { previous: epoch, epoch: to, changes });
             }
             None => self.send_whole(cx, registry, presence, id),
@@ -218,6 +234,7 @@ impl Sessions {
         let wire = session.wire;
         let ended = registry.ended().copied().collect();
         let whole = SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, wire), ended };
+        self.send_whole_catalog(cx, registry, id);
         self.send(cx, id, whole);
         self.send_leaders(cx, id);
     }
@@ -277,6 +294,7 @@ impl Sessions {
         self.bind(id, member);
         self.session(id).sent_epoch = Some(roster.epoch);
         let admission = Registration::Admitted { incarnation: member.incarnation, roster };
+        self.send_whole_catalog(cx, registry, id);
         self.send(cx, id, SessionMessage::Registered(admission));
         self.send_voters(cx, registry, id);
         self.send_leaders(cx, id);
@@ -360,6 +378,7 @@ impl Sessions {
         for (id, previous) in sent {
             // Prefer the recent changes, because `changes` lacks those that were waiting behind a push.
             let changes = self.recent.since(previous).unwrap_or_else(|| changes.to_vec());
+            self.send_catalog_since(cx, registry, &[id], previous, &changes);
             self.send(cx, id, SessionMessage::Changes { previous, epoch, changes });
         }
     }

@@ -19,7 +19,7 @@ pub(super) struct RecentChanges {
     /// A session at an older epoch needs the whole view.
     floor: Epoch,
     changes: VecDeque<Change>,
-    /// The epoch of the last change that removed a member. Such changes are pushed without delay.
+    /// The epoch of the last change that removed a member or made an instance unavailable. Such changes are pushed without delay.
     urgent: Epoch,
     /// The estimated encoded size of all changes, which must fit in one frame.
     bytes: usize,
@@ -78,6 +78,11 @@ impl RecentChanges {
             self.bytes -= size(&oldest);
             self.floor = oldest.epoch;
         }
+    }
+
+    /// Treats the change at `epoch` like a removal.
+    pub(super) fn mark_urgent(&mut self, epoch: Epoch) {
+        self.urgent = self.urgent.max(epoch);
     }
 
     /// Returns the epoch of the last removal. A session at an older epoch must be pushed to without delay.

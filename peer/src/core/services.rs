@@ -1,0 +1,195 @@
+//! This peer's advertisement, and its copy of the catalog.
+//!
+//! The peer sends its complete advertisement under a rising sequence number, until the catalog shows that number for
+//! its present member ID. The same rule restores the advertisement after a rejoin, or after the seeds have lost it.
+//!
+//! The catalog changes only together with the view. A seed sends a `Catalog` message directly before the view message
+//! that it belongs to, and this module keeps it until then.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::{
+    Advertisement, Backoff, Catalog, CatalogUpdate, Instant, MemberId, RejectReason, Rejection,
+    ServiceUpdate, View,
+};
+
+use crate::core::context::Context;
+use crate::core::effect::SeedSlot;
+
+/// The initial and maximum delay before an uncommitted update is resent. The first covers a seed that has not applied
+/// this member's join yet.
+const RESEND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+
+/// The delay before a rejected update is resent (a guess). The cluster may have capacity by then.
+const REJECTED_RESEND: Duration = Duration::from_secs(60);
+
+/// This peer's part in service discovery.
+#[derive(Clone, Debug)]
+pub(crate) struct Services {
+    desired: Advertisement,
+    /// The sequence number of `desired`.
+    sequence: u64,
+    /// The member ID under which an update was last sent. The seeds have no services of any later one.
+    sent_as: Option<MemberId>,
+    /// The last update from this peer's address that the catalog shows.
+    committed: Option<(MemberId, u64)>,
+    /// The seeds' reason for rejecting `desired`.
+    rejection: Option<Rejection>,
+    resend_at: Instant,
+    backoff: Backoff,
+    /// The number of times that `desired` was sent. It selects the seeds.
+    attempts: usize,
+    catalog: Arc<Catalog>,
+    /// The services that belong to the next view message of each session.
+    pending: BTreeMap<SeedSlot, Arc<CatalogUpdate>>,
+}
+
+impl Default for Services {
+    fn default() -> Self {
+        Services {
+            desired: Advertisement::default(),
+            sequence: 0,
+            sent_as: None,
+            committed: None,
+            rejection: None,
+            resend_at: Instant::START,
+            backoff: Backoff::new(RESEND.0, RESEND.1),
+            attempts: 0,
+            catalog: Arc::default(),
+            pending: BTreeMap::new(),
+        }
+    }
+}
+
+impl Services {
+    // ---- the catalog ----
+
+    pub(crate) fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    /// Keeps the services that belong to the next view message from `seed`.
+    pub(crate) fn handle_catalog(&mut self, seed: SeedSlot, update: Arc<CatalogUpdate>) {
+        self.pending.insert(seed, update);
+    }
+
+    /// Removes and returns the services that `seed` has sent since its last view message.
+    pub(crate) fn take_pending(&mut self, seed: SeedSlot) -> Option<Arc<CatalogUpdate>> {
+        self.pending.remove(&seed)
+    }
+
+    /// Applies the services that came with the changes that led to `view`. Returns whether they show a new update from
+    /// this peer.
+    pub(crate) fn apply(&mut self, cx: &mut Context, update: &CatalogUpdate, view: &View) -> bool {
+        Arc::make_mut(&mut self.catalog).apply(update, view);
+        let own =
+            update.members.iter().find(|it| it.member.address == cx.me && Some(it.member) == self.sent_as);
+        let Some(own) = own.filter(|own| self.committed != Some((own.member, own.sequence))) else {
+            return false;
+        };
+        self.committed = Some((own.member, own.sequence));
+        self.rejection.take_if(|_| own.sequence == self.sequence);
+        cx.log(own.line(view.epoch));
+        true
+    }
+
+    /// Replaces the catalog with the services that came with the whole `view`.
+    pub(crate) fn replace(&mut self, cx: &mut Context, update: Option<&CatalogUpdate>, view: &View) {
+        let none = CatalogUpdate::default();
+        let update = update.unwrap_or(&none);
+        // After `--force-new-cluster`, the seeds may lack an update that the lost ones had committed.
+        self.committed.take_if(|(member, _)| update.members.iter().all(|it| it.member != *member));
+        self.catalog = Arc::default();
+        self.apply(cx, update, view);
+    }
+
+    // ---- this peer's advertisement ----
+
+    /// Replaces the desired advertisement. The shell has checked it.
+    pub(crate) fn set(&mut self, advertisement: Advertisement) {
+        if advertisement != self.desired {
+            self.desired = advertisement;
+            self.sequence += 1;
+            self.restart();
+        }
+    }
+
+    /// Makes an update due at once.
+    fn restart(&mut self) {
+        self.rejection = None;
+        self.resend_at = Instant::START;
+        self.backoff.reset();
+        self.attempts = 0;
+    }
+
+    /// Returns whether the seeds have the desired advertisement for `me`, and no earlier update can replace it.
+    pub(crate) fn is_committed(&self, me: Option<MemberId>) -> bool {
+        match me.filter(|me| self.sent_as == Some(*me)) {
+            Some(me) => self.committed == Some((me, self.sequence)),
+            None => self.desired.is_empty(),
+        }
+    }
+
+    /// Returns why the seeds have rejected the desired advertisement.
+    pub(crate) fn rejection(&self) -> Option<&Rejection> {
+        self.rejection.as_ref()
+    }
+
+    /// Handles a seed's rejection of the update with `sequence`. A temporary failure is left to the next resend.
+    pub(crate) fn handle_rejected(&mut self, now: Instant, sequence: u64, rejection: Rejection) {
+        if sequence == self.sequence
+            && matches!(rejection.reason, RejectReason::Limit | RejectReason::BadRequest)
+        {
+            self.reject(now, rejection);
+        }
+    }
+
+    /// Rejects the desired advertisement, and delays its next update.
+    pub(crate) fn reject(&mut self, now: Instant, rejection: Rejection) {
+        self.rejection = Some(rejection);
+        self.resend_at = now + REJECTED_RESEND;
+    }
+
+    /// Handles a seed's announcement that the cluster version supports services.
+    pub(crate) fn handle_upgraded(&mut self) {
+        if self.rejection.as_ref().is_some_and(|rejection| rejection.reason == RejectReason::BadRequest) {
+            self.restart();
+        }
+    }
+
+    /// Returns the attempt number and the update of `me`, if one is due.
+    #[must_use]
+    pub(crate) fn poll_update(&mut self, now: Instant, me: MemberId) -> Option<(usize, ServiceUpdate)> {
+        if now < self.deadline(me) {
+            return None;
+        }
+        if self.sent_as.replace(me) != Some(me) {
+            self.restart();
+        }
+        self.resend_at = now + self.backoff.next_delay();
+        self.attempts += 1;
+        let update =
+            ServiceUpdate { member: me, sequence: self.sequence, advertisement: self.desired.clone() };
+        Some((self.attempts - 1, update))
+    }
+
+    /// Returns when the next update of `me` is due, or `Instant::NEVER` if the seeds have the desired advertisement.
+    pub(crate) fn deadline(&self, me: MemberId) -> Instant {
+        if self.is_committed(Some(me)) {
+            Instant::NEVER
+        } else if self.sent_as == Some(me) {
+            self.resend_at
+        } else {
+            Instant::START
+        }
+    }
+
+    /// Forgets the catalog and the updates sent, because the seeds have another history in which member IDs may repeat.
+    pub(crate) fn forget_history(&mut self) {
+        self.catalog = Arc::default();
+        self.sent_as = None;
+        self.committed = None;
+    }
+}
