@@ -3,6 +3,8 @@
 mod changes;
 mod death_cursor;
 mod deaths;
+#[cfg(feature = "tower")]
+mod discover;
 mod election;
 mod error;
 pub mod evidence;
@@ -34,6 +36,8 @@ pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use coterie_peer::core::LossReason;
 pub use deaths::{DeathEvent, Deaths};
+#[cfg(feature = "tower")]
+pub use discover::Discover;
 pub use election::{Election, Leader, LeaderChanges, Leadership};
 pub use error::Error;
 pub use join::{Join, join};

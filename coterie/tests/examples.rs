@@ -276,6 +276,25 @@ async fn service_example_answers_as_member() {
 }
 
 #[tokio::test]
+async fn balancer_example_moves_requests_off_a_killed_backend() {
+    let cluster = ExampleCluster::new().await;
+    let client = cluster.run("balancer", &["client"]);
+    client.wait_for_output("no backend answered");
+    let [killed, survivor] = [(); 2].map(|()| cluster.run("balancer", &["backend"]));
+    let greetings = [&killed, &survivor]
+        .map(|backend| format!("hello from {}", backend.wait_for_output("listening on ")));
+    for greeting in &greetings {
+        client.wait_for_output(greeting);
+    }
+    drop(killed);
+    // A balancer that still had both backends would pass this once in a million tries.
+    let deadline = Deadline::new();
+    while !(0..20).all(|_| client.wait_for_output("") == greetings[1]) {
+        assert!(!deadline.left().is_zero(), "requests still go to the killed backend");
+    }
+}
+
+#[tokio::test]
 async fn whiteboard_example_shares_strokes() {
     let cluster = ExampleCluster::new().await;
     let one = cluster.run("whiteboard", &[]);

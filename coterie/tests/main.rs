@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod deaths;
+mod discover;
 mod elections;
 mod examples;
 mod leases;

@@ -44,7 +44,7 @@ async fn cancelled_leave_is_still_a_leave() {
 }
 
 /// Starts the only seed of a cluster. The previous one may not have released its port and its file yet.
-async fn start_seed(address: &str, data: &Path) -> LocalSeed {
+pub(crate) async fn start_seed(address: &str, data: &Path) -> LocalSeed {
     let started = async {
         loop {
             match coterie::seed(address).seeds([address]).data_dir(data).await {
