@@ -210,7 +210,7 @@ fn handle_change(change: &Change, view: &View, session: &Observer) -> String {
         Event::Replaced { new, .. } => format!("{} rejoined with a new run ID", new.id.address),
         Event::Left(id) => format!("{} left", id.address),
         Event::Died(id, _) => format!("{} died", id.address),
-        Event::Updated(member) => format!("{} changed its tags", member.id.address),
+        Event::Updated(member) => format!("{} changed its tags or services", member.id.address),
     };
     format!("epoch {}: {description}; {} members", change.epoch, view.len())
 }

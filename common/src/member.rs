@@ -114,7 +114,7 @@ pub struct Member {
     pub wire: Wire,
     /// The member's tags.
     pub tags: Tags,
-    /// The epoch at which the tags last changed, or at which the member joined if they never changed.
+    /// The epoch at which the tags or services last changed, or at which the member joined if they never changed.
     pub updated: Epoch,
 }
 

@@ -49,7 +49,7 @@ pub enum ViewEvent {
         /// The member that has the address now.
         new: Arc<Member>,
     },
-    /// A member's tags changed.
+    /// A member's tags or services changed.
     Updated(Arc<Member>),
     /// Some changes were skipped. Rebuild any derived state from [`ViewChange::view`].
     ///
@@ -172,7 +172,7 @@ impl fmt::Display for ViewChange {
             ViewEvent::Replaced { new, .. } => {
                 write!(f, "{} rejoined as incarnation {}", new.id.address, new.id.incarnation)
             }
-            ViewEvent::Updated(member) => write!(f, "{} changed its tags", member.id.address),
+            ViewEvent::Updated(member) => write!(f, "{} changed its tags or services", member.id.address),
             ViewEvent::Missed => f.write_str("changes were missed"),
             ViewEvent::EpochsReset => f.write_str("epochs were reset"),
             ViewEvent::ClusterChanged { from, to } => {
