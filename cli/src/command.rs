@@ -18,6 +18,7 @@ use coterie_peer::tokio_shell::PeerArgs;
 use coterie_seed::tokio_shell::SeedArgs;
 
 use crate::backup::BackupCommand;
+use crate::change_member::{DrainArgs, TagArgs, drain, tag};
 use crate::doctor::doctor;
 use crate::elections::{ElectionsArgs, elections};
 use crate::explain::{DeathFormat, DeathSelector, explain};
@@ -29,6 +30,7 @@ use crate::reach::reach;
 use crate::revoke::{revoke, revoke_member_only};
 use crate::rtt::rtt;
 use crate::seed_client::{self, AnySeed};
+use crate::services::{ServicesArgs, services};
 use crate::share;
 use crate::status::{StatusArgs, status};
 use crate::token::token;
@@ -98,9 +100,17 @@ pub enum Command {
     /// List the members
     ///
     /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
-    /// If that seed is out of sync with the cluster, a warning on stderr says for how long.
+    /// The table marks a member in maintenance mode as `draining`. If the seed is out of sync with the cluster, a
+    /// warning on stderr says for how long.
     #[command(after_help = "Example:\n  coterie members --tag role=cache --format json")]
     Members(MembersArgs),
+    /// List the instances of services
+    ///
+    /// Prints one line per instance: the service, its address, its member, whether it is healthy, whether the member is
+    /// draining, and the member's tags. A service without instances is not an error. If the seed is out of sync with
+    /// the cluster, a warning on stderr says for how long.
+    #[command(after_help = "Example:\n  coterie services web --format json")]
+    Services(ServicesArgs),
     /// List the leaders of the elections
     ///
     /// Prints one line per election that has a leader: the leader's address, incarnation and fencing token, and its
@@ -210,6 +220,25 @@ pub enum Command {
         #[arg(required = true)]
         words: Vec<String>,
     },
+    /// Put a member into maintenance mode, or end it
+    ///
+    /// A draining member stays in the cluster, but clients no longer choose its services. The mode ends with --undo or
+    /// when the member's process restarts. The command returns when the change is committed.
+    ///
+    /// The command connects to the member's cluster port. By default a member accepts the request only from its own
+    /// host or a seed's host (see the peer's --accept-changes-from option). In a secure cluster the command also needs
+    /// the key file of any seed.
+    #[command(after_help = "Example:\n  coterie drain 10.0.0.7:6001")]
+    Drain(DrainArgs),
+    /// Set or remove tags of a running peer
+    ///
+    /// The peer keeps its other tags. The change lasts until the peer restarts. The command returns when the change is
+    /// committed.
+    ///
+    /// The access rules are those of the drain command. In a secure cluster the peer must also run with
+    /// --accept-tag-changes.
+    #[command(after_help = "Example:\n  coterie tag 10.0.0.7:6001 role=canary --remove zone")]
+    Tag(TagArgs),
     /// Add a seed to a running cluster
     ///
     /// Run this command first. Then start the new seed with a seed list that names all seeds, including itself. It
@@ -425,6 +454,9 @@ impl Command {
             Command::Lead(args) => return lead(args),
             Command::Up(args) => block_on(up::run(args)),
             Command::Members(args) => block_on(members(args)),
+            Command::Services(args) => block_on(services(args)),
+            Command::Drain(args) => block_on(drain(args)),
+            Command::Tag(args) => block_on(tag(args)),
             Command::Elections(args) => block_on(elections(args)),
             Command::Watch { seed, limit } => block_on(watch(seed, limit)),
             Command::Explain { death, format, seed } => block_on(explain(seed, death, format)),

@@ -3,6 +3,7 @@
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
 pub mod backup;
+pub mod change_member;
 pub mod command;
 pub mod doctor;
 pub mod elections;
@@ -18,6 +19,7 @@ pub mod rtt;
 mod screen;
 pub mod seed_client;
 mod seed_key;
+pub mod services;
 pub mod share;
 pub mod status;
 pub mod token;

@@ -10,6 +10,7 @@ use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
+use crate::services::{MembersWithServices, fetch};
 use crate::versions::{describe, survey_all};
 
 /// Command-line options of `coterie members`.
@@ -90,8 +91,8 @@ fn tags_cell(tags: &Tags) -> String {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, versions, format } = args;
-    let (Roster { epoch, mut members }, status) =
-        if linearizable { seed.members_linearizable().await? } else { seed.members().await? };
+    let MembersWithServices { roster: Roster { epoch, mut members }, catalog, status, .. } =
+        fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
@@ -110,14 +111,17 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let MemberId { address, incarnation } = member.id;
                 let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
                 let tags = format_tags(&member.tags);
-                format!("{address} incarnation={incarnation} degree={degree}{build}{tags}")
+                // Every tag has an equals sign, so none can imitate this word.
+                let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
+                let draining = if is_draining { " draining" } else { "" };
+                format!("{address} incarnation={incarnation} degree={degree}{build}{draining}{tags}")
             });
             let head = format!("epoch {epoch}, {} members", members.len());
             [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
         }
         MembersFormat::Json => {
             let linked = members.iter().map(|(member, degree)| MemberWithDegree {
-                member: (&**member).into(),
+                member: MemberJson::new(member, &catalog),
                 degree: *degree,
                 build: build_of(member).map(BuildJson::from),
             });

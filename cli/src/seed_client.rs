@@ -149,22 +149,13 @@ impl AnySeed {
 
     /// Fetches the member list, and the status of the seed that served it.
     pub(crate) async fn members(&self) -> Result<(Roster, SeedStatus), Failure> {
-        self.observe(SessionMessage::Observe { linearizable: false }).await
-    }
-
-    /// Like [`members`](Self::members), but with a linearizable read.
-    pub(crate) async fn members_linearizable(&self) -> Result<(Roster, SeedStatus), Failure> {
-        self.observe(SessionMessage::Observe { linearizable: true }).await
-    }
-
-    async fn observe(&self, observe: SessionMessage) -> Result<(Roster, SeedStatus), Failure> {
         let request = async |mut session: Observer| {
             // A pong may arrive before the answer.
             let is_answer = |message| match message {
                 SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
                 _ => None,
             };
-            let roster = session.request(observe.clone(), is_answer).await?;
+            let roster = session.request(SessionMessage::Observe { linearizable: false }, is_answer).await?;
             Ok((roster, session.status().await?))
         };
         self.query(request).await

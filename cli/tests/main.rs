@@ -27,6 +27,7 @@ mod released;
 mod restore;
 mod run_benchmark;
 mod seed_changes;
+mod services;
 mod upgrade;
 mod upgrade_to_elections;
 mod wire_abuse;

@@ -8,6 +8,7 @@
 //!
 //! A seed or peer implements `NodeApi`. `http::access` defines which HTTP clients may read and write.
 
+mod checks;
 pub mod child;
 mod confirmed;
 mod cursor;
@@ -23,6 +24,7 @@ mod runtime;
 mod ui;
 mod versions;
 
+pub use checks::{CheckTarget, HealthChange, HealthCheck, HealthTracker, spawn_checks_thread};
 pub use confirmed::query_confirmation_times;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;

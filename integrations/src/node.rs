@@ -7,7 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::{Catalog, Leaders};
+use coterie_common::message::MemberChange;
+use coterie_common::{Catalog, Leaders, Rejection};
 use tokio::sync::watch;
 
 use crate::Metric;
@@ -41,6 +42,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Broadcasts `content` to all members.
     fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>>;
+
+    /// Changes a peer's own state and waits for the commit. Returns `None` for a seed, which has no such state.
+    fn change_member(&self, _change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
+        None
+    }
 
     /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;

@@ -63,7 +63,7 @@ pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Res
 /// Starts a process that joins `group` and kills it when this node exits, even by SIGKILL, which closes the pipe.
 ///
 /// Otherwise a hung command would have no timeout, and could run at the same time as that of the restarted node.
-fn start_guard(group: Option<u32>) -> Option<Child> {
+pub(crate) fn start_guard(group: Option<u32>) -> Option<Child> {
     #[cfg(unix)]
     {
         let mut guard = Command::new("sh");
@@ -90,7 +90,7 @@ async fn forward_lines(pipe: impl AsyncRead + Unpin) {
 }
 
 /// Kills the shell's process group, which includes the processes that the shell started.
-fn kill_group(group: Option<u32>) {
+pub(crate) fn kill_group(group: Option<u32>) {
     #[cfg(unix)]
     if let Some(group) = group.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);

@@ -26,6 +26,7 @@ pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod orders;
 pub(crate) mod overlay;
+pub(crate) mod own_state;
 pub(crate) mod phase;
 pub(crate) mod problem;
 pub(crate) mod prometheus;

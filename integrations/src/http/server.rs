@@ -11,7 +11,7 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use coterie_common::limits::CONTENT_BYTES_MAX;
 use utoipa::ToSchema;
-use utoipa::openapi::{Info, OpenApi, Server};
+use utoipa::openapi::{Info, OpenApi, PathItem, Server};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -20,8 +20,8 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, prometheus, proxies,
-    seeds, services, versions,
+    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state, prometheus,
+    proxies, seeds, services, versions,
 };
 use crate::ui;
 
@@ -65,6 +65,8 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(orders::order))
         .routes(routes!(broadcast))
         .routes(routes!(leave))
+        .routes(routes!(own_state::drain, own_state::end_drain))
+        .routes(routes!(own_state::edit_tags))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
     let document = Arc::new(document);
@@ -94,13 +96,17 @@ async fn unknown_path(uri: Uri) -> Problem {
 
 /// Returns the 405 error for an existing `path`, with the methods that the path accepts.
 fn wrong_method(document: &OpenApi, method: &Method, path: &str) -> Problem {
-    let allowed = match document.paths.paths.get(path).map(|item| (item.get.is_some(), item.post.is_some())) {
-        Some((true, true)) => "GET or POST",
-        Some((false, true)) => "POST",
-        // The lookup misses paths with a parameter and the files of the web page. All of those are read-only.
-        Some((_, false)) | None => "GET",
-    };
+    // The lookup misses paths with a parameter and the files of the web page. All of those are read-only.
+    let allowed = document.paths.paths.get(path).map_or_else(|| "GET".to_owned(), allowed_methods);
     Problem(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed; use {allowed}"))
+}
+
+/// Lists the methods of a path, as in `GET or POST`.
+fn allowed_methods(item: &PathItem) -> String {
+    let PathItem { get, post, put, patch, delete, .. } = item;
+    let methods = [("GET", get), ("POST", post), ("PUT", put), ("PATCH", patch), ("DELETE", delete)];
+    let names = methods.into_iter().filter_map(|(name, operation)| operation.as_ref().map(|_| name));
+    names.collect::<Vec<_>>().join(" or ")
 }
 
 /// Check liveness

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::{Catalog, Epoch, Leaders};
+use coterie_common::message::MemberChange;
+use coterie_common::{Catalog, Epoch, Leaders, RejectReason, Rejection};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
-use super::metrics::metrics;
+use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent};
 
 /// A `NodeApi` backed by a running peer.
@@ -58,7 +59,10 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
         let handle = self.0.clone();
-        Box::pin(async move { handle.status().await.as_ref().map(metrics).unwrap_or_default() })
+        Box::pin(async move {
+            let Some(status) = handle.status().await else { return Vec::new() };
+            metrics(&status).into_iter().chain(service_metrics(&handle.services().desired())).collect()
+        })
     }
 
     fn seeds(&self) -> NodeFuture<Vec<String>> {
@@ -75,6 +79,17 @@ impl coterie_integrations::NodeApi for PeerApi {
             handle.broadcast(content).await;
             Ok(())
         })
+    }
+
+    fn change_member(&self, change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
+        let handle = self.0.clone();
+        // A task of its own undoes a rejected change even if the client has disconnected.
+        let committing = tokio::spawn(async move { handle.commit_change(change, "http").await });
+        Some(Box::pin(async move {
+            committing
+                .await
+                .unwrap_or_else(|error| Err(Rejection::new(RejectReason::Ended, error.to_string())))
+        }))
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {

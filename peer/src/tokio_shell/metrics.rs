@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::metric::{Metric, Metrics};
-use coterie_common::{Build, Histogram, Version};
+use coterie_common::{Advertisement, Build, Histogram, Version};
 
 use super::node::PeerStatus;
 use crate::core::Counter;
@@ -30,6 +30,21 @@ fn leading_gauge(campaigns: &BTreeMap<String, bool>) -> Metric {
     let help = "For each `election` in which this peer campaigns: 1 if it leads, otherwise 0";
     let series = campaigns.iter().map(|(name, leads)| (vec![("election", name.clone())], u64::from(*leads)));
     Metric::gauge_family("election_leading", help, series)
+}
+
+/// Returns the gauges for this peer's own services, with at most `SERVICES_PER_MEMBER_MAX` series in a family.
+pub(super) fn service_metrics(own: &Advertisement) -> [Metric; 2] {
+    let help = "For each `service` that this peer advertises: 1 if it is healthy, otherwise 0";
+    let series =
+        own.services.iter().map(|(name, it)| (vec![("service", name.clone())], u64::from(it.is_healthy)));
+    [
+        Metric::gauge_family("service_healthy", help, series),
+        Metric::gauge(
+            "draining",
+            "1 if this peer is in maintenance mode, otherwise 0",
+            u64::from(own.is_draining),
+        ),
+    ]
 }
 
 impl PeerStatus {
@@ -59,5 +74,10 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    counters.chain(gauges).chain(histograms).chain([leading_gauge(&BTreeMap::new())]).collect()
+    counters
+        .chain(gauges)
+        .chain(histograms)
+        .chain([leading_gauge(&BTreeMap::new())])
+        .chain(service_metrics(&Advertisement::default()))
+        .collect()
 }

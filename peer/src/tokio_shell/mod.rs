@@ -15,6 +15,8 @@ mod node;
 mod options;
 #[cfg(feature = "cli")]
 mod relocation;
+#[cfg(feature = "cli")]
+mod services;
 #[cfg(coterie_simulated)]
 pub mod tap;
 

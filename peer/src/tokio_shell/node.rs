@@ -5,6 +5,8 @@ mod campaigns;
 mod effects;
 mod handle;
 mod inbound;
+mod operator;
+mod own_state;
 mod services;
 
 use std::collections::BTreeMap;
@@ -38,11 +40,14 @@ use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
 pub use handle::{Handle, PeerEvent, PeerStatus};
+#[cfg(feature = "cli")]
+pub(crate) use operator::{ChangePolicy, ChangeSource};
 pub use services::Services;
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;
 use handle::NodeEvent;
+use operator::{Operators, Origin};
 use services::ServiceChannels;
 
 /// The timeout for dialling a peer or a seed.
@@ -98,6 +103,7 @@ enum ConnectionKey {
 struct OpenConnection {
     outbox: Outbox,
     wire: Wire,
+    origin: Origin,
 }
 
 /// A session that is being dialled or is open.
@@ -185,6 +191,7 @@ struct Node {
     /// Declared first so that it is dropped first: leadership ends before the connections close.
     campaigns: CampaignTable,
     services: ServiceChannels,
+    operators: Operators,
     options: Options,
     clock: Clock,
     core: Peer,
@@ -244,6 +251,7 @@ impl Node {
         let node = Node {
             campaigns,
             services,
+            operators: Operators::new(handle.clone()),
             clock,
             run_id: core.run_id(),
             core,

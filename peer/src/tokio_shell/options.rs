@@ -27,6 +27,7 @@ use super::api::PeerApi;
 use super::candidate::keep_campaigning;
 use super::node::{Handle, Options, start_since};
 use super::relocation::follow_address;
+use super::services::{ChangeArgs, ServiceArgs};
 use crate::core::{Config, OverlayKind};
 
 /// Command-line options of a peer.
@@ -56,6 +57,12 @@ pub struct PeerArgs {
     #[arg(long, value_name = "NAME", env = "COTERIE_CAMPAIGN", value_parser = parse_election, value_delimiter = ',')]
     #[arg(help_heading = "Membership")]
     campaign: Vec<String>,
+
+    #[command(flatten)]
+    services: ServiceArgs,
+
+    #[command(flatten)]
+    changes: ChangeArgs,
 }
 
 /// Command-line options of every program that joins as a member.
@@ -114,6 +121,7 @@ impl PeerArgs {
             return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await;
         }
         let elections = self.elections()?;
+        let plan = self.services.plan()?;
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;
@@ -134,6 +142,8 @@ impl PeerArgs {
         options.core.messages = self.messages;
         options.core.message_interval = self.message_interval;
         let (handle, running) = prepared.start()?;
+        handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
+        let _checks = plan.start(&handle)?;
         integrations.start(Role::Peer, handle.local_address(), auth, Arc::new(PeerApi(handle.clone())))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));

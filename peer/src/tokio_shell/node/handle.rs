@@ -16,6 +16,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
+use super::own_state::OwnEvent;
 use super::services::Services;
 use crate::core::{Input, SeedSlot};
 
@@ -88,6 +89,7 @@ pub(super) enum NodeEvent {
     Seeds(oneshot::Sender<Vec<String>>),
     /// An input from the application.
     Input(Input),
+    Own(OwnEvent),
     Warning(String, Option<String>),
     /// The peer's new address, and its new listener unless the current one accepts connections there.
     Move(Address, Option<Bound>),
@@ -97,7 +99,7 @@ pub(super) enum NodeEvent {
 /// A handle to a peer that runs in this process.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    node_events: mpsc::Sender<NodeEvent>,
+    pub(super) node_events: mpsc::Sender<NodeEvent>,
     broadcasts: mpsc::Sender<Bytes>,
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,

@@ -3,12 +3,12 @@
 use std::io;
 
 use coterie_common::limits::BROADCAST_BACKLOG_MAX;
-use coterie_common::message::{CloseReason, SessionMessage};
+use coterie_common::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection, notify};
 use coterie_common::{Message, Wire};
 
-use super::{ConnectionKey, Node, NodeEvent, OpenConnection, PeerStatus};
+use super::{ConnectionKey, Node, NodeEvent, OpenConnection, Origin, PeerStatus};
 use crate::core::{ConnectionId, Counter, DialFailure, Input, SeedSlot};
 
 impl Node {
@@ -55,6 +55,7 @@ impl Node {
                 let _ = reply.send(self.core.seeds());
             }
             NodeEvent::Input(input) => self.step(input),
+            NodeEvent::Own(event) => self.handle_own_event(event),
             NodeEvent::Warning(subject, reason) => self.core.set_warning(&subject, reason),
             NodeEvent::Move(address, listener) => {
                 if let Err(error) = self.move_to(address, listener) {
@@ -149,8 +150,9 @@ impl Node {
         self.last_number += 1;
         let id = ConnectionId(self.last_number);
         let key = ConnectionKey::Connection(id);
+        let origin = Origin::of(&stream);
         let outbox = connection::spawn(key, &self.options.auth, stream, self.inbox.0.clone());
-        self.connections.insert(id, OpenConnection { outbox, wire });
+        self.connections.insert(id, OpenConnection { outbox, wire, origin });
         id
     }
 
@@ -168,6 +170,11 @@ impl Node {
     pub(super) fn handle_connection_event(&mut self, id: ConnectionId, event: ConnectionEvent) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match event {
+            ConnectionEvent::Message {
+                message: Message::Link(LinkMessage::ChangeRequest(change)), ..
+            } if !self.core.has_link_on(id) => {
+                self.handle_change_request(id, change);
+            }
             ConnectionEvent::Message { wire, message } => {
                 connection.wire = wire;
                 self.limiter.mark_active(id.0);

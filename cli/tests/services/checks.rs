@@ -1,0 +1,129 @@
+//! Tests of `--service` and `--health-check`.
+
+use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
+
+use super::backend::Backend;
+use super::{add_peer, assert_fails, instance, seeds, stdout, wait_for_health};
+use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
+use crate::http::client::{get, http_address};
+
+/// Checks often. The timeout is long, so that a busy machine fails no check.
+const OFTEN: [&str; 4] = ["--health-interval", "20ms", "--health-timeout", "20s"];
+
+fn wait_for_reason(cluster: &mut TestCluster, peer: usize, event: &str, reason: &str) {
+    cluster.wait_for(&format!("{event} with {reason}"), 0, &[peer], |_, e| {
+        e.event == event && e.line.contains(reason)
+    });
+}
+
+#[test]
+fn http_and_tcp_checks_follow_their_backends_without_a_death() {
+    let mut cluster = seeds(1, &[]);
+    let (web, db) = (Backend::start(cluster.ip, 503), Backend::start(cluster.ip, 200));
+    let (web_address, db_address) = (web.address, db.address);
+    let services = format!("web:{},db:{},plain:9", web_address.port(), db_address.port());
+    let args = [&["--service", &services, "--health-check", "web=http:/up,db=tcp"], &OFTEN[..]].concat();
+    let peer = add_peer(&mut cluster, &args);
+    wait_for_health(&cluster, "db", true);
+    wait_for_reason(&mut cluster, peer, "CHECK_FAILED", "answered 503 Test");
+    let member = cluster.address(peer);
+    let table = stdout(&cluster, &["services"]);
+    let expected = format!(
+        "3 instances, 2 available\n\
+         db {db_address} member={member} healthy=true draining=false\n\
+         plain {}:9 member={member} healthy=true draining=false\n\
+         web {web_address} member={member} healthy=false draining=false\n",
+        cluster.ip
+    );
+    assert!(table.ends_with(&expected), "{table}");
+    let incarnation = &instance(&cluster, "web")["incarnation"];
+    assert_eq!(
+        stdout(&cluster, &["services", "web", "--format", "csv"]),
+        format!(
+            "service,address,member,incarnation,healthy,draining\nweb,{web_address},{member},{incarnation},false,false\n"
+        )
+    );
+    assert!(stdout(&cluster, &["services", "other"]).ends_with(" 0 instances, 0 available\n"));
+
+    web.set_status(200);
+    drop(db);
+    wait_for_health(&cluster, "web", true);
+    wait_for_health(&cluster, "db", false);
+    wait_for_reason(
+        &mut cluster,
+        peer,
+        "SERVICE_UNHEALTHY",
+        &format!("{db_address}: refused the connection"),
+    );
+    let metrics = get(http_address(&cluster, peer), "/metrics").2;
+    for line in ["coterie_service_healthy{service=\"web\"} 1", "coterie_service_healthy{service=\"db\"} 0"] {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+    assert_eq!(&instance(&cluster, "web")["incarnation"], incarnation);
+    assert!(!cluster.seen.iter().any(|(_, e)| e.event.starts_with("DEAD")));
+}
+
+#[test]
+fn flapping_command_is_held_unhealthy() {
+    let mut cluster = seeds(1, &[]);
+    let file = cluster.path().join("flap");
+    let check =
+        format!("cmd:rm {0} 2>/dev/null || ! touch {0} || {{ echo down, again; exit 3; }}", file.display());
+    let counts = ["--health-rise", "1", "--health-fall", "1"];
+    let args = [&["--service", "web:9", "--health-check", &check], &counts[..], &OFTEN[..]].concat();
+    let peer = add_peer(&mut cluster, &args);
+    wait_for_reason(&mut cluster, peer, "SERVICE_UNHEALTHY", "hold_seconds=10");
+    let failures: Vec<_> =
+        cluster.seen.iter().filter(|(_, e)| e.event == "SERVICE_UNHEALTHY").take(4).collect();
+    assert_eq!(
+        failures.iter().map(|(_, e)| e.get("hold_seconds")).collect::<Vec<_>>(),
+        ["0", "0", "5", "10"]
+    );
+    assert!(failures[0].1.line.contains("the command failed (exit status: 3): down, again"), "{failures:?}");
+}
+
+#[test]
+fn hung_command_is_killed_with_its_children() {
+    let mut cluster = seeds(1, &[]);
+    let file = cluster.path().join("children");
+    let check = format!("cmd:sleep 600 & echo $! >> {}; wait", file.display());
+    let args = ["--service", "web:9", "--health-check", &check, "--health-timeout", "300ms"];
+    let peer = add_peer(&mut cluster, &args);
+    wait_for_reason(&mut cluster, peer, "CHECK_FAILED", "the command was killed after 300ms");
+    let children = || std::fs::read_to_string(&file).unwrap_or_default();
+    // A zombie has no command line.
+    let has_ended = |id: &str| std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty();
+    wait_until("the end of the first child", || children().lines().next().is_some_and(has_ended));
+    wait_for_health(&cluster, "web", false);
+    cluster.kill(peer);
+    wait_until("the end of all children", || children().lines().all(has_ended));
+}
+
+#[test]
+fn bad_definition_is_a_one_line_usage_error() {
+    let too_many: Vec<String> = (0..=SERVICES_PER_MEMBER_MAX).map(|number| format!("s{number}:80")).collect();
+    let too_many = format!("--service={}", too_many.join(","));
+    let peer = ["peer", "127.0.0.1:1", "--config", "/nonexistent/config.csv"];
+    for (args, cause) in [
+        ("--service=web", "expected NAME:PORT"),
+        ("--service=web:0", "port 0"),
+        ("--service=Web_1:80", "Web_1"),
+        ("--service=web:80,web:81", "web is given twice"),
+        (&too_many, "the limit is"),
+        ("--health-check=tcp", "there is no service; add --service"),
+        ("--service=a:1,b:2 --health-check=tcp", "write NAME= before"),
+        ("--service=a:1 --health-check=b=tcp", "there is no service b"),
+        ("--service=a:1 --health-check=tcp --health-check=http", "already has a check"),
+        ("--service=a:1 --health-check=pi\nng", "expected tcp, tcp://HOST:PORT"),
+        ("--service=a:1 --health-check=https://a/", "HTTPS is not supported"),
+        ("--health-interval=9ms", "between 10ms and 1h"),
+        ("--health-timeout=61m", "between 10ms and 1h"),
+        ("--health-rise=0", "--health-rise"),
+        ("--health-fall=101", "--health-fall"),
+    ] {
+        assert_fails(&run(&peer.into_iter().chain(args.split(' ')).collect::<Vec<_>>()), 2, cause);
+    }
+    let variables = [("COTERIE_SERVICE", "a:1, b:2"), ("COTERIE_HEALTH_CHECK", "a=cmd:echo 1,2, b=ping")];
+    let output = command().args(peer).envs(variables).output().unwrap();
+    assert_fails(&output, 2, "--health-check \"b=ping\": expected tcp");
+}

@@ -1,0 +1,99 @@
+//! Runs the shell command of a health check.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use coterie_common::net::notify;
+use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::probe::excerpt;
+use crate::hooks::command::{kill_group, start_guard};
+
+/// The number of bytes that a check keeps of each of a command's outputs.
+const OUTPUT_BYTES_MAX: u64 = 4 << 10;
+
+/// How long a check waits for the end of the output after the command has ended. A process that left the group may
+/// hold the pipes open.
+const OUTPUT_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// Runs `command` for at most `time_limit`, then kills its process group, so that checks leave no processes behind.
+pub(super) async fn run(command: &str, time_limit: Duration) -> Result<(), String> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    notify::hide_from(shell.kill_on_drop(true).as_std_mut());
+    #[cfg(unix)]
+    shell.process_group(0);
+    let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
+    let group = child.id();
+    let guard = start_guard(group);
+    let (stdout_pipe, stderr_pipe) = (child.stdout.take(), child.stderr.take());
+    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let exit = {
+        let reading =
+            async { tokio::join!(capture(stdout_pipe, &mut stdout), capture(stderr_pipe, &mut stderr)) };
+        let mut reading = std::pin::pin!(futures_util::future::maybe_done(reading));
+        let mut waiting = std::pin::pin!(timeout(time_limit, child.wait()));
+        let exit = tokio::select! {
+            exit = &mut waiting => exit,
+            () = &mut reading => waiting.await,
+        };
+        // If the shell has ended and there is no guard, another process may have the group's ID by now.
+        if exit.is_err() || guard.is_some() {
+            kill_group(group);
+        }
+        let _ = timeout(OUTPUT_TIME_MAX, reading).await;
+        exit
+    };
+    let cause = match exit {
+        Ok(Ok(status)) if status.success() => return Ok(()),
+        Ok(Ok(status)) => format!("the command failed ({status})"),
+        Ok(Err(error)) => format!("cannot wait for the command: {error}"),
+        Err(_) => format!("the command was killed after {}", humantime::format_duration(time_limit)),
+    };
+    match [stderr, stdout].iter().map(|output| excerpt(output)).find(|output| !output.is_empty()) {
+        Some(output) => Err(format!("{cause}: {output}")),
+        None => Err(cause),
+    }
+}
+
+/// Keeps the beginning of a pipe's content. Discards the rest, because a full pipe would block the command.
+async fn capture(pipe: Option<impl AsyncRead + Unpin>, output: &mut Vec<u8>) {
+    let Some(mut pipe) = pipe else { return };
+    let _ = (&mut pipe).take(OUTPUT_BYTES_MAX).read_to_end(output).await;
+    let _ = copy(&mut pipe, &mut sink()).await;
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    const DEADLINE: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn failure_has_the_status_and_the_output() {
+        let failed = |output: &str| Err(format!("the command failed (exit status: 3){output}"));
+        assert_eq!(run("exit 3", DEADLINE).await, failed(""));
+        assert_eq!(run("echo a; echo b; exit 3", DEADLINE).await, failed(": a b"));
+        assert_eq!(run("echo a; echo b >&2; exit 3", DEADLINE).await, failed(": b"));
+    }
+
+    #[tokio::test]
+    async fn long_output_and_background_process_do_not_fail_the_check() {
+        assert_eq!(run("sleep 600 & head -c 1000000 /dev/zero", DEADLINE).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn capture_keeps_only_the_beginning() {
+        let mut output = Vec::new();
+        capture(Some(tokio::io::repeat(0).take(2 * OUTPUT_BYTES_MAX)), &mut output).await;
+        assert_eq!(output.len() as u64, OUTPUT_BYTES_MAX);
+    }
+
+    #[tokio::test]
+    async fn endless_output_does_not_defeat_the_timeout() {
+        let reason = run("yes", Duration::from_millis(200)).await.unwrap_err();
+        assert!(reason.starts_with("the command was killed after 200ms"), "{reason}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Turns the results of a check into a health state that changes rarely.
+//!
+//! Each change is a log entry that reaches every member. Rise and fall counts absorb single results, but not a service
+//! that alternates slowly. A service that keeps failing is therefore held unhealthy for longer each time. Nothing
+//! delays the change to unhealthy.
+
+use std::time::Duration;
+
+use coterie_common::{Backoff, Instant};
+
+/// The number of failures after which a service returns without a hold. They cover a restart and a second attempt.
+const FREE_FAILURES: u32 = 2;
+
+/// The first hold. Each further one is twice as long.
+const HOLD_FIRST: Duration = Duration::from_secs(5);
+
+/// The longest hold. A service that flaps without end causes two log entries in this time.
+const HOLD_MAX: Duration = Duration::from_secs(120);
+
+/// How long a service must stay healthy until its earlier failures no longer count.
+const STABLE_AFTER: Duration = Duration::from_secs(120);
+
+/// A change of a service's health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealthChange {
+    /// The service has become healthy.
+    Healthy,
+    /// The service has become unhealthy.
+    Unhealthy {
+        /// How long it stays so, whatever its checks say.
+        hold: Duration,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    /// No check has passed yet.
+    Starting,
+    Healthy {
+        since: Instant,
+    },
+    Unhealthy {
+        held_until: Instant,
+    },
+}
+
+/// The health of one service. It starts unhealthy, and its first passed check makes it healthy.
+#[derive(Clone, Debug)]
+pub struct HealthTracker {
+    rise: u32,
+    fall: u32,
+    state: State,
+    /// The number of consecutive results that contradict the state.
+    streak: u32,
+    /// How often the service has become unhealthy since it was last stable.
+    failures: u32,
+    holds: Backoff,
+}
+
+impl HealthTracker {
+    /// Creates a tracker that needs `fall` consecutive failures to become unhealthy, and `rise` passes to return.
+    pub fn new(rise: u32, fall: u32) -> Self {
+        let holds = Backoff::new(HOLD_FIRST, HOLD_MAX);
+        HealthTracker { rise, fall, state: State::Starting, streak: 0, failures: 0, holds }
+    }
+
+    /// Returns whether no check has passed yet.
+    pub fn is_starting(&self) -> bool {
+        matches!(self.state, State::Starting)
+    }
+
+    /// Records the result of a check, and returns the change that it causes.
+    pub fn handle_result(&mut self, now: Instant, has_passed: bool) -> Option<HealthChange> {
+        let is_healthy = matches!(self.state, State::Healthy { .. });
+        self.streak = if has_passed == is_healthy { 0 } else { self.streak.saturating_add(1) };
+        let change = match self.state {
+            State::Starting if has_passed => HealthChange::Healthy,
+            State::Unhealthy { held_until } if self.streak >= self.rise && now >= held_until => {
+                HealthChange::Healthy
+            }
+            State::Healthy { since } if self.streak >= self.fall => {
+                HealthChange::Unhealthy { hold: self.next_hold(now.since(since)) }
+            }
+            State::Starting | State::Unhealthy { .. } | State::Healthy { .. } => return None,
+        };
+        self.streak = 0;
+        self.state = match change {
+            HealthChange::Healthy => State::Healthy { since: now },
+            HealthChange::Unhealthy { hold } => State::Unhealthy { held_until: now + hold },
+        };
+        Some(change)
+    }
+
+    fn next_hold(&mut self, healthy_for: Duration) -> Duration {
+        if healthy_for >= STABLE_AFTER {
+            self.failures = 0;
+            self.holds.reset();
+        }
+        self.failures = self.failures.saturating_add(1);
+        if self.failures <= FREE_FAILURES { Duration::ZERO } else { self.holds.next_delay() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::START + Duration::from_secs(seconds)
+    }
+
+    /// Feeds one result per second, `+` for a pass. Returns `H` and `U` for the changes, and `.` for no change.
+    fn changes(rise: u32, fall: u32, results: &str) -> String {
+        let mut tracker = HealthTracker::new(rise, fall);
+        let step = |(second, result)| match tracker.handle_result(at(second), result == '+') {
+            Some(HealthChange::Healthy) => 'H',
+            Some(HealthChange::Unhealthy { .. }) => 'U',
+            None => '.',
+        };
+        (0..).zip(results.chars()).map(step).collect()
+    }
+
+    #[test]
+    fn first_pass_ends_the_start() {
+        assert_eq!(changes(3, 1, "---++"), "...H.");
+    }
+
+    #[test]
+    fn rise_and_fall_count_consecutive_results() {
+        assert_eq!(changes(3, 2, "+-+--++-+++"), "H...U.....H");
+    }
+
+    #[test]
+    fn hold_delays_only_the_return() {
+        assert_eq!(changes(1, 1, "+-+-+-+++++-"), "HUHUHU....HU");
+    }
+
+    #[test]
+    fn hold_runs_during_an_outage() {
+        assert_eq!(changes(1, 1, "+-+-+------+"), "HUHUHU.....H");
+    }
+
+    #[test]
+    fn hold_doubles_up_to_its_limit_until_the_service_is_stable() {
+        let mut tracker = HealthTracker::new(1, 1);
+        let mut second = 0;
+        let stable = STABLE_AFTER.as_secs();
+        let holds = [1, 1, 1, 1, 1, 1, 1, 1, stable - 1, stable, 1, 1].map(|healthy_for| {
+            assert_eq!(tracker.handle_result(at(second), true), Some(HealthChange::Healthy));
+            second += healthy_for;
+            let Some(HealthChange::Unhealthy { hold }) = tracker.handle_result(at(second), false) else {
+                panic!("a failure must take effect at once");
+            };
+            second += hold.as_secs();
+            hold.as_secs()
+        });
+        assert_eq!(holds, [0, 0, 5, 10, 20, 40, 80, 120, 120, 0, 0, 5]);
+    }
+}

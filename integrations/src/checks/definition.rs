@@ -1,0 +1,122 @@
+//! The syntax of one health check.
+
+use std::str::FromStr;
+
+use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
+
+/// The accepted forms, for error messages.
+const FORMS: &str = "tcp, tcp://HOST:PORT, http:/PATH, http://HOST:PORT/PATH or cmd:COMMAND";
+
+/// The port of an HTTP URL that names none.
+const HTTP_PORT: u16 = 80;
+
+/// A test of whether a service works.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HealthCheck {
+    /// Passes if the target accepts a connection.
+    Tcp(CheckTarget),
+    /// Passes if the target answers a `GET` of this path and query with a 2xx status.
+    Http(CheckTarget, String),
+    /// Passes if this shell command exits with status 0.
+    Command(String),
+}
+
+/// The address to which a check connects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CheckTarget {
+    /// The address that clients use: the member's IP address and the service's port.
+    Service,
+    /// This host and port.
+    Named(String, u16),
+}
+
+impl FromStr for HealthCheck {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once(':').unwrap_or((text, "")) {
+            ("tcp", "") => Ok(HealthCheck::Tcp(CheckTarget::Service)),
+            ("tcp", rest) if rest.starts_with("//") => parse_target(&rest[2..], None).map(HealthCheck::Tcp),
+            ("http", "") => Ok(HealthCheck::Http(CheckTarget::Service, "/".to_owned())),
+            ("http", rest) if rest.starts_with("//") => {
+                let url = &rest[2..];
+                let (authority, path) = url.split_at(url.find(['/', '?']).unwrap_or(url.len()));
+                Ok(HealthCheck::Http(parse_target(authority, Some(HTTP_PORT))?, parse_path(path)?))
+            }
+            ("http", path) if path.starts_with('/') => {
+                Ok(HealthCheck::Http(CheckTarget::Service, parse_path(path)?))
+            }
+            ("https", _) => {
+                Err("HTTPS is not supported; use a command, such as cmd:curl -fsS URL".to_owned())
+            }
+            ("cmd", command) if command.trim().is_empty() => {
+                Err("the command is empty; write it after cmd:".to_owned())
+            }
+            ("cmd", command) => Ok(HealthCheck::Command(command.to_owned())),
+            _ => Err(format!("expected {FORMS}")),
+        }
+    }
+}
+
+fn parse_target(authority: &str, default_port: Option<u16>) -> Result<CheckTarget, String> {
+    if authority.contains('@') {
+        return Err("a user name is not supported; use a command, such as cmd:curl -fsS URL".to_owned());
+    }
+    let (host, port) = if authority.contains(':') && !authority.ends_with(']') {
+        let (host, port) = split_host_port(authority)?;
+        (host, parse_port(port)?)
+    } else {
+        (authority, default_port.ok_or("the port is missing; write tcp://HOST:PORT, or just tcp")?)
+    };
+    Ok(CheckTarget::Named(parse_host(host)?, port))
+}
+
+fn parse_path(path: &str) -> Result<String, String> {
+    match path.chars().find(|character| !character.is_ascii_graphic() || *character == '#') {
+        Some(character) => Err(format!("the path contains {character:?}; percent-encode it")),
+        None if path.starts_with('/') => Ok(path.to_owned()),
+        None => Ok(format!("/{path}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HealthCheck::{Command, Http, Tcp};
+    use super::*;
+
+    #[test]
+    fn every_form_parses() {
+        let named = |host: &str, port| CheckTarget::Named(host.to_owned(), port);
+        for (text, check) in [
+            ("tcp", Tcp(CheckTarget::Service)),
+            ("tcp://db:5432", Tcp(named("db", 5432))),
+            ("tcp://[::1]:5432", Tcp(named("::1", 5432))),
+            ("http", Http(CheckTarget::Service, "/".into())),
+            ("http:/up?deep=1,2", Http(CheckTarget::Service, "/up?deep=1,2".into())),
+            ("http://localhost:81/a/b", Http(named("localhost", 81), "/a/b".into())),
+            ("http://[::1]?a", Http(named("::1", 80), "/?a".into())),
+            ("cmd:test -e a:b", Command("test -e a:b".into())),
+        ] {
+            assert_eq!(text.parse(), Ok(check), "{text}");
+        }
+    }
+
+    #[test]
+    fn error_names_the_mistake() {
+        for (text, error) in [
+            ("", "expected tcp,"),
+            ("/healthz", "expected tcp,"),
+            ("tcp:80", "expected tcp,"),
+            ("http:healthz", "expected tcp,"),
+            ("tcp://db", "the port is missing"),
+            ("tcp://db:0", "port 0"),
+            ("http://a:b@db/", "a user name"),
+            ("http:/a\r\nb", "contains '\\r'"),
+            ("https://db/", "HTTPS is not supported"),
+            ("cmd: ", "the command is empty"),
+        ] {
+            let found = text.parse::<HealthCheck>().unwrap_err();
+            assert!(found.contains(error), "{text}: {found}");
+        }
+    }
+}

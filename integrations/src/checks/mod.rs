@@ -1,0 +1,29 @@
+//! Health checks of the services that a peer advertises.
+//!
+//! - `definition` parses a check.
+//! - `probe` runs it once, and `command` does so for a shell command.
+//! - `damping` turns the results into a health state that changes rarely.
+
+mod command;
+mod damping;
+mod definition;
+mod probe;
+
+use std::io;
+
+use tokio::runtime::{Builder, Handle};
+
+pub use damping::{HealthChange, HealthTracker};
+pub use definition::{CheckTarget, HealthCheck};
+
+/// Starts the thread for health checks, which runs until the process exits.
+///
+/// Starting a command can block, which on the node's thread would get the member removed. Unlike the other
+/// integrations, the thread keeps its priority, so that a busy host does not make checks time out.
+pub fn spawn_checks_thread() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new().name("health-checks".to_owned());
+    thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(handle)
+}

@@ -1,0 +1,80 @@
+//! The routes that change a peer's own state: maintenance mode and tags.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use coterie_common::RejectReason;
+use coterie_common::message::MemberChange;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
+use utoipa::{PartialSchema, ToSchema};
+
+use crate::http::body::RequestBody;
+use crate::http::problem::Problem;
+use crate::http::state::HttpState;
+
+/// Describes the body of `PATCH /v1/tags`. The derived schema of a map would allow an empty key.
+struct TagEditsJson;
+
+impl PartialSchema for TagEditsJson {
+    fn schema() -> RefOr<Schema> {
+        let key = ObjectBuilder::new().schema_type(Type::String).min_length(Some(1));
+        let value = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::String, Type::Null]));
+        let edits =
+            ObjectBuilder::new().description(Some("The new value of each key, or `null` to remove it"));
+        edits.property_names(Some(key.build())).additional_properties(Some(value)).into()
+    }
+}
+
+impl ToSchema for TagEditsJson {}
+
+/// Start maintenance mode
+///
+/// The peer stays a member, but clients no longer choose its services. The response follows the commit.
+#[utoipa::path(put, path = "/v1/drain", responses((status = 204, description = "The peer is draining"), Problem))]
+pub(crate) async fn drain(State(shared): State<HttpState>) -> Result<StatusCode, Problem> {
+    commit(&shared, MemberChange::Draining(true)).await
+}
+
+/// End maintenance mode
+///
+/// The response follows the commit.
+#[utoipa::path(delete, path = "/v1/drain", responses((status = 204, description = "The peer is not draining"), Problem))]
+pub(crate) async fn end_drain(State(shared): State<HttpState>) -> Result<StatusCode, Problem> {
+    commit(&shared, MemberChange::Draining(false)).await
+}
+
+/// Set and remove tags
+///
+/// The body is a JSON merge patch of this peer's tags. The response follows the commit.
+#[utoipa::path(
+    patch,
+    path = "/v1/tags",
+    request_body(content = inline(TagEditsJson), content_type = "application/json"),
+    responses((status = 204, description = "The view has the new tags"), Problem)
+)]
+pub(crate) async fn edit_tags(
+    State(shared): State<HttpState>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, Problem> {
+    let edits = serde_json::from_slice(&body).map_err(|error| {
+        Problem::bad_request(format!(
+            r#"{error}; send a JSON object such as {{"set": "value", "remove": null}}"#
+        ))
+    })?;
+    commit(&shared, MemberChange::Tags(edits)).await
+}
+
+async fn commit(shared: &HttpState, change: MemberChange) -> Result<StatusCode, Problem> {
+    let not_a_peer = || Problem::not_found("a seed has no tags or services; send this request to a peer");
+    let Err(rejection) = shared.node.change_member(change).ok_or_else(not_a_peer)?.await else {
+        return Ok(StatusCode::NO_CONTENT);
+    };
+    let status = if rejection.reason == RejectReason::BadRequest {
+        StatusCode::BAD_REQUEST
+    } else if rejection.reason == RejectReason::NoQuorum {
+        StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::CONFLICT
+    };
+    Err(Problem(status, rejection.message().to_owned()))
+}

@@ -1,0 +1,185 @@
+//! Applies an operator's change to this peer's own state, and waits until it is committed.
+
+use std::time::Duration;
+
+use coterie_common::limits::TAG_BYTES_MAX;
+use coterie_common::message::{MemberChange, TagEdits};
+use coterie_common::{EventLine, RejectReason, Rejection, ServiceError, Tags, tag_bytes};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::operator::ChangePolicy;
+use super::{Handle, Node, NodeEvent, PeerEvent};
+use crate::core::Input;
+
+/// How long a change may take to commit. It matches the seeds' own limit for a request.
+const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A request to the node's task about the peer's own state.
+#[derive(Debug)]
+pub(super) enum OwnEvent {
+    Read(oneshot::Sender<OwnState>),
+    /// Edits the desired tags. The reply has the edits that undo this.
+    EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
+    Log(EventLine),
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
+    SetPolicy(ChangePolicy),
+}
+
+/// A snapshot of the peer's own state.
+#[derive(Debug)]
+pub(super) struct OwnState {
+    #[cfg(feature = "cli")]
+    address: coterie_common::Address,
+    desired_tags: Tags,
+    /// The tags in the view, while the peer is a member.
+    committed_tags: Option<Tags>,
+}
+
+impl Node {
+    pub(super) fn handle_own_event(&mut self, event: OwnEvent) {
+        match event {
+            OwnEvent::Read(reply) => {
+                let own = self.core.member().and_then(|id| self.core.view().get(id));
+                let _ = reply.send(OwnState {
+                    #[cfg(feature = "cli")]
+                    address: self.options.address,
+                    desired_tags: self.options.core.tags.clone(),
+                    committed_tags: own.map(|own| own.tags.clone()),
+                });
+            }
+            OwnEvent::EditTags(edits, reply) => {
+                let _ = reply.send(self.edit_tags(edits));
+            }
+            OwnEvent::Log(line) => self.event_log.log(&line),
+            OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
+        }
+    }
+
+    /// Edits the desired tags, of which the options hold a copy. Returns the edits that undo this.
+    fn edit_tags(&mut self, edits: TagEdits) -> Result<TagEdits, Rejection> {
+        let mut tags = self.options.core.tags.clone();
+        let mut undo = TagEdits::new();
+        for (key, value) in edits {
+            let former = match value {
+                Some(value) => tags.insert(key.clone(), value),
+                None => tags.remove(&key),
+            };
+            undo.insert(key, former);
+        }
+        let bytes = tag_bytes(&tags);
+        if bytes > TAG_BYTES_MAX {
+            let detail = format!("the tags would take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes");
+            return Err(Rejection::new(RejectReason::Limit, detail));
+        }
+        self.options.core.tags.clone_from(&tags);
+        self.step(Input::SetTags(tags));
+        Ok(undo)
+    }
+}
+
+#[cfg(feature = "cli")]
+impl Handle {
+    /// Returns the address that the peer advertises now, or `None` if it has stopped.
+    pub(crate) async fn address(&self) -> Option<coterie_common::Address> {
+        self.request_own(OwnEvent::Read).await.ok().map(|state| state.address)
+    }
+
+    /// Sets which changes the peer accepts on its cluster port.
+    pub(crate) async fn set_change_policy(&self, policy: ChangePolicy) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetPolicy(policy))).await;
+    }
+}
+
+impl Handle {
+    /// Writes `line` to the event log.
+    pub(crate) async fn log(&self, line: EventLine) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::Log(line))).await;
+    }
+
+    /// Applies a change that `requester` was allowed to request, and waits for the commit.
+    ///
+    /// A rejected change is undone. After the reason `NoQuorum`, the peer keeps trying.
+    pub(crate) async fn commit_change(&self, change: MemberChange, requester: &str) -> Result<(), Rejection> {
+        let name = match change {
+            MemberChange::Draining(true) => "drain",
+            MemberChange::Draining(false) => "undo_drain",
+            MemberChange::Tags(_) => "tags",
+        };
+        self.log(EventLine::new("CHANGE_REQUEST").with("change", name).with("from", requester)).await;
+        let committed = async {
+            match change {
+                MemberChange::Draining(is_draining) => self.commit_draining(is_draining).await,
+                MemberChange::Tags(edits) => self.commit_tags(edits).await,
+            }
+        };
+        timeout(COMMIT_TIME_MAX, committed).await.unwrap_or_else(|_| {
+            let detail = format!(
+                "the change was not committed within {COMMIT_TIME_MAX:?}, and the member keeps trying; check the \
+                 seeds' quorum with `coterie status`"
+            );
+            Err(Rejection::new(RejectReason::NoQuorum, detail))
+        })
+    }
+
+    async fn commit_draining(&self, is_draining: bool) -> Result<(), Rejection> {
+        let services = self.services();
+        let rejection = |error: ServiceError| Rejection::new(RejectReason::Limit, error.to_string());
+        let mut was_draining = false;
+        let replaced =
+            services.update(|own| was_draining = std::mem::replace(&mut own.is_draining, is_draining));
+        replaced.map_err(rejection)?;
+        if let Err(error) = services.committed().await {
+            // Otherwise the change would take effect much later, such as after an upgrade.
+            let _ = services.update(|own| own.is_draining = was_draining);
+            return Err(rejection(error));
+        }
+        if services.desired().is_draining == is_draining { Ok(()) } else { Err(superseded()) }
+    }
+
+    async fn commit_tags(&self, edits: TagEdits) -> Result<(), Rejection> {
+        if edits.contains_key("") {
+            return Err(Rejection::new(RejectReason::BadRequest, "the key of a tag must not be empty"));
+        }
+        let is_edited = |tags: &Tags| edits.iter().all(|(key, value)| tags.get(key) == value.as_ref());
+        let mut events = self.subscribe();
+        let undo = self.request_own(|reply| OwnEvent::EditTags(edits.clone(), reply)).await??;
+        loop {
+            let state = self.request_own(OwnEvent::Read).await?;
+            if state.committed_tags.as_ref().is_some_and(is_edited) {
+                return Ok(());
+            }
+            if !is_edited(&state.desired_tags) {
+                return Err(superseded());
+            }
+            match events.recv().await {
+                Ok(PeerEvent::TagsRejected { tags, reason }) if is_edited(&tags) => {
+                    // Otherwise every later edit, and the next join, would include the rejected tags.
+                    let _ = self.request_own(|reply| OwnEvent::EditTags(undo, reply)).await;
+                    let detail = format!("the seeds rejected the tags: {reason}");
+                    return Err(Rejection::new(RejectReason::Limit, detail));
+                }
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return Err(stopping()),
+            }
+        }
+    }
+
+    async fn request_own<T>(
+        &self,
+        event: impl FnOnce(oneshot::Sender<T>) -> OwnEvent,
+    ) -> Result<T, Rejection> {
+        let (reply, answer) = oneshot::channel();
+        self.node_events.send(NodeEvent::Own(event(reply))).await.map_err(|_| stopping())?;
+        answer.await.map_err(|_| stopping())
+    }
+}
+
+fn superseded() -> Rejection {
+    Rejection::new(RejectReason::Superseded, "a later request has replaced this change")
+}
+
+fn stopping() -> Rejection {
+    Rejection::new(RejectReason::Ended, "the member is stopping")
+}

@@ -1,0 +1,86 @@
+//! Repeats the health check of one service, and publishes and logs the changes of its health.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use coterie_common::clock::Clock;
+use coterie_common::{Backoff, EventLine, Instant};
+use coterie_integrations::{HealthChange, HealthCheck, HealthTracker};
+
+use crate::tokio_shell::node::Handle;
+
+/// The delay after the first failed check of a starting service. It doubles up to the interval.
+const START_RETRY: Duration = Duration::from_millis(100);
+
+/// The minimum time between two `CHECK_FAILED` events of a service. A command's output may differ on every run.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The timing and the thresholds of the checks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Schedule {
+    pub(super) interval: Duration,
+    pub(super) timeout: Duration,
+    pub(super) rise: u32,
+    pub(super) fall: u32,
+}
+
+/// The check of one service.
+pub(super) struct Monitor {
+    pub(super) handle: Handle,
+    pub(super) name: String,
+    pub(super) port: u16,
+    pub(super) check: HealthCheck,
+    pub(super) schedule: Schedule,
+}
+
+impl Monitor {
+    /// Checks the service until the peer stops. Two checks of a service never overlap.
+    pub(super) async fn run(self) {
+        let Schedule { interval, timeout, rise, fall } = self.schedule;
+        let clock = Clock::start();
+        let mut health = HealthTracker::new(rise, fall);
+        let mut start_retry = Backoff::new(START_RETRY.min(interval), interval);
+        let mut logged_reason = None;
+        let mut may_log_at = Instant::START;
+        // The peer's address can change.
+        while let Some(member) = self.handle.address().await {
+            let failure = self.check.run(SocketAddr::new(member.ip(), self.port), timeout).await.err();
+            let now = clock.now();
+            let change = health.handle_result(now, failure.is_none());
+            match (change, failure) {
+                (Some(change), failure) => {
+                    self.publish(change, failure.as_deref().unwrap_or_default()).await;
+                    logged_reason = failure;
+                }
+                (None, None) => logged_reason = None,
+                (None, Some(reason)) if logged_reason.as_ref() != Some(&reason) && now >= may_log_at => {
+                    self.handle.log(self.event("CHECK_FAILED").with("reason", reason.as_str())).await;
+                    (logged_reason, may_log_at) = (Some(reason), now + FAILURE_LOG_INTERVAL);
+                }
+                (None, Some(_)) => {}
+            }
+            tokio::time::sleep(if health.is_starting() { start_retry.next_delay() } else { interval }).await;
+        }
+    }
+
+    async fn publish(&self, change: HealthChange, reason: &str) {
+        // A change of health alone exceeds no limit, so this fails only if the peer has stopped.
+        let _ = self.handle.services().update(|own| {
+            if let Some(service) = own.services.get_mut(&self.name) {
+                service.is_healthy = change == HealthChange::Healthy;
+            }
+        });
+        let line = match change {
+            HealthChange::Healthy => self.event("SERVICE_HEALTHY"),
+            HealthChange::Unhealthy { hold } => {
+                tracing::warn!("service {} is unhealthy: {reason}", self.name);
+                self.event("SERVICE_UNHEALTHY").with("reason", reason).with("hold_seconds", hold.as_secs())
+            }
+        };
+        self.handle.log(line).await;
+    }
+
+    fn event(&self, name: &'static str) -> EventLine {
+        EventLine::new(name).with("service", self.name.as_str())
+    }
+}
