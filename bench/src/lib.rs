@@ -10,6 +10,8 @@
 
 mod crowd;
 mod detect;
+#[cfg(feature = "dns")]
+mod discovery;
 mod election;
 mod failover;
 mod fault;
@@ -81,6 +83,18 @@ enum Benchmark {
     /// Campaign until killed; used by the election benchmark
     #[command(hide = true)]
     Candidate(election::candidate::CandidateArgs),
+    /// Measure how long clients keep finding a killed backend
+    ///
+    /// Runs backends as the children of peers, and sends steady requests through tower's balancer. Kills one backend in
+    /// each round, and measures the time until DNS and the balancer drop it, and the requests that fail. Also runs the
+    /// detect benchmark, and compares the cost of a DNS answer for 1,000 instances with that for 20.
+    #[cfg(feature = "dns")]
+    #[command(after_help = "Example:\n  coterie bench discovery --cases service --rounds 50")]
+    Discovery(discovery::DiscoveryArgs),
+    /// Answer requests until killed; used by the discovery benchmark
+    #[cfg(feature = "dns")]
+    #[command(hide = true)]
+    Backend(discovery::backend::BackendArgs),
     /// Count false suspicions while many peers are starved of CPU
     ///
     /// Starts 3 seeds and many peers as separate processes, lets them idle, then overloads every core and kills one
@@ -171,6 +185,10 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Benchmark::Failover(args) => failover::run(&args),
         Benchmark::Election(args) => election::run(&args),
         Benchmark::Candidate(args) => election::candidate::run(&args),
+        #[cfg(feature = "dns")]
+        Benchmark::Discovery(args) => discovery::run(&args),
+        #[cfg(feature = "dns")]
+        Benchmark::Backend(args) => discovery::backend::run(&args),
         Benchmark::Crowd(args) => crowd::run(&args),
         Benchmark::Form(args) => form::run(&args),
         Benchmark::Hold(args) => held_process::hold(&args),

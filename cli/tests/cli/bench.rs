@@ -44,6 +44,31 @@ fn election_times_every_takeover() {
     }
 }
 
+#[cfg(feature = "dns")]
+#[test]
+fn discovery_times_every_kill() {
+    let text = text_results(&["discovery", "--rounds", "2", "--json"]);
+    let document: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(document["complete"], true, "{text}");
+    let results = document["results"].as_array().unwrap();
+    for case in ["service", "peer"] {
+        for client in ["dns", "balancer"] {
+            let name = format!("{case} {client}");
+            assert_eq!(number(results, &name, "count"), 2.0);
+            let ratio = number(results, &name, "median_ms") / number(results, "detect", "median_ms");
+            assert!(
+                (number(results, &format!("{case} in detects"), client) / ratio - 1.0).abs() < 1e-3,
+                "{text}"
+            );
+        }
+        let failed = |key| number(results, &format!("{case} failed requests"), key);
+        assert_eq!(failed("total"), 2.0 * failed("mean"));
+    }
+    let records = |name| ["large_records", "small_records"].map(|key| number(results, name, key));
+    assert_eq!(records("udp answer")[0], records("udp answer")[1]);
+    assert_eq!(records("tcp answer"), [1_000.0, 20.0]);
+}
+
 #[test]
 fn missing_serf_and_etcd_are_reported() {
     for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {

@@ -1,0 +1,36 @@
+//! The hidden `coterie bench backend`, which is the service of the discovery benchmark, and its client.
+//!
+//! A request is a connection and one byte. The answer is the backend's process ID.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener};
+
+use clap::Args;
+use coterie_common::net::Failure;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Command-line options of the hidden `coterie bench backend`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct BackendArgs {
+    /// Address to listen on
+    address: SocketAddr,
+}
+
+/// Answers requests, one at a time, until it is killed.
+pub(crate) fn run(args: &BackendArgs) -> Result<(), Failure> {
+    for stream in TcpListener::bind(args.address)?.incoming() {
+        // A health check closes its connection without a request.
+        let _ = stream.and_then(|mut stream| {
+            stream.read_exact(&mut [0])?;
+            stream.write_all(&std::process::id().to_be_bytes())
+        });
+    }
+    Ok(())
+}
+
+/// Sends one request, and returns the backend's process ID.
+pub(super) async fn request(address: SocketAddr) -> io::Result<i32> {
+    let mut stream = tokio::net::TcpStream::connect(address).await?;
+    stream.write_u8(0).await?;
+    stream.read_i32().await
+}
