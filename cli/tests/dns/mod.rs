@@ -4,7 +4,7 @@ mod dig;
 mod haproxy;
 mod limits;
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 
 use coterie_common::Role;
 use coterie_common::net::tcp;
@@ -147,10 +147,23 @@ fn node_that_waits_to_start_answers_servfail() {
     }
     let files = tempfile::tempdir().unwrap();
     let stderr = files.path().join("stderr");
-    std::fs::write(files.path().join("seeds.csv"), format!("{},5001\n", crate::common::unique_ip())).unwrap();
-    // This host does not have the address, so the peer waits for it.
+    // An outbound connection holds the peer's port, so the peer waits for it.
+    let listener = TcpListener::bind((crate::common::unique_ip(), 0)).unwrap();
+    let seed = listener.local_addr().unwrap();
+    let connection = TcpStream::connect(seed).unwrap();
+    let held = connection.local_addr().unwrap();
+    std::fs::write(files.path().join("seeds.csv"), format!("{},{}\n", seed.ip(), seed.port())).unwrap();
     let mut peer = command();
-    peer.args(["peer", "192.0.2.1", "6001", "--config", "seeds.csv", "--dns", "0"]).env("RUST_LOG", "info");
+    peer.args([
+        "peer",
+        &held.ip().to_string(),
+        &held.port().to_string(),
+        "--config",
+        "seeds.csv",
+        "--dns",
+        "0",
+    ]);
+    peer.env("RUST_LOG", "info");
     peer.current_dir(files.path()).stderr(std::fs::File::create(&stderr).unwrap());
     let mut peer = coterie_local_cluster::NodeProcess::spawn(&mut peer).unwrap();
     let mut at = None;
@@ -161,8 +174,10 @@ fn node_that_waits_to_start_answers_servfail() {
         at.is_some()
     });
     assert_dig(at.unwrap(), "web.service.coterie", &["SERVFAIL"]);
+    wait_until("the peer to report its wait", || {
+        std::fs::read_to_string(&stderr).unwrap().contains("cannot listen")
+    });
     assert!(peer.is_alive());
-    peer.kill();
 }
 
 #[test]
