@@ -45,11 +45,7 @@ pub struct Decoded {
 pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     match payload.first() {
         None => Err(CodecError::Empty),
-        Some(b'{') => {
-            let message = json::decode(payload)?;
-            let wire = if let Some(Message::Versions(_)) = message { Wire::Native } else { Wire::Json };
-            Ok(Decoded { wire, message })
-        }
+        Some(b'{') => Ok(json::decode(payload)?),
         Some(&VERSION) => Ok(Decoded { wire: Wire::Native, message: Some(from_bytes(&payload[1..])?) }),
         Some(&other) => Err(CodecError::Version(other)),
     }
@@ -60,10 +56,7 @@ pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
 /// The result is empty if `wire` is JSON and the message has no JSON form.
 pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
     let mut out = BytesMut::new();
-    let put_frame = |payload: Vec<u8>| {
-        out.put_u32(payload.len() as u32);
-        out.put_slice(&payload);
-    };
+    let put_frame = |payload: Vec<u8>| put_frame(&mut out, &payload);
     match (wire, message) {
         (Wire::Native, Message::Versions(build)) => {
             json::encode_versions(build).into_iter().for_each(put_frame);
@@ -78,4 +71,16 @@ pub fn encode(message: &Message, wire: Wire, me: Address) -> Bytes {
         (Wire::Json, _) => json::encode(message, me).into_iter().for_each(put_frame),
     }
     out.freeze()
+}
+
+/// Like [`encode`], for a JSON session whose client has announced the extension.
+pub fn encode_extended(message: &Message, me: Address) -> Bytes {
+    let mut out = BytesMut::new();
+    json::extension::encode(message, me).iter().for_each(|payload| put_frame(&mut out, payload));
+    out.freeze()
+}
+
+fn put_frame(out: &mut BytesMut, payload: &[u8]) {
+    out.put_u32(payload.len() as u32);
+    out.put_slice(payload);
 }

@@ -2,10 +2,11 @@
 //!
 //! Existing clients depend on the field names, so they never change. Added fields are optional in both directions.
 //! Unknown fields and unknown `type`s are ignored. Messages that have no JSON form, such as whole views, exchanges of
-//! recent gossip and messages between seeds, are not sent to JSON clients.
+//! recent gossip and messages between seeds, are not sent to JSON clients. A client that announces the extension gets more.
 
 mod decode;
 mod encode;
+pub(crate) mod extension;
 
 use serde::{Deserialize, Serialize};
 

@@ -46,6 +46,11 @@ impl OwnRequest {
         OwnRequest { proof: Proof::new(key, &signed_bytes(&action)), action }
     }
 
+    /// Creates a request that a JSON client has signed.
+    pub(crate) fn with_proof(action: OwnAction, proof: Proof) -> Self {
+        OwnRequest { action, proof }
+    }
+
     /// Returns the requesting member.
     pub fn member(&self) -> MemberId {
         match &self.action {

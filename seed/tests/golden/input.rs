@@ -65,6 +65,7 @@ impl Player {
             "broadcast" => {
                 SessionMessage::Broadcast { via: rest.at(0).to_owned(), content: rest.from(1).text().into() }
             }
+            "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
             "progress" => SessionMessage::ProgressRequest,

@@ -87,6 +87,7 @@ pub(super) struct PingAnswer {
 pub(super) struct Detector {
     interval: Duration,
     misses_allowed: u32,
+    /// The protocol whose rules apply. A JSON member that has announced short timeouts counts as native.
     wire: Wire,
     role: PingRole,
     last_frame_at: Instant,
@@ -133,6 +134,17 @@ impl Detector {
             hello_sent_at: None,
             round_trips: RoundTrips::new(wire, misses_allowed),
         }
+    }
+
+    /// Returns whether the rules of a native link apply.
+    pub(super) fn has_short_timeouts(&self) -> bool {
+        self.wire == Wire::Native
+    }
+
+    /// Applies the rules of a native link from now on.
+    pub(super) fn shorten_timeouts(&mut self) {
+        self.wire = Wire::Native;
+        self.round_trips = RoundTrips::new(Wire::Native, self.misses_allowed);
     }
 
     /// Checks that the ping count matches the outstanding ping and that both limits hold.

@@ -13,7 +13,7 @@ use super::ping_schedule::early_ping;
 use super::round_trips::Bounds;
 use crate::core::Counter;
 use crate::core::context::Context;
-use crate::core::overlay::{Linked, Overlay};
+use crate::core::overlay::{Link, Linked, Overlay};
 
 /// A timeout is at least this multiple of the peer's own scheduling delay, which is part of every round trip.
 const LATENESS_FACTOR: u32 = 4;
@@ -107,6 +107,17 @@ impl LinkMonitor {
         }
     }
 
+    /// Gives a JSON link the timeouts of a native one. Its handshake has no answer, so a ping takes the first round-trip
+    /// sample. Without one, the timeouts would stay at their maximum while the link is busy.
+    pub(super) fn shorten_timeouts(&mut self, cx: &mut Context, link: &Link) {
+        let detector = self.detector(link.id);
+        if !detector.has_short_timeouts() {
+            detector.shorten_timeouts();
+            let nonce = detector.send_untracked_ping(cx.now);
+            cx.send(link.connection, Message::Ping { nonce });
+        }
+    }
+
     /// Removes the detector of a closed link.
     pub(super) fn end(&mut self, id: MemberId) {
         let detector = self.detectors.remove(&id);
@@ -159,8 +170,8 @@ impl LinkMonitor {
         }
     }
 
-    /// Pings idle links, and returns the neighbours to suspect with their causes. A JSON member in `busy` is exempt,
-    /// because it answers nothing while it probes a suspect for this peer.
+    /// Pings idle links, and returns the neighbours to suspect with their causes. A JSON member in `busy` is exempt
+    /// unless it has short timeouts, because it may answer nothing while it probes a suspect for this peer.
     #[must_use]
     pub(super) fn poll_silent(
         &mut self,
@@ -180,7 +191,7 @@ impl LinkMonitor {
         let mut suspects = Vec::new();
         for link in overlay.links() {
             let detector = self.detector(link.id);
-            if link.wire == Wire::Json && busy.contains(&link.id.address) {
+            if !detector.has_short_timeouts() && busy.contains(&link.id.address) {
                 detector.discard_misses(cx.now);
             }
             if suspects_own_isolation && detector.is_exhausted() {

@@ -113,6 +113,11 @@ impl FailureDetection {
         self.links.record_hello(cx, linked);
     }
 
+    /// Monitors a JSON neighbour like a native one, because it has promised to answer pings at once.
+    pub(crate) fn shorten_timeouts(&mut self, cx: &mut Context, link: &Link) {
+        self.links.shorten_timeouts(cx, link);
+    }
+
     /// Handles the loss of a link's last connection.
     pub(crate) fn handle_link_broken(&mut self, now: Instant, id: MemberId) {
         self.links.end(id);

@@ -43,6 +43,8 @@ pub(crate) struct ReleasedHello {
     pub(crate) linked: Option<Linked>,
     /// The rumors buffered during the wait, in order. The caller must handle them now.
     pub(crate) rumors: Vec<Rumor>,
+    /// Whether a JSON member announced the extension during the wait.
+    pub(crate) is_extended: bool,
 }
 
 impl Overlay {
@@ -286,6 +288,11 @@ impl Overlay {
         }
     }
 
+    /// Remembers that the sender of a held `HELLO` announced the JSON extension. Does nothing on other connections.
+    pub(crate) fn hold_json_extension(&mut self, connection: ConnectionId) {
+        self.pending_hellos.mark_extended(connection);
+    }
+
     /// Returns the connections whose `HELLO` came from a peer not yet in the view and is due to be checked again.
     pub(crate) fn poll_hello_rechecks(&mut self, now: Instant, members: &Membership) -> Vec<ConnectionId> {
         self.pending_hellos.poll_rechecks(now, (members.cluster(), members.view().epoch, members.id()))
@@ -305,9 +312,9 @@ impl Overlay {
         let until = held.until();
         match check_hello(members, hello, cx.me) {
             HelloVerdict::Accept(hello) if members.id().is_some() => {
-                let HeldHello { rumors, .. } = self.pending_hellos.remove(connection)?;
+                let HeldHello { rumors, is_extended, .. } = self.pending_hellos.remove(connection)?;
                 let linked = self.accept(cx, members, connection, hello);
-                Some(ReleasedHello { linked, rumors })
+                Some(ReleasedHello { linked, rumors, is_extended })
             }
             // Keep waiting for the view, or for this peer's own admission.
             HelloVerdict::Accept(_) | HelloVerdict::Hold if cx.now < until => None,

@@ -66,6 +66,7 @@ impl Peer {
                     &CloseReason::Protocol("this is a peer, not a seed".to_owned()),
                 );
             }
+            Message::Versions(_) if wire == Wire::Json => self.handle_json_extension(connection),
             // Every message on a link is of the first version, so the negotiated version need not be kept.
             Message::Versions(build) => {
                 if let Err(reason) = VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions)
@@ -73,6 +74,14 @@ impl Peer {
                     self.reject_connection(connection, &CloseReason::Rejected(reason));
                 }
             }
+        }
+    }
+
+    /// Handles a JSON member's announcement of the extension. On a link, it asks for the timeouts of a native member.
+    fn handle_json_extension(&mut self, connection: ConnectionId) {
+        match self.overlay.link_on(connection) {
+            Some(link) => self.failure.shorten_timeouts(&mut self.cx, link),
+            None => self.overlay.hold_json_extension(connection),
         }
     }
 
@@ -207,6 +216,9 @@ impl Peer {
         for connection in self.overlay.poll_hello_rechecks(self.cx.now, &self.membership) {
             if let Some(released) = self.overlay.recheck_hello(&mut self.cx, &self.membership, connection) {
                 self.handle_linked(released.linked);
+                if released.is_extended {
+                    self.handle_json_extension(connection);
+                }
                 // If the handshake was rejected, these rumors have no link and count as out of place.
                 for rumor in released.rumors {
                     self.handle_link_message(Channel::Connection(connection), LinkMessage::Gossip(rumor));

@@ -21,12 +21,13 @@ use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::message::{
     Cause, Lease, MeshMessage, Revoked, SeedId, SessionMessage, Subject, VoteReply,
 };
-use coterie_common::{Address, Incarnation, MemberId, RejectReason, Rejection, Wire};
+use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
 
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::leader::Suspicion;
+use crate::core::sessions::JSON_EXTENSION;
 
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
 /// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
@@ -42,11 +43,10 @@ impl Seed {
 
     /// Sends a lease message in response to a ping, if leases are enabled. It contains a grant if this seed may give
     /// one.
-    pub(super) fn send_lease(&mut self, to: SessionId, wire: Wire, nonce: u64) {
-        if wire != Wire::Native {
+    pub(super) fn send_lease(&mut self, to: SessionId, nonce: u64) {
+        if !self.sessions.record_lease_request(to, nonce) {
             return;
         }
-        self.sessions.set_ungranted_ping(to, Some(nonce));
         if !self.grant_for_last_ping(to) && !self.lease().is_zero() {
             self.emit_lease(to, nonce, None);
         }
@@ -61,7 +61,9 @@ impl Seed {
             return false;
         };
         let may_grant = !time.is_zero() && self.registry.is_voter(self.leadership.me());
-        let is_granted = may_grant && self.can_hold_lease(member) && self.try_grant(member, time);
+        let is_granted = may_grant
+            && self.registry.member(member).is_some_and(|member| self.can_grant_to(member))
+            && self.try_grant(member, time);
         if is_granted {
             self.sessions.set_ungranted_ping(to, None);
             // The cluster version decides whether the grant outlasts the session, and may have risen since the ping.
@@ -96,10 +98,14 @@ impl Seed {
         self.cx.emit(Effect::Grant { to, lease });
     }
 
-    /// Returns whether this process has granted a lease to every member that can hold one. True without leases.
+    /// Returns whether this process has granted a lease to every member that may want one. True without leases.
     pub(super) fn has_granted_to_all(&self) -> bool {
-        let mut native = self.registry.members().filter(|member| member.wire == Wire::Native);
-        self.lease().is_zero() || native.all(|member| self.voter.has_ever_granted(member.id))
+        let is_served = |member: &Member| {
+            !self.can_grant_to(member)
+                || self.voter.has_ever_granted(member.id)
+                || self.sessions.declines_lease(member.id)
+        };
+        self.lease().is_zero() || self.registry.members().all(|member| is_served(member))
     }
 
     /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
@@ -107,10 +113,23 @@ impl Seed {
         self.registry.lease().max(self.cx.config.lease)
     }
 
-    /// Returns whether seeds can grant leases to `member`. The JSON protocol has no leases.
+    /// Returns whether seeds can grant leases to `member`.
+    ///
+    /// A JSON member needs a run ID, and a cluster version that excludes older seeds. After a restart or a change of
+    /// voters, such a seed would vote for its removal without waiting for earlier grants to end.
+    fn can_grant_to(&self, member: &Member) -> bool {
+        match member.wire {
+            Wire::Native => true,
+            Wire::Json => member.life != RunId::NONE && self.registry.version() >= JSON_EXTENSION,
+        }
+    }
+
+    /// Returns whether `member` may have got a lease from any seed. The log does not say which JSON members ask for one.
     fn can_hold_lease(&self, member: MemberId) -> bool {
-        let is_native = self.registry.member(member).is_some_and(|member| member.wire == Wire::Native);
-        is_native && !self.longest_lease().is_zero()
+        // A restarted seed that is not ready may have granted under an upgrade that it has not applied again yet.
+        let can_hold =
+            |member: &Member| self.can_grant_to(member) || (member.life != RunId::NONE && !self.is_ready());
+        !self.longest_lease().is_zero() && self.registry.member(member).is_some_and(can_hold)
     }
 
     /// Returns whether `member` may still hold a grant from this seed.

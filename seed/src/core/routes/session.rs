@@ -10,8 +10,8 @@ use coterie_common::message::{
     Registration, SessionMessage,
 };
 use coterie_common::{
-    Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Wire,
-    tag_bytes,
+    Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
+    Wire, tag_bytes,
 };
 
 use crate::core::Counter;
@@ -32,10 +32,10 @@ impl Seed {
                 self.sessions.handle_ping(&mut self.cx, &self.registry, &self.presence, id, leads);
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
-                self.send_lease(id, wire, nonce);
+                self.send_lease(id, nonce);
             }
             Message::Pong { .. } => {}
-            Message::Versions(build) => self.handle_versions(id, build),
+            Message::Versions(build) => self.handle_versions(id, wire, build),
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
             Message::Session(message) => self.handle_session_message(id, message),
             Message::ConfirmedRequest(dead) => {
@@ -93,6 +93,14 @@ impl Seed {
     }
 
     fn handle_session_message(&mut self, id: SessionId, message: SessionMessage) {
+        let has_basic_form = matches!(
+            message,
+            SessionMessage::Register(_) | SessionMessage::ListRequest { .. } | SessionMessage::Report(_)
+        );
+        if self.sessions.is_basic(id) && !has_basic_form {
+            // A seed without the extension ignores these types, and so does one that has not accepted it.
+            return;
+        }
         if message.version() > self.sessions.version(id) {
             let reason = format!("sent a message of version {}, which was not negotiated", message.version());
             return self.sessions.close(&mut self.cx, id, CloseReason::Protocol(reason));
@@ -128,6 +136,7 @@ impl Seed {
             SessionMessage::OverlayRequest => self.handle_overlay_request(id),
             SessionMessage::ProgressRequest => self.handle_progress_request(id),
             SessionMessage::PastRequest => self.handle_past_request(id),
+            SessionMessage::SilenceMax(_) if self.sessions.shorten_timeouts(id) => {}
             SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
             SessionMessage::Upgrade(target) => self.handle_upgrade(id, target),
             SessionMessage::ViewDigest(digest) => self.sessions.set_digest(id, digest),
@@ -221,6 +230,13 @@ impl Seed {
             let dead = report.dead;
             let rejection = too_many_votes(&report);
             return self.sessions.send(&mut self.cx, id, SessionMessage::Rejected { dead, rejection });
+        }
+        // A report in the JSON extension has no time.
+        if report.timestamp == Timestamp::default()
+            && report.suspected.is_none()
+            && !self.sessions.is_basic(id)
+        {
+            report.timestamp = self.cx.wall_time(self.cx.now);
         }
         // A JSON client knows only addresses, so it means the current member at this address.
         if report.dead.incarnation == Incarnation::NONE

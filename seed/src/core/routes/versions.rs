@@ -4,17 +4,23 @@
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
 use coterie_common::message::{Answer, CloseReason, ForwardedRequest, SessionMessage};
-use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange};
+use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
 use crate::core::entry::Body;
 use crate::core::forwarding::Caller;
 use crate::core::request::RequestId;
+use crate::core::sessions::JSON_EXTENSION;
 
 impl Seed {
     /// Handles a client's statement of its versions. Closes the session if the two ends share no version.
-    pub(super) fn handle_versions(&mut self, id: SessionId, build: Build) {
+    ///
+    /// A JSON client announces the extension this way. If either end lacks it, the session stays basic.
+    pub(super) fn handle_versions(&mut self, id: SessionId, wire: Wire, build: Build) {
+        if wire == Wire::Json && self.cx.config.max_version.min(build.versions.max) < JSON_EXTENSION {
+            return;
+        }
         match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
             Ok(version) => self.sessions.set_version(&mut self.cx, id, version, build),
             Err(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason)),

@@ -36,6 +36,7 @@ pub(crate) use reads::Query;
 use reads::Reads;
 use recent_changes::RecentChanges;
 use rosters::RosterCache;
+pub(crate) use session::JSON_EXTENSION;
 use session::Session;
 use silence::{Silence, silence_max};
 
@@ -118,6 +119,18 @@ impl Sessions {
     /// Whether session `id` is still open.
     pub(crate) fn contains(&self, id: SessionId) -> bool {
         self.all.contains_key(&id)
+    }
+
+    /// Returns whether session `id` uses the JSON protocol without its extension.
+    pub(crate) fn is_basic(&self, id: SessionId) -> bool {
+        self.all.get(&id).is_some_and(Session::is_basic)
+    }
+
+    /// Applies the silence timeout to a JSON session, at its request. Returns false for a native one.
+    pub(crate) fn shorten_timeouts(&mut self, id: SessionId) -> bool {
+        let session = self.session(id);
+        session.has_short_timeouts = session.wire == Wire::Json;
+        session.has_short_timeouts
     }
 
     /// Returns the member that a session is bound to. An observer or an unidentified client has none.
@@ -248,6 +261,20 @@ impl Sessions {
     }
 
     // ---- pings that wait for a lease ----
+
+    /// Records a ping and returns whether it asks for a lease. A JSON client asks by a nonce on an extended session.
+    pub(crate) fn record_lease_request(&mut self, id: SessionId, nonce: u64) -> bool {
+        let session = self.session(id);
+        session.declines_lease = session.is_basic() || (session.wire == Wire::Json && nonce == 0);
+        session.ungranted_ping = (!session.declines_lease).then_some(nonce);
+        !session.declines_lease
+    }
+
+    /// Returns whether a session of `member` shows that it wants no lease.
+    pub(crate) fn declines_lease(&self, member: MemberId) -> bool {
+        let mut sessions = self.by_member.of(member).filter_map(|id| self.all.get(&id));
+        sessions.any(|session| session.is_basic() || session.declines_lease)
+    }
 
     /// Records the nonce of a ping that has no grant yet, or `None` once it has one.
     pub(crate) fn set_ungranted_ping(&mut self, id: SessionId, nonce: Option<u64>) {
@@ -390,10 +417,11 @@ impl Sessions {
         self.by_member.of(member).filter_map(|id| Some(self.all.get(&id)?.last_frame_at)).max()
     }
 
-    /// Records the result of probing a quiet JSON member.
+    /// Records the result of probing a quiet JSON member. A session with short timeouts ends by silence instead.
     pub(crate) fn record_json_probe(&mut self, member: MemberId, is_gone: bool) {
         for id in self.of(member) {
-            self.session(id).seems_gone = is_gone;
+            let session = self.session(id);
+            session.seems_gone = is_gone && !session.pings();
         }
     }
 
@@ -407,7 +435,7 @@ impl Sessions {
         self.rosters.verify(registry);
         let mut expected = MemberIndex::default();
         for (id, session) in &self.all {
-            let is_pinged = session.wire == Wire::Native || session.ping_every.is_zero();
+            let is_pinged = !session.is_basic() || session.ping_every.is_zero();
             assert!(is_pinged, "JSON session {id:?} has a ping interval of {:?}", session.ping_every);
             assert!(
                 !session.in_flight || session.sent_epoch.is_some(),

@@ -34,7 +34,7 @@ impl Sessions {
     }
 
     /// Rebuilds the recent changes after a snapshot has replaced the view. A session that missed more changes than the
-    /// registry retains gets the whole view, except a JSON session (see `send_json_difference`).
+    /// registry retains gets the whole view, except a basic JSON session (see `send_json_difference`).
     pub(crate) fn reset_changes(&mut self, registry: &Registry) {
         self.recent = RecentChanges::from_registry(registry);
     }
@@ -46,8 +46,7 @@ impl Sessions {
         let epoch = registry.epoch();
         let can_wait = |session: &Session| session.sent_epoch >= Some(self.recent.urgent());
         let waits_for_pings = !pings::interval(self.by_member.len()).is_zero();
-        let is_deferred =
-            |session: &Session| waits_for_pings && session.wire == Wire::Native && can_wait(session);
+        let is_deferred = |session: &Session| waits_for_pings && session.pings() && can_wait(session);
         let is_behind = |session: &Session| {
             !session.in_flight && session.sent_epoch.is_some_and(|sent| sent < epoch) && !is_deferred(session)
         };
@@ -153,7 +152,7 @@ impl Sessions {
         // Count only members. Otherwise non-members could lengthen every member's ping interval.
         let every = pings::interval(self.by_member.len());
         let session = self.session(id);
-        if session.wire == Wire::Json {
+        if session.is_basic() {
             return;
         }
         if std::mem::replace(&mut session.leads, leads) != leads {
@@ -208,10 +207,10 @@ impl Sessions {
     ) {
         let session = self.session(id);
         // A JSON client names itself in its request. A native peer is identified by its session.
-        let wire = session.wire;
+        let is_peer_list = session.wire == Wire::Json;
         let requester = requester.or(session.member.map(|member| member.address));
         self.push_to(cx, registry, presence, &[id]);
-        let mut roster = self.rosters.get(cx, registry, presence, wire);
+        let mut roster = self.rosters.get(cx, registry, presence, is_peer_list);
         if requester.is_some_and(|requester| registry.at(requester).is_some()) {
             let mut others = roster.into_inner();
             others.members.retain(|(member, _)| Some(member.id.address) != requester);
@@ -231,9 +230,10 @@ impl Sessions {
     ) {
         let session = self.session(id);
         session.sent_epoch = Some(registry.epoch());
-        let wire = session.wire;
+        let is_peer_list = session.is_basic();
         let ended = registry.ended().copied().collect();
-        let whole = SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, wire), ended };
+        let whole =
+            SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, is_peer_list), ended };
         self.send_whole_catalog(cx, registry, id);
         self.send(cx, id, whole);
         self.send_leaders(cx, id);
@@ -289,8 +289,8 @@ impl Sessions {
             session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
             "an admission must not overtake the removal of the previous member"
         );
-        let wire = session.wire;
-        let roster = self.rosters.get(cx, registry, presence, wire);
+        let is_peer_list = session.is_basic();
+        let roster = self.rosters.get(cx, registry, presence, is_peer_list);
         self.bind(id, member);
         self.session(id).sent_epoch = Some(roster.epoch);
         let admission = Registration::Admitted { incarnation: member.incarnation, roster };
@@ -348,11 +348,11 @@ impl Sessions {
         }
     }
 
-    /// Sends the voters to a native peer if they have changed since this session last got them.
+    /// Sends the voters to a peer if they have changed since this session last got them.
     fn send_voters(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let since = registry.voters_changed_at();
         let session = self.session(id);
-        if session.wire != Wire::Native || session.voters_sent_at >= since {
+        if session.is_basic() || session.voters_sent_at >= since {
             return;
         }
         session.voters_sent_at = since;
@@ -365,11 +365,11 @@ impl Sessions {
 
     // ---- JSON clients ----
 
-    /// Sends JSON sessions the difference after a snapshot, because the JSON protocol has no message for a whole view.
+    /// Sends basic JSON sessions the difference after a snapshot, because they have no message for a whole view.
     pub(crate) fn send_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
         let epoch = registry.epoch();
         let mut sent: Vec<(SessionId, Epoch)> = Vec::new();
-        for (id, session) in self.all.iter_mut().filter(|(_, session)| session.wire == Wire::Json) {
+        for (id, session) in self.all.iter_mut().filter(|(_, session)| session.is_basic()) {
             if let Some(previous) = session.sent_epoch {
                 session.sent_epoch = Some(epoch);
                 sent.push((*id, previous));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::JSON_PEER_LIST_MAX;
 use coterie_common::message::{Roster, SharedRoster};
-use coterie_common::{Instant, Member, Wire};
+use coterie_common::{Instant, Member};
 use rand::seq::SliceRandom;
 
 use crate::core::context::Context;
@@ -25,17 +25,17 @@ pub(super) struct RosterCache {
 }
 
 impl RosterCache {
-    /// Returns a roster of all members. A JSON client gets a random sample of at most `JSON_PEER_LIST_MAX`.
+    /// Returns a roster of all members. For a `peer_list`, it is a random sample of at most `JSON_PEER_LIST_MAX`.
     pub(super) fn get(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
         presence: &Presence,
-        wire: Wire,
+        is_peer_list: bool,
     ) -> SharedRoster {
         let with_degree = |m: &Arc<Member>| (Arc::clone(m), presence.degree(m.id.address));
         let members = registry.members().map(with_degree);
-        if wire == Wire::Json && members.len() > JSON_PEER_LIST_MAX {
+        if is_peer_list && members.len() > JSON_PEER_LIST_MAX {
             let mut members: Vec<_> = members.collect();
             let (sample, _) = members.partial_shuffle(&mut cx.rng, JSON_PEER_LIST_MAX);
             return Roster { epoch: registry.epoch(), members: sample.to_vec() }.into();

@@ -7,6 +7,10 @@ use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire
 
 use super::rate::RateLimiter;
 
+/// The first version that has the extension of the JSON protocol. Every seed of a cluster at this version honours its
+/// grants to JSON members.
+pub(crate) const JSON_EXTENSION: Version = Version::FOURTH;
+
 /// A connection from a peer or an observer.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
@@ -38,6 +42,10 @@ pub(super) struct Session {
     pub(super) ping_every: Duration,
     /// The nonce of the last ping, if no lease has been granted for it yet.
     pub(super) ungranted_ping: Option<u64>,
+    /// Whether the other end is a JSON client whose last ping asked for no lease.
+    pub(super) declines_lease: bool,
+    /// Whether the other end is a JSON client that has asked for the silence timeout of a native one.
+    pub(super) has_short_timeouts: bool,
     /// The last value of `SessionMessage::Leads` that was sent.
     pub(super) leads: bool,
     /// The time at which a quiet JSON member was last probed.
@@ -81,12 +89,25 @@ impl Session {
             last_frame_at: now,
             ping_every: Duration::ZERO,
             ungranted_ping: None,
+            declines_lease: false,
+            has_short_timeouts: false,
             leads: false,
             probed_at: now,
             seems_gone: false,
             health_score: LocalHealth::HEALTHY,
             rates: Rates::default(),
         }
+    }
+
+    /// Returns whether the other end uses the JSON protocol without its extension. Such a client understands only
+    /// member lists and deaths.
+    pub(super) fn is_basic(&self) -> bool {
+        self.wire == Wire::Json && self.version < JSON_EXTENSION
+    }
+
+    /// Returns whether a member at the other end pings when it is idle, so that silence ends the session.
+    pub(super) fn pings(&self) -> bool {
+        self.wire == Wire::Native || self.has_short_timeouts
     }
 
     /// Returns the session's silence timeout: `usual`, or three ping intervals if that is longer.

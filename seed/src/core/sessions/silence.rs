@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::limits::{JSON_PROBE_EVERY, SESSION_SILENCE_MAX};
-use coterie_common::{Instant, MemberId, Wire};
+use coterie_common::{Instant, MemberId};
 
 use super::session::Session;
 use crate::core::context::Context;
@@ -32,25 +32,23 @@ impl Silence<'_> {
         }
     }
 
-    /// Returns the number of quiet sessions of native members, and the number of all their sessions. A session is quiet
-    /// after half its timeout, when a ping is overdue.
+    /// Returns the number of quiet sessions of members that ping, and the number of all their sessions. A session is
+    /// quiet after half its timeout, when a ping is overdue.
     pub(crate) fn quiet(&self, cx: &Context) -> (usize, usize) {
         let silence = silence_max(cx);
-        let peers = || self.0.values().filter(|s| s.wire == Wire::Native && s.member.is_some());
+        let peers = || self.0.values().filter(|s| s.pings() && s.member.is_some());
         (
             peers().filter(|s| cx.now.since(s.last_frame_at) >= s.silence_timeout(silence) / 2).count(),
             peers().count(),
         )
     }
 
-    /// Returns the sessions of native members that have timed out. Only those send pings when idle. Observers just
-    /// listen, and JSON members are probed.
+    /// Returns the members' sessions that have timed out. Observers just listen, and JSON members without short
+    /// timeouts are probed.
     pub(crate) fn timed_out(&self, cx: &Context) -> Vec<SessionId> {
         let silence = silence_max(cx);
         let is_silent = |s: &Session| {
-            s.wire == Wire::Native
-                && s.member.is_some()
-                && cx.now >= s.last_frame_at + s.silence_timeout(silence)
+            s.pings() && s.member.is_some() && cx.now >= s.last_frame_at + s.silence_timeout(silence)
         };
         self.0.iter().filter(|(_, s)| is_silent(s)).map(|(id, _)| *id).collect()
     }
@@ -59,7 +57,7 @@ impl Silence<'_> {
     /// so the seed probes their listening port.
     pub(crate) fn poll_quiet_json_members(&mut self, now: Instant) -> Vec<MemberId> {
         let is_quiet = |s: &Session| {
-            s.wire == Wire::Json
+            !s.pings()
                 && now.since(s.last_frame_at) >= JSON_PROBE_EVERY.get()
                 && now.since(s.probed_at) >= JSON_PROBE_EVERY.get()
         };

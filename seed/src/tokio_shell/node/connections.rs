@@ -70,6 +70,8 @@ pub(super) struct OpenConnection {
     pub(super) build: Option<Build>,
     /// Whether the other end has sent its reason for closing the connection.
     pub(super) has_close_reason: bool,
+    /// Whether this is a JSON session that uses the extension.
+    pub(super) is_extended: bool,
 }
 
 /// A seed's open connections, and the queues of their events.
@@ -150,6 +152,7 @@ impl Connections {
                 was_authorized: false,
                 build: None,
                 has_close_reason: false,
+                is_extended: false,
             },
         );
         self.last

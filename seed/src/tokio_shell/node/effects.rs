@@ -49,12 +49,20 @@ impl Node {
     }
 
     pub(super) fn send(&mut self, id: u64, message: &Message) {
-        let Some(connection) = self.connections.get(id) else { return };
+        let Some(connection) = self.connections.get_mut(id) else { return };
         let wire = match connection.kind {
             ConnectionKind::Session(wire) => wire,
             ConnectionKind::New | ConnectionKind::MeshOut(_) | ConnectionKind::MeshIn(_) => Wire::Native,
         };
-        if connection.outbox.send_message(message, wire, self.options.address).is_err() {
+        // The core states its versions on a JSON session only if it accepts the extension.
+        connection.is_extended |= wire == Wire::Json && matches!(message, Message::Versions(_));
+        let me = self.options.address;
+        let sent = if connection.is_extended {
+            connection.outbox.send(codec::encode_extended(message, me), message.is_urgent())
+        } else {
+            connection.outbox.send_message(message, wire, me)
+        };
+        if sent.is_err() {
             self.cut_off(id);
         }
     }
@@ -62,12 +70,20 @@ impl Node {
     /// Sends a message to many sessions, encoding it once per wire format. Each connection reports when it has written
     /// the message.
     fn push(&mut self, to: Vec<SessionId>, message: &Message) {
-        let mut encoded: BTreeMap<Wire, bytes::Bytes> = BTreeMap::new();
+        let mut encoded: BTreeMap<(Wire, bool), bytes::Bytes> = BTreeMap::new();
         for SessionId(id) in to {
             let Some(connection) = self.connections.get(id) else { continue };
             let ConnectionKind::Session(wire) = connection.kind else { continue };
             let me = self.options.address;
-            let frames = encoded.entry(wire).or_insert_with(|| codec::encode(message, wire, me)).clone();
+            let is_extended = connection.is_extended;
+            let encode = || {
+                if is_extended {
+                    codec::encode_extended(message, me)
+                } else {
+                    codec::encode(message, wire, me)
+                }
+            };
+            let frames = encoded.entry((wire, is_extended)).or_insert_with(encode).clone();
             match connection.outbox.send(frames, message.is_urgent()) {
                 Ok(()) => connection.outbox.mark(),
                 Err(_) => self.cut_off(id),
