@@ -22,7 +22,7 @@ use crate::outages::start_seed;
 /// A balancer whose response is the name of the backend that it chose.
 type Balancer = BoxService<(), char, BoxError>;
 
-fn balancer(member: &LocalMember) -> Balancer {
+fn new_balancer(member: &LocalMember) -> Balancer {
     async fn read_name(instance: Instance) -> std::io::Result<char> {
         Ok(TcpStream::connect(instance.address()).await?.read_u8().await?.into())
     }
@@ -74,14 +74,13 @@ async fn join(cluster: &TestCluster) -> LocalMember {
 async fn balancer_follows_health_drain_port_and_death() {
     let cluster = TestCluster::start(1).await.unwrap();
     let (client, a, b) = (join(&cluster).await, join(&cluster).await, join(&cluster).await);
-    let mut balancer = balancer(&client);
+    let mut balancer = new_balancer(&client);
     client.advertise("other", 1).await.unwrap();
     assert!(timeout(Duration::from_millis(50), balancer.ready()).await.is_err(), "no instance exists yet");
     // This request waits inside the balancer, so the first instance must wake it.
-    let waiting = tokio::spawn(async move { ((&mut balancer).oneshot(()).await.unwrap(), balancer) });
+    let waiting = tokio::spawn(new_balancer(&client).oneshot(()));
     serve(&a, b'a').await;
-    let (first, mut balancer) = with_deadline("the waiting request", waiting).await.unwrap();
-    assert_eq!(first, 'a');
+    assert_eq!(with_deadline("the waiting request", waiting).await.unwrap().unwrap(), 'a');
     serve(&b, b'b').await;
     wait_for_backends(&mut balancer, "ab").await;
 
@@ -137,7 +136,7 @@ async fn balancer_survives_a_rejoin_with_reset_epochs() {
     let (a, b) = (join().await, join().await);
     let port = serve(&a, b'a').await;
     serve(&b, b'b').await;
-    let mut balancer = balancer(&client);
+    let mut balancer = new_balancer(&client);
     wait_for_backends(&mut balancer, "ab").await;
     let before = id(&a);
     let mut changes = client.changes();

@@ -1,5 +1,7 @@
 //! The `/v1/prometheus/targets` route: service instances in the format of Prometheus's HTTP service discovery.
 
+#![allow(unused_qualifications, reason = "utoipa generates them for a struct of query parameters")]
+
 use std::collections::BTreeMap;
 
 use axum::Json;

@@ -1,5 +1,7 @@
 //! The `/v1/services` routes.
 
+#![allow(unused_qualifications, reason = "utoipa generates them for a struct of query parameters")]
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use axum::Json;
