@@ -11,6 +11,7 @@
 
 mod deaths;
 mod documented;
+mod extension;
 mod json_peer;
 mod links;
 mod membership;
