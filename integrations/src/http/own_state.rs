@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use coterie_common::RejectReason;
 use coterie_common::message::MemberChange;
+use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
-use utoipa::{PartialSchema, ToSchema};
 
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
@@ -15,7 +15,7 @@ use crate::http::state::HttpState;
 /// Describes the body of `PATCH /v1/tags`. The derived schema of a map would allow an empty key.
 struct TagEditsJson;
 
-impl PartialSchema for TagEditsJson {
+impl utoipa::PartialSchema for TagEditsJson {
     fn schema() -> RefOr<Schema> {
         let key = ObjectBuilder::new().schema_type(Type::String).min_length(Some(1));
         let value = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::String, Type::Null]));
