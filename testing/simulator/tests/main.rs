@@ -6,5 +6,6 @@ mod elections;
 mod leases;
 mod released;
 mod restores;
+mod services;
 mod simulation;
 mod versions;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
 use coterie_common::{
-    Address, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId, Message, RunId, Version,
-    VersionRange, View,
+    Address, Advertisement, Catalog, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId,
+    Message, RunId, Version, VersionRange, View,
 };
 use coterie_peer::core::{CampaignId, CampaignState, Effect};
 use coterie_seed::core::entry::{Entry, Outcome};
@@ -143,6 +143,10 @@ pub enum Observed<'a> {
     CampaignChanged { id: CampaignId, state: &'a CampaignState },
     /// A peer reports new leaders to its application.
     LeadersChanged { peer: Address, leaders: &'a Leaders },
+    /// The application of a peer replaces its services.
+    Advertising { peer: Address, advertisement: &'a Advertisement },
+    /// A peer's view has changed to that of `epoch`, and the peer holds this catalog with it.
+    CatalogHeld { peer: Address, epoch: Epoch, catalog: &'a Catalog },
 }
 
 /// Returns the member that a log event names in its fields `key` and `incarnation`.

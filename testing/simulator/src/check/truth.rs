@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use coterie_common::message::SeedId;
 use coterie_common::{
-    Address, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId, View,
+    Address, Catalog, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId,
+    View,
 };
 use coterie_seed::core::entry::Outcome;
 use coterie_seed::core::{Commit, Payload, Registry};
 
-/// The incarnation of the member at an address, and the epoch at which its tags last changed.
+/// The incarnation of the member at an address, and the epoch at which its tags or services last changed.
 pub type MemberVersion = (Incarnation, Epoch);
 
-/// Returns the incarnation of `member` and the epoch at which its tags last changed.
+/// Returns the incarnation of `member` and the epoch at which its tags or services last changed.
 pub fn member_version(member: &Member) -> MemberVersion {
     (member.id.incarnation, member.updated)
 }
@@ -38,6 +39,8 @@ pub(crate) struct History {
     records: BTreeMap<Epoch, Arc<Member>>,
     /// The leaders of the elections at each of their epochs.
     leaders: BTreeMap<Epoch, Leaders>,
+    /// The catalog at each of its epochs.
+    catalogs: BTreeMap<Epoch, Catalog>,
 }
 
 /// The ground truth against which invariants compare the nodes.
@@ -61,6 +64,7 @@ impl Truth {
                 let outcome = self.history.registry.apply(*index, entry);
                 self.record_changes(&outcome.changes);
                 self.record_leaders();
+                self.record_catalog();
                 Some(outcome)
             }
             Payload::Seeds(sets) => {
@@ -79,10 +83,30 @@ impl Truth {
         leaders.entry(registry.leaders_epoch()).or_insert_with(|| registry.leaders());
     }
 
+    fn record_catalog(&mut self) {
+        let History { registry, catalogs, .. } = &mut self.history;
+        let Some(whole) = registry.whole_catalog() else { return };
+        catalogs.entry(whole.epoch).or_insert_with(|| {
+            let mut catalog = Catalog::default();
+            catalog.epoch = whole.epoch;
+            whole
+                .members
+                .iter()
+                .for_each(|update| catalog.set(update.member, Some(update.advertisement.clone())));
+            catalog
+        });
+    }
+
+    /// Returns the catalog that belongs to the view at `epoch`, or `None` if no member had advertised anything.
+    pub fn catalog_at(&self, epoch: Epoch) -> Option<&Catalog> {
+        self.history.catalogs.range(..=epoch).next_back().map(|(_, catalog)| catalog)
+    }
+
     /// Continues the history with `successor`, the registry that `--force-new-cluster` made from the present one.
     pub(crate) fn recover(&mut self, successor: Registry) {
         self.history.sizes.insert(successor.epoch(), successor.members().len());
         self.history.registry = successor;
+        self.record_catalog();
         self.record_leaders();
     }
 

@@ -6,6 +6,7 @@ mod accuracy;
 mod agreement;
 mod bootstrap_version;
 mod calm;
+mod catalogs;
 mod cluster_version;
 mod comeback;
 mod completeness;
@@ -84,6 +85,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<leaders_agree::LeadersAgree>::default(),
         Box::<leaders_exclusive::LeadersExclusive>::default(),
         Box::<leaders_elected::LeadersElected>::default(),
+        Box::<catalogs::Catalogs>::default(),
     ]
 }
 

@@ -107,6 +107,9 @@ pub enum Fault {
     Say(usize),
     /// A peer changes its tags.
     Carry(usize),
+    /// A peer replaces its services. From the lowest, the bits of the number mean: it has `web`, `web` is healthy, it
+    /// has `api`, `api` is healthy, and it is draining. A restart of the peer forgets them.
+    Advertise(usize, u8),
     /// A peer's application starts a task that campaigns in the election with this number. The task campaigns again
     /// after each loss, rejection and restart of the peer. A program without elections does not run it.
     Campaign(usize, usize),
@@ -139,7 +142,9 @@ impl Fault {
             | Fault::RevokeKeepingToken(peer) => {
                 vec![Host::Peer(*peer)]
             }
-            Fault::Campaign(peer, _) | Fault::Resign(peer, _) => vec![Host::Peer(*peer)],
+            Fault::Campaign(peer, _) | Fault::Resign(peer, _) | Fault::Advertise(peer, _) => {
+                vec![Host::Peer(*peer)]
+            }
             Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster => Vec::new(),
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),

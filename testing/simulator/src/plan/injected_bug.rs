@@ -139,6 +139,10 @@ pub enum InjectedBug {
     RecoveryIgnoresLeases,
     /// Updates that end the last campaign of a member are dropped.
     ResignationsDropped,
+    /// Seeds omit the last member from the services that belong to a push.
+    CatalogLeavesOneOut,
+    /// Updates that start maintenance mode are dropped.
+    DrainsDropped,
 }
 
 impl InjectedBug {
@@ -175,7 +179,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 40] = [
+    pub const ALL: [(InjectedBug, &'static str); 42] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -216,6 +220,8 @@ impl InjectedBug {
         (InjectedBug::CampaignsShareToken, "leader_order"),
         (InjectedBug::LeadershipIgnoresLease, "leaders_exclusive"),
         (InjectedBug::ResignationsDropped, "leaders_elected"),
+        (InjectedBug::CatalogLeavesOneOut, "catalogs"),
+        (InjectedBug::DrainsDropped, "catalogs"),
     ];
 
     /// The bugs that each let two leaders overlap. The scenarios in `testing/simulator/tests/elections.rs` detect them.

@@ -6,6 +6,7 @@ pub mod fault;
 pub mod fault_sequence;
 pub mod injected_bug;
 pub(crate) mod script;
+mod services;
 pub mod swarm;
 pub mod trigger;
 mod versions;
@@ -63,6 +64,16 @@ pub struct Restriction {
 impl Plan {
     /// Generates the plan for an RNG seed.
     pub fn generate(rng_seed: u64) -> Self {
+        let mut plan = Plan::without_services(rng_seed);
+        if plan.swarm.cpu_model.is_none() {
+            plan.faults.extend(services::generate(&plan));
+            plan.faults.sort_by_key(|(at, _)| *at);
+        }
+        plan
+    }
+
+    /// Generates the plan for an RNG seed without the changes of services.
+    pub fn without_services(rng_seed: u64) -> Self {
         let mut plan = Plan::without_elections(rng_seed);
         if plan.swarm.cpu_model.is_none() {
             plan.faults.extend(elections::generate(&plan));
@@ -71,7 +82,7 @@ impl Plan {
         plan
     }
 
-    /// Generates the plan for an RNG seed without the campaigns and the faults that accompany them.
+    /// Generates the plan for an RNG seed without the services, the campaigns and the faults that accompany them.
     pub fn without_elections(rng_seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
         let mut swarm = Swarm::generate(&mut rng);

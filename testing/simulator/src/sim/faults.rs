@@ -61,6 +61,7 @@ impl Simulation {
             Fault::BackUpSeeds => self.back_up_seeds(),
             Fault::RestoreSeeds(downtime) => self.restore_seeds(*downtime),
             Fault::ForceNewCluster => self.force_new_cluster(),
+            Fault::Advertise(peer, state) => self.advertise(*peer, *state),
             Fault::Campaign(peer, election) => self.add_candidate(*peer, *election),
             Fault::Resign(peer, election) => self.resign(*peer, *election),
             Fault::Revoke(peer) => self.revoke(*peer, Revoked::Member),
@@ -100,6 +101,7 @@ impl Simulation {
             Fault::Start(_)
                 | Fault::Say(_)
                 | Fault::Carry(_)
+                | Fault::Advertise(..)
                 | Fault::Campaign(..)
                 | Fault::Resign(..)
                 | Fault::DeposeLeader
@@ -146,7 +148,7 @@ impl Simulation {
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Say(_) | Fault::Carry(_) | Fault::Upgrade(..) => 0,
-            Fault::Campaign(..) | Fault::Resign(..) => 0,
+            Fault::Campaign(..) | Fault::Resign(..) | Fault::Advertise(..) => 0,
             other => other.hosts().len(),
         }
     }

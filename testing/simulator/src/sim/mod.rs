@@ -24,6 +24,7 @@ mod recovery;
 mod scheduler;
 mod seed_host;
 mod seeds;
+mod services;
 mod tally;
 mod tampering;
 mod tokens;

@@ -115,6 +115,9 @@ impl Simulation {
                 session_slot.and_then(|slot| session_cluster(&self.traffic, &self.seeds, index, slot));
             let observed = Observed::ViewChanged { peer, start, from, view, source_cluster };
             self.checker.observe(self.now, &observed);
+            if let Some(catalog) = core.catalog() {
+                self.checker.observe(self.now, &Observed::CatalogHeld { peer, epoch: view.epoch, catalog });
+            }
         }
         if is_reset || view.epoch != from || effects.iter().any(|it| matches!(it, Effect::Changed { .. })) {
             tamper_with_reports(self.plan.injected_bug, &mut effects);

@@ -197,6 +197,13 @@ impl Simulation {
                     lease.nonce = self.peers[peer].local(self.now + SLOW_ANSWER).as_nanos();
                 }
             }
+            (InjectedBug::CatalogLeavesOneOut, SessionMessage::Catalog(update)) => {
+                Arc::make_mut(update).members.pop();
+            }
+            (
+                InjectedBug::DrainsDropped,
+                SessionMessage::Own(OwnRequest { action: OwnAction::Services(update), .. }),
+            ) if update.advertisement.is_draining => return None,
             (_, SessionMessage::Leaders { .. } | SessionMessage::Own(_)) => {
                 return self.tamper_with_elections(bug, id, message);
             }

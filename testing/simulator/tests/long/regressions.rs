@@ -9,7 +9,7 @@ use coterie_simulator::run::run;
 
 /// Asserts that the plan for an RNG seed passes when it is reduced to these peers and faults.
 fn assert_passes(rng_seed: u64, peers: usize, chaos_ms: u64, faults: Vec<(u64, Fault)>) {
-    let mut plan = Plan::generate(rng_seed);
+    let mut plan = Plan::without_services(rng_seed);
     plan.swarm.peers = peers;
     plan.swarm.chaos = Duration::from_millis(chaos_ms);
     plan.swarm.seeds_within = Duration::from_millis(300);
@@ -24,7 +24,8 @@ fn assert_passes(rng_seed: u64, peers: usize, chaos_ms: u64, faults: Vec<(u64, F
 /// majority of the peer's list, so the peer went back to the former cluster.
 #[test]
 fn peer_stays_with_recovered_cluster() {
-    let marks = run(&Plan::generate(237), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    let marks =
+        run(&Plan::without_services(237), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
     assert_eq!((marks.get("clusters_recovered"), marks.get("epoch_resets")), (1, 0));
 }
 
