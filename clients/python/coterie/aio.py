@@ -5,18 +5,26 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import secrets
 import socket
 import time
+import weakref
 from collections import OrderedDict, deque
-from typing import TYPE_CHECKING, Any, Coroutine, Iterable, Optional
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Coroutine, Mapping, Optional
 
-from . import wire
+from . import detector, sockets, wire
 from .errors import DeadlineError
+from .extension import Extension
+from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
 from .feed import Feed, Reader
 from .history import History, Roster, jitter
 from .keepalive import Keepalive
+from .options import Options, Seeds, seed_entries
+from .process import Lifetime
+from .push_session import RELEASE, VERSION
+from .recent import RecentMessages
 from .session import Session
+from .signing import id_fields
 from .view import Change, MemberId, Message, View, changes
 from .wire import Connection, Json
 
@@ -47,23 +55,40 @@ HANDSHAKE_TIMEOUT = 5.0
 STALE_AFTER = 10.0
 """Seconds without a confirmed view after which a warning is logged."""
 
+LEAVE_TIMEOUT = 2.0
+"""Seconds that the seeds get to commit a leave. The member then stops anyway, and the cluster may record a death."""
+
+SETTLE_TIMEOUT = 2.0
+"""Seconds that `join` waits after the admission for the first link, the first lease and the leaders."""
+
 _log = logging.getLogger("coterie")
 
 
 async def join(
     address: str = "127.0.0.1:0",
     *,
-    seeds: Iterable[str],
+    seeds: Seeds,
     token: Optional[str] = None,
     timeout: Optional[float] = None,
+    tags: Optional[Mapping[str, str]] = None,
+    leases: bool = False,
+    fast_detection: bool = False,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
     After the timeout it raises `DeadlineError`, a `TimeoutError` that names the problem with each seed. Without a
     timeout it retries until the seeds are available, because they may start later than this program.
 
-    In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in."""
-    member = Member(list(seeds), token)
+    In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in.
+
+    `tags` are this member's first tags. With `leases`, it holds a lease if the seeds grant them. With `fast_detection`,
+    the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
+    without `cryptography`, and the first two also with older seeds."""
+    started_at = time.monotonic()
+    options = Options({} if tags is None else tags, leases, fast_detection)
+    member = Member(seed_entries(seeds), token, options)
+    for name in options.used():
+        member._extension.require(f"the argument `{name}`")
     try:
         try:
             await asyncio.wait_for(member._join(address), timeout)
@@ -72,17 +97,21 @@ async def join(
             raise DeadlineError(f"could not join within {timeout} s: {cause}") from None
         if member._refusal:
             raise ValueError(f"{member.address} cannot be a member: {member._refusal}")
+        remaining = SETTLE_TIMEOUT if timeout is None else started_at + timeout - time.monotonic()
+        await member._extension.signal.wait_for(member._is_settled, min(remaining, SETTLE_TIMEOUT))
+        for name in replace(options, fast_detection=False).used():
+            member._extension.require(f"the argument `{name}`")
     except BaseException:
         await member.leave()
         raise
     return member
 
 
-class Member:
-    """This program, as a member of its cluster. Its event loop has to be free for it: one that is blocked for a second is
-    taken for dead, and comes back."""
+class Member(Features):
+    """This program, as a member of its cluster. Its event loop has to be free for it: one that is blocked for a few seconds
+    (one, with `fast_detection`) is taken for dead, and comes back."""
 
-    def __init__(self, seeds: list[str], token: Optional[str]) -> None:
+    def __init__(self, seeds: list[str], token: Optional[str], options: Options = Options()) -> None:
         keys = wire.seeds(seeds)
         if not keys:
             raise ValueError("the seed list is empty; pass at least one host:port in `seeds`")
@@ -96,9 +125,11 @@ class Member:
         self._incarnation = 0
         self._sequence = 0
         self._changes: Feed[Change] = Feed()
+        self._changes_and_updates: Feed[Change] = Feed()
         self._messages: Feed[Message] = Feed()
+        self._recent = RecentMessages()
         self._known: OrderedDict[str, None] = OrderedDict()
-        self._life = _new_life()
+        self._life = 0
         self._history = History(len(self._seeds))
         self._sessions: dict[str, Session] = {}
         self._problems: dict[str, str] = {}
@@ -115,22 +146,34 @@ class Member:
         self._server: Optional[asyncio.AbstractServer] = None
         self._open: set[Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._session_tasks: dict[str, asyncio.Task[None]] = {}
+        self._added_seeds: list[str] = []
+        self._fast_neighbours: set[MemberId] = set()
+        self._has_tried_link = False
+        self._shard_readers = weakref.WeakSet()
+        self._lifetime = Lifetime(self.leave)
+        self._extension = Extension(self, options)
 
     def view(self) -> View:
         """All members, as this one was told last."""
+        self._lifetime.check()
         return self._view
 
     def view_age(self) -> float:
         """Returns the seconds since a seed last confirmed the view. It stays near 1 while the seeds answer."""
+        self._lifetime.check()
         confirmed_at = self._history.confirmed_at
         return time.monotonic() - confirmed_at
 
-    def changes(self) -> Reader[Change]:
-        """Every change of the view from now on. The reader waits for the next one until the member leaves."""
-        return self._changes.read()
+    def changes(self, *, updates: bool = False) -> Reader[Change]:
+        """Every change of the view from now on. The reader waits for the next one until the member leaves.
+        With `updates`, it also yields changes of tags."""
+        self._lifetime.check()
+        return (self._changes_and_updates if updates else self._changes).read()
 
     def messages(self) -> Reader[Message]:
         """Everything that other members say from now on. The reader waits for the next one until the member leaves."""
+        self._lifetime.check()
         return self._messages.read()
 
     async def broadcast(self, content: str, timeout: Optional[float] = None) -> None:
@@ -138,6 +181,7 @@ class Member:
 
         If there is no neighbour after `timeout` seconds, it raises `DeadlineError` and sends nothing. Without a timeout
         it waits, because the message would be lost. It then waits at most 5 seconds for each slow neighbour."""
+        self._lifetime.check()
         size = len(content.encode())
         if size > wire.CONTENT_BYTES_MAX:
             raise ValueError(f"cannot send a message of {size} bytes: the limit is {wire.CONTENT_BYTES_MAX} bytes")
@@ -162,8 +206,32 @@ class Member:
             await link.drain()
 
     async def leave(self) -> None:
+        """Leaves gracefully. If the seeds cannot commit that within 2 seconds, the cluster may record a death.
+        In a forked child it does nothing."""
+        if self._lifetime.is_inherited:
+            return
+        extension, deadline = self._extension, time.monotonic() + LEAVE_TIMEOUT
+        try:
+            extension.start_leave()
+            self._update_shards(is_complete=True)
+            while extension.has_extended_seed and extension.own is not None and time.monotonic() < deadline:
+                # `asyncio.run` cancels all tasks when it ends, including those of the sessions.
+                self._start_sessions()
+                await extension.signal.wait_for(lambda: extension.own is None, 0.05)
+            if extension.has_extended_seed and extension.own is None:
+                for links in self._links.values():
+                    for link in links:
+                        link.say("COTERIE_CLOSE")
+        finally:
+            await self._stop()
+
+    close = leave
+
+    async def _stop(self) -> None:
         """Ends it. The listener first: the seeds find the address refused, and know at once."""
         self._has_left = True
+        self._extension.stop()
+        self._lifetime.end()
         if self._server is not None:
             self._server.close()
         own = asyncio.current_task()
@@ -177,6 +245,7 @@ class Member:
             connection.close()
         await asyncio.gather(*(connection.end() for connection in last))
         self._changes.end()
+        self._changes_and_updates.end()
         self._messages.end()
         self._may_speak.set()
 
@@ -188,10 +257,37 @@ class Member:
 
     # ---- the tasks ----
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+    def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _leave_with_loop(self) -> None:
+        """Leaves when `asyncio.run` ends, which cancels this task and waits for it."""
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            if not self._has_left:
+                self._tasks -= {asyncio.current_task()}
+                await self.leave()
+            raise
+
+    def _is_settled(self) -> bool:
+        """A broadcast passes by a member that has no link yet."""
+        return self._extension.is_settled() and (self._has_tried_link or len(self._view) == 1)
+
+    def _start_sessions(self) -> None:
+        for seed in self._seeds + self._added_seeds:
+            if seed not in self._session_tasks or self._session_tasks[seed].done():
+                self._session_tasks[seed] = self._begin(self._keep_session(seed))
+
+    def _add_seed(self, seed: str, key: Optional[str]) -> None:
+        if seed not in self._seeds + self._added_seeds and (self._guard is None or key is not None):
+            if self._guard is not None and key is not None:
+                self._guard.add_seed(seed, key)
+            self._added_seeds.append(seed)
+            self._start_sessions()
 
     async def _join(self, address: str) -> None:
         await self._listen(address)
@@ -203,10 +299,13 @@ class Member:
         ip = str(found[0][4][0])
         tls = self._guard and self._guard.server
         handshake_timeout = HANDSHAKE_TIMEOUT if tls else None
-        self._server = await asyncio.start_server(self._accept, ip, port, ssl=tls, ssl_handshake_timeout=handshake_timeout)
+        self._lifetime.start()
+        listener = sockets.listen(found[0][0], found[0][4])
+        self._server = await asyncio.start_server(self._accept, sock=listener, ssl=tls, ssl_handshake_timeout=handshake_timeout)
         self.address = wire.join(ip, self._server.sockets[0].getsockname()[1])
-        for seed in self._seeds:
-            self._begin(self._keep_session(seed))
+        self._life = self._extension.new_run_id(self._guard)
+        self._start_sessions()
+        self._begin(self._leave_with_loop())
         self._begin(self._keep_view())
         self._begin(self._keep_links())
 
@@ -221,12 +320,12 @@ class Member:
         """With a seed, or with that very life of a member, as far as anybody can tell."""
         if self._guard is None:
             return await Connection.open(address, CONNECT_TIME_MAX)
-        life = None if address in self._seeds else self._life_at.get(address, 0)
+        life = None if address in self._seeds + self._added_seeds else self._life_at.get(address, 0)
         return await self._guard.dial(address, life, CONNECT_TIME_MAX)
 
     async def _keep_session(self, seed: str) -> None:
         """Registers with a seed, and hears there who died; over and over."""
-        while True:
+        while seed in self._seeds or seed in self._extension.sync.voters:
             try:
                 await self._run_session(seed)
             except asyncio.TimeoutError:
@@ -235,22 +334,29 @@ class Member:
                 self._note_problem(seed, f"cannot connect: {_describe(error)}")
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 self._note_problem(seed, f"invalid address or answer: {error!r}")
-            await asyncio.sleep(jitter(AGAIN / 2, AGAIN))
+            await asyncio.sleep(self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
+        self._added_seeds.remove(seed)
+        self._extension.lease.discard(seed)
 
     async def _run_session(self, seed: str) -> None:
         life = self._life
         connection = await self._connect(seed)
+        # The seeds may announce a seed of the list under another name.
+        if seed not in self._seeds and any(s.connection.remote() == connection.remote() for s in self._sessions.values()):
+            connection.close()
+            return await asyncio.sleep(STALE_AFTER)
+        if life != self._life:
+            return connection.close()
         self._open.add(connection)
         # In a secure cluster the seed derives the life from the key.
         credentials: Json = {"life": life} if self._guard is None else {"token": self._guard.token}
-        session = self._sessions[seed] = Session(seed, connection, self.address, credentials)
+        session = self._sessions[seed] = self._extension.open_session(seed, connection, credentials, life)
         try:
-            if life == self._life:
-                session.register()
-                while (message := await connection.hear()) is not None:
-                    self._on_session(session, message)
-                if not connection.is_closed:
-                    self._note_problem(seed, "closed the connection")
+            while (message := await connection.hear()) is not None:
+                self._extension.on_message(session, message)
+                self._on_session(session, message)
+            if not connection.is_closed:
+                self._note_problem(seed, "closed the connection")
         finally:
             del self._sessions[seed]
             # `leave` closes the connection itself, and waits for that.
@@ -264,22 +370,36 @@ class Member:
         if self._problems.get(seed) != problem:
             self._problems[seed] = problem
             _log.info("%s: seed %s: %s", self.address, seed, problem)
+            self._extension.signal.notify()
 
     def _describe_seeds(self) -> str:
-        return "; ".join(f"seed {seed}: {self._problems.get(seed, 'no answer yet')}" for seed in self._seeds)
+        return "; ".join(f"seed {seed}: {self._describe_seed(seed)}" for seed in self._seeds)
+
+    def _describe_seed(self, seed: str) -> str:
+        is_connected = any(session.seed == seed for session in self._registered_sessions())
+        return self._problems.get(seed, "connected" if is_connected else "no answer yet")
+
+    def _on_removed(self) -> None:
+        if not self._extension.is_leaving:
+            _log.warning("%s was removed from the cluster; rejoining", self.address)
+        self._rejoin()
 
     def _rejoin(self) -> None:
         """Starts a new life. Closing the sessions drops their unread answers, and each registers again."""
+        self._extension.on_removed()
+        self._update_shards(is_complete=False)
+        for session in self._sessions.values():
+            session.connection.close()
+        if self._extension.is_leaving:
+            return
         if self._guard is not None:
             try:
                 self._guard.draw()
             except OSError as error:
                 # The cause of the rejoin persists, so this is called again.
                 return _log.error("%s cannot rejoin, because it cannot load a new key: %s", self.address, error)
-        self._life = _new_life()
+        self._life = self._extension.new_run_id(self._guard)
         self._history.on_new_life()
-        for session in self._sessions.values():
-            session.connection.close()
 
     def _on_session(self, session: Session, message: Json) -> None:
         kind = message.get("type")
@@ -287,8 +407,7 @@ class Member:
             if message["status"] != "ok":
                 self._note_problem(session.seed, f"rejected the registration: {message['reason']}")
                 if message["reason"].startswith("ended"):
-                    _log.warning("%s was removed from the cluster; rejoining", self.address)
-                    self._rejoin()
+                    self._on_removed()
                 if not message.get("retry"):
                     self._refusal = message["reason"]
                     self._is_answered.set()
@@ -296,7 +415,6 @@ class Member:
                 return session.connection.close()
             roster = Roster.parse(message, message["incarnation"])
             self._on_roster(session, roster, session.on_registered(roster.incarnation))
-            self._is_answered.set()
         elif kind == "PEER_LIST_RESPONSE" and session.incarnation is not None:
             self._on_roster(session, Roster.parse(message, session.incarnation), session.on_list())
         elif kind == "DEAD_CONFIRMED":
@@ -307,6 +425,9 @@ class Member:
             self._look_now.set()
 
     def _on_roster(self, session: Session, roster: Roster, sent_at: float) -> None:
+        # A basic list has no tags, so it must not replace a view that a seed keeps current.
+        if roster.details is None and self._extension.sync.trusted():
+            return
         if self._history.record(session, roster, sent_at):
             self._take_view(roster)
         if self._history.is_confirmed_by(session):
@@ -320,7 +441,13 @@ class Member:
         members = [MemberId(address, incarnation) for address, (incarnation, _) in roster.others.items()]
         self._life_at = {address: life for address, (_, life) in roster.others.items()}
         after = View.of(roster.epoch, [*members, MemberId(self.address, roster.incarnation)], self._history.resets)
-        found, self._view = changes(before, after, self._dead), after
+        if roster.details is None:
+            tags = {address: held for address, held in before.tags.items() if before.members[address] in after}
+            after = replace(after, tags=tags, cluster=before.cluster)
+        else:
+            tags = {address: details.tags for address, details in roster.details.items() if details.tags}
+            after = replace(after, tags=tags, cluster=self._extension.sync.cluster)
+        found = changes(before, after, self._dead)
         if after.resets != before.resets:
             _log.warning("%s: the seeds were restored or re-created, so epochs went back; replacing the view of "
                          "epoch %d with the view of epoch %d", self.address, before.epoch, after.epoch)
@@ -332,10 +459,24 @@ class Member:
         elif roster.incarnation != self._incarnation:
             self._sequence = 0
         self._incarnation = roster.incarnation
-        self._dead &= set(after.members.values())
+        self._publish(after, found, is_complete=False)
+        self._is_answered.set()
+
+    def _publish(self, view: View, found: list[Change], is_complete: bool) -> None:
+        """Makes `view` current. It is complete if no view since the previous one was skipped."""
+        self._extension.sync.update_catalog(view)
+        self._view, roster = view, self._history.roster
+        self._life_at = {address: life for address, (_, life) in roster.others.items()}
+        self._dead = {member for member in self._dead if member in view}
+        self._fast_neighbours = {member for member in self._fast_neighbours if member in view}
+        self._extension.on_view()
+        if roster.details is not None:
+            self._update_shards(is_complete)
         self._settle_speech()
         for change in found:
-            self._changes.tell(change)
+            self._changes_and_updates.tell(change)
+            if change.what != "updated":
+                self._changes.tell(change)
         for _ in range(len(self._early)):
             self._on_gossip(*self._early.popleft())
 
@@ -351,8 +492,9 @@ class Member:
             if reason := self._history.check(self._registered_sessions()):
                 _log.warning("%s: %s of epoch %d; rejoining", self.address, reason, self._view.epoch)
                 self._rejoin()
-            if sessions := self._registered_sessions():
-                min(sessions, key=Session.poll_order).poll()
+            basic = [session for session in self._registered_sessions() if session not in self._extension.sync.sessions()]
+            if basic and not self._extension.sync.trusted():
+                min(basic, key=Session.poll_order).poll()
 
     def _check_deadlines(self) -> None:
         """Closes the connections that have stopped answering, and logs when the view becomes stale."""
@@ -383,24 +525,39 @@ class Member:
         try:
             connection = await self._connect(peer)
         except (OSError, asyncio.TimeoutError):
+            self._note_link_attempt()
             return await asyncio.sleep(AGAIN)
         finally:
             self._dialling.discard(peer)
         self._open.add(connection)
         connection.say("HELLO", wire.place("", self.address))
+        self._announce_timeouts(connection)
+        if not self._has_tried_link:
+            connection.say("PING", wire.place("from_", self.address))
         self._link(peer, connection)
         self._begin(self._talk(connection, peer))
+
+    def _note_link_attempt(self) -> None:
+        if not self._has_tried_link:
+            self._has_tried_link = True
+            self._extension.signal.notify()
+
+    def _announce_timeouts(self, connection: Connection) -> None:
+        if self._extension.options.fast_detection:
+            connection.say("COTERIE_EXTEND", version=VERSION, release=RELEASE)
 
     async def _talk(self, connection: Connection, neighbour: Optional[str]) -> None:
         """Hears what a neighbour says, or somebody who only asks."""
         self._keepalive.watch(connection, may_ping=neighbour is not None)
-        while (message := await connection.hear()) is not None:
+        while (message := await connection.hear()) is not None and message.get("type") != "COTERIE_CLOSE":
             try:
                 neighbour = self._on_link(connection, neighbour, message)
                 self._keepalive.watch(connection, may_ping=neighbour is not None)
             except (KeyError, TypeError, ValueError):
                 # Who does not speak as the protocol has it is not listened to.
                 break
+        if neighbour is not None:
+            self._note_link_attempt()
         self._keepalive.forget(connection)
         self._close(connection)
         if neighbour is not None and connection in self._links.get(neighbour, []):
@@ -408,18 +565,24 @@ class Member:
             if not self._links[neighbour]:
                 del self._links[neighbour]
                 self._settle_speech()
-                await self._look_after(neighbour)
+                if message is None or message.get("type") != "COTERIE_CLOSE":
+                    await self._look_after(neighbour, "connection_lost")
 
     def _on_link(self, connection: Connection, neighbour: Optional[str], message: Json) -> Optional[str]:
         """A message of a neighbour; returns who that is, which its first HELLO tells."""
         kind = message.get("type")
         if kind == "HELLO" and neighbour is None:
             neighbour = wire.at(message)
+            self._announce_timeouts(connection)
             if self._guard is None:
                 self._link(neighbour, connection)
-            elif self._is_to_be_dialled_back(neighbour):
+            else:
                 # Who has connected shows no key, and is told nothing. Who answers at that address does.
-                self._begin(self._dial(neighbour))
+                self._begin(self._dial_back(neighbour))
+        elif kind == "PONG" and neighbour is not None:
+            self._note_link_attempt()
+        elif kind == "COTERIE_EXTEND" and neighbour is not None:
+            self._begin(self._note_short_timeouts(neighbour, connection))
         elif kind == "PING":
             life = self._life if self._guard is None else None
             connection.say("PONG", wire.place("from_", self.address), nonce=message.get("nonce"), life=life)
@@ -430,6 +593,26 @@ class Member:
             self._begin(self._answer_jury(connection, suspect, message.get("incarnation")))
         return neighbour
 
+    async def _is_known_soon(self, neighbour: str) -> bool:
+        """A new member's `HELLO` can arrive before the view that has it."""
+        return await self._extension.signal.wait_for(lambda: neighbour in self._life_at, CONNECT_TIME_MAX)
+
+    async def _dial_back(self, neighbour: str) -> None:
+        if await self._is_known_soon(neighbour) and self._is_to_be_dialled_back(neighbour):
+            await self._dial(neighbour)
+
+    async def _note_short_timeouts(self, neighbour: str, connection: Connection) -> None:
+        # In a secure cluster, only a connection that this member dialled proves who the neighbour is.
+        if await self._is_known_soon(neighbour) and connection in self._links.get(neighbour, []):
+            self._fast_neighbours.add(self._view.members[neighbour])
+
+    def _idle_time(self, neighbour: str) -> Optional[float]:
+        """Returns the silence after which a neighbour is pinged, or None if it has no short timeouts."""
+        details = (self._history.roster.details or {}).get(neighbour)
+        if details is not None and details.is_native:
+            return detector.NATIVE_IDLE
+        return detector.JSON_IDLE if self._view.members.get(neighbour) in self._fast_neighbours else None
+
     def _is_to_be_dialled_back(self, neighbour: str) -> bool:
         """Anybody may claim to be any member: that leads to so many connections, and no more."""
         is_known = neighbour in self._life_at and neighbour not in self._links and neighbour not in self._dialling
@@ -438,6 +621,11 @@ class Member:
     def _link(self, neighbour: str, connection: Connection) -> None:
         self._links.setdefault(neighbour, []).append(connection)
         self._settle_speech()
+        for gossip in self._recent.get():
+            if (origin := wire.at(gossip, "origin_")) != neighbour and origin in self._view.members:
+                connection.say("GOSSIP", gossip)
+        self._begin(detector.watch(connection, self.address, lambda: self._idle_time(neighbour),
+                                   lambda: self._look_after(neighbour, "pings_missed")))
 
     def _settle_speech(self) -> None:
         """Who has a neighbour may speak, and who is alone: no neighbour would come."""
@@ -473,9 +661,10 @@ class Member:
 
     def _pass_on(self, gossip: Json, source: Optional[str]) -> list[Connection]:
         newest = [links[-1] for neighbour, links in self._links.items() if neighbour != source]
+        fields = {**{key: value for key, value in gossip.items() if key != "type"}, **wire.place("sender_", self.address)}
+        self._recent.add(fields)
         for link in newest:
-            link.say("GOSSIP", {key: value for key, value in gossip.items() if key != "type"},
-                     wire.place("sender_", self.address))
+            link.say("GOSSIP", fields)
         return newest
 
     async def _answer_jury(self, connection: Connection, suspect: str, incarnation: Optional[int]) -> None:
@@ -487,6 +676,8 @@ class Member:
     async def _lives(self, address: str) -> bool:
         if address == self.address:
             return True
+        if self._idle_time(address) is not None:
+            return await detector.probe(self._connect(address), self.address, self._life_at.get(address, 0))
         try:
             connection = await self._connect(address)
         except (OSError, asyncio.TimeoutError):
@@ -494,21 +685,25 @@ class Member:
         connection.close()
         return True
 
-    async def _look_after(self, neighbour: str) -> None:
-        """A neighbour's connection has ended. If it takes no other, a seed is told, which looks for itself."""
-        if neighbour in self._view.members and self._sessions and not await self._lives(neighbour):
-            if sessions := self._registered_sessions():
-                seed = min(sessions, key=Session.poll_order).connection
-                seed.say("DEAD_REPORT", wire.place("dead_", neighbour), timestamp=time.time(), reporter=self.address)
+    async def _look_after(self, neighbour: str, cause: str) -> None:
+        """A neighbour's connection has ended or is silent. If it fails a probe, a seed is told, which looks for itself."""
+        suspect = self._view.members.get(neighbour)
+        if suspect is None or not self._sessions:
+            return
+        for session in self._extension.sync.trusted():
+            session.connection.say("COTERIE_HINT", id_fields(suspect), cause=cause)
+        if await self._lives(neighbour) or suspect not in self._view:
+            return
+        if trusted := self._extension.sync.trusted():
+            ready = [session for session in trusted if session.is_settled]
+            random.choice(ready or trusted).connection.say("COTERIE_REPORT", id_fields(suspect), cause=cause)
+        elif sessions := self._registered_sessions():
+            seed = min(sessions, key=Session.poll_order).connection
+            seed.say("DEAD_REPORT", wire.place("dead_", neighbour), timestamp=time.time(), reporter=self.address)
 
     def _close(self, connection: Connection) -> None:
         self._open.discard(connection)
         connection.close()
-
-
-def _new_life() -> int:
-    """Returns a random ID for one run of a member. It is not 0, which means none, and it is exact as a JSON double."""
-    return 1 + secrets.randbelow((1 << 53) - 1)
 
 
 def _describe(error: OSError) -> str:

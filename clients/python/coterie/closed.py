@@ -53,6 +53,15 @@ class Guard:
         return made.sign(self._key, None)
 
     @property
+    def key(self) -> Ed25519PrivateKey:
+        """The private key of the current run."""
+        return self._key
+
+    def add_seed(self, address: str, key: str) -> None:
+        """Accepts a seed that was added to the cluster."""
+        self._seeds = {address: key, **self._seeds}
+
+    @property
     def server(self) -> ssl.SSLContext:
         """Whoever connects is not asked for a key, for this library cannot look at one that nobody vouches for."""
         return self._server

@@ -1,6 +1,6 @@
 """Decides which member lists become the view, and detects seeds that were restored from a backup or re-created.
 
-The JSON protocol has no linearizable read, so a list with a lower epoch may come from a seed that only lags. The only
+The basic protocol has no linearizable read, so a list with a lower epoch may come from a seed that only lags. The only
 answer that is certainly newer than the view is the admission of a new `life`, because it is written to the log. The
 view therefore goes back only on such an answer. Obtaining one is a rejoin, so it needs evidence that lag cannot give:
 
@@ -35,6 +35,16 @@ def jitter(low: float, high: float) -> float:
 
 
 @dataclass(frozen=True)
+class Details:
+    """What only an extended session says about a member."""
+
+    tags: Mapping[str, str]
+    updated: int
+    """The epoch of the member's last update."""
+    is_native: bool
+
+
+@dataclass(frozen=True)
 class Roster:
     """One answer of a seed."""
 
@@ -43,6 +53,8 @@ class Roster:
     """This member's incarnation."""
     others: Mapping[str, tuple[int, int]]
     """The incarnation and `life` of the other members, by address."""
+    details: Mapping[str, Details] | None = None
+    """The details of all members, by address, or None if the list came from a basic session."""
 
     @staticmethod
     def parse(message: wire.Json, incarnation: int) -> Roster:
@@ -71,35 +83,43 @@ class History:
         """When the latest request was sent that a seed answered with the view."""
         self._majority = seed_count // 2 + 1
         self._highest_epochs: dict[str, int] = {}
-        self._is_joining = True
+        self.is_joining = True
         self._has_diverged = False
         self._rejoin_at: float | None = None
         self._recheck_at: float | None = None
 
     def on_new_life(self) -> None:
         """Trusts the next answer. The caller must drop all answers to earlier registrations."""
-        self._is_joining = True
+        self.is_joining = True
         self._rejoin_at = self._recheck_at = None
+
+    def on_other_cluster(self) -> None:
+        """Makes the next admission count as a reset, if there is a view."""
+        self._has_diverged = self.roster.epoch > 0
+
+    def confirm(self, sent_at: float) -> None:
+        """Records that a seed had nothing newer than the view for a request sent at `sent_at`."""
+        self.confirmed_at = max(self.confirmed_at, sent_at)
+        self._recheck_at = None
 
     def record(self, session: Session, roster: Roster, sent_at: float) -> bool:
         """Records the answer to a request sent at `sent_at`, and returns whether it replaces the view."""
         held = self.roster
         # A join that came after the view has an incarnation above the view's epoch.
-        has_joined = self._is_joining or roster.incarnation != held.incarnation
+        has_joined = self.is_joining or roster.incarnation != held.incarnation
         has_diverged = (has_joined and roster.incarnation <= held.epoch) or roster.contradicts(held)
-        if self._is_joining:
+        if self.is_joining:
             if has_diverged or self._has_diverged:
                 self.resets += 1
             self._highest_epochs.clear()
-            self._is_joining = self._has_diverged = has_diverged = False
+            self.is_joining = self._has_diverged = has_diverged = False
             self.roster = roster
-        elif not has_diverged and roster.epoch > held.epoch:
+        elif not has_diverged and (roster.epoch > held.epoch or (roster.epoch == held.epoch and roster.details)):
             self.roster = roster
         session.epoch, session.has_diverged = roster.epoch, has_diverged
         self._highest_epochs[session.seed] = max(roster.epoch, self._highest_epochs.get(session.seed, 0))
         if self.is_confirmed_by(session):
-            self.confirmed_at = max(self.confirmed_at, sent_at)
-            self._recheck_at = None
+            self.confirm(sent_at)
         return self.roster is not held
 
     def is_confirmed_by(self, session: Session) -> bool:

@@ -8,6 +8,8 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from .errors import LeftError
+
 T = TypeVar("T")
 
 STOP_TIMEOUT = 10.0
@@ -19,11 +21,8 @@ FINISH_TIMEOUT = 2.0
 Cleanup = Callable[[], Coroutine[Any, Any, None]]
 
 
-class StoppedError(RuntimeError):
+class StoppedError(LeftError):
     """The event loop does not run any more."""
-
-    def __init__(self) -> None:
-        super().__init__("the member has left, or it belongs to the parent of this forked process")
 
 
 class LoopThread:

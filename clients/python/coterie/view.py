@@ -26,10 +26,23 @@ class View:
     resets: int = field(default=0, compare=False)
     """How often this member found that the seeds had lost their history. Epochs and incarnations are comparable only
     between views with the same count."""
+    tags: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
+    """The tags of the members that have any, by address."""
+    cluster: Optional[str] = field(default=None, compare=False)
+    """The cluster ID, or None without `cryptography` and with older seeds."""
 
     @staticmethod
     def of(epoch: int, members: Iterable[MemberId], resets: int = 0) -> View:
         return View(epoch, {member.address: member for member in members}, resets)
+
+    def tags_of(self, member: MemberId) -> Mapping[str, str]:
+        """Returns the tags of a member. A member that is not in this view has none."""
+        return self.tags.get(member.address, {}) if member in self else {}
+
+    def with_tags(self, tags: Mapping[str, str]) -> list[MemberId]:
+        """Returns the members that have all of these tags, oldest first."""
+        matching = (member for member in self.members.values() if tags.items() <= self.tags_of(member).items())
+        return sorted(matching, key=lambda member: member.incarnation)
 
     def __len__(self) -> int:
         return len(self.members)
@@ -43,12 +56,15 @@ class View:
 
 @dataclass(frozen=True)
 class Change:
-    """One change of the view: `joined`, `left`, `died`, or `replaced` by another life at the same address."""
+    """One change of the view: `joined`, `left`, `died`, or `replaced` by another life at the same address.
+    A reader that asks for them also gets `updated` when a member's tags change."""
 
     what: str
     member: MemberId
     view: View
     missed: int = 0
+    certainty: Optional[str] = field(default=None, compare=False)
+    """For a death that a seed pushed: `refused`, `other_life`, `silent` or `forgotten`."""
 
     def __str__(self) -> str:
         return f"epoch {self.view.epoch}: {self.member.address} {self.what}; {len(self.view)} members"
@@ -74,5 +90,7 @@ def changes(before: View, after: View, dead: set[MemberId]) -> list[Change]:
             found.append(Change("died" if old in dead else "left", old, after))
         elif new != old:
             found.append(Change("replaced", new, after))
+        elif after.tags.get(old.address) != before.tags.get(old.address):
+            found.append(Change("updated", new, after))
     found.extend(Change("joined", new, after) for new in after.members.values() if new.address not in before.members)
     return found

@@ -6,9 +6,10 @@ import asyncio
 import hashlib
 import json
 import ssl
+import time
 from typing import Any, Iterable, Mapping, Optional, Union
 
-from . import seed_list
+from . import seed_list, sockets
 
 FRAME_BYTES_MAX = 2 << 20
 WAITING_BYTES_MAX = 8 << 20
@@ -83,11 +84,27 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._socket = writer.get_extra_info("socket")
         self.is_closed = False
+        self.heard_at = time.monotonic()
+        """When the latest frame arrived."""
+        # Some event loops accept connections without calling the listener's `accept`.
+        sockets.track(self)
+
+    def fileno(self) -> int:
+        return -1 if self._socket is None or self._writer.is_closing() else int(self._socket.fileno())
+
+    def remote(self) -> object:
+        """Returns the socket address of the other end."""
+        return self._writer.get_extra_info("peername")
 
     @classmethod
     async def open(cls, address: str, timeout: float, tls: Optional[ssl.SSLContext] = None) -> Connection:
         host, port = split(address)
-        return cls(*await asyncio.wait_for(asyncio.open_connection(host, port, ssl=tls), timeout))
+
+        async def connect() -> Connection:
+            connected = await sockets.connect(host, port)
+            return cls(*await asyncio.open_connection(sock=connected, ssl=tls, server_hostname=host if tls else None))
+
+        return await asyncio.wait_for(connect(), timeout)
 
     def certificate(self) -> Optional[bytes]:
         """What the other end has shown, where it speaks TLS."""
@@ -123,6 +140,7 @@ class Connection:
             message = json.loads(await self._reader.readexactly(length))
         except (OSError, EOFError, ValueError):
             return None
+        self.heard_at = time.monotonic()
         return message if isinstance(message, dict) and not self.is_closed else None
 
     def close(self) -> None:

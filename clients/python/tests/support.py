@@ -1,11 +1,20 @@
-"""Helpers for tests of faults: a TCP proxy, a scripted seed and short timeouts."""
+"""Helpers for tests: a TCP proxy, a scripted seed, short timeouts, worker processes and a shared cluster."""
 
 import asyncio
+import contextlib
+import itertools
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
 import time
 import unittest
+import urllib.request
 from unittest import mock
 
-from test_member import DEADLINE, Nodes
+from test_member import DEADLINE, ROOT, Nodes, first
 
 import coterie.aio
 from coterie import wire
@@ -16,6 +25,10 @@ async def until(condition, what):
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
         await asyncio.sleep(0.02)
+
+
+def wait_until(condition, what):
+    asyncio.run(until(condition, what))
 
 
 async def within_deadline(awaitable):
@@ -104,6 +117,8 @@ class ScriptedSeed(Server):
                 self.lives.append(message.get("life"))
                 if self.registration is not None:
                     connection.say("REGISTER_RESPONSE", state, self.registration, incarnation=self.incarnation)
+            elif message["type"] == "PING":
+                connection.say("PONG", wire.place("from_", self.address))
             elif message["type"] == "PEER_LIST_REQUEST":
                 self.polls += 1
                 connection.say("PEER_LIST_RESPONSE", state)
@@ -128,8 +143,8 @@ class FaultTest(unittest.IsolatedAsyncioTestCase):
         patch.start()
         self.addCleanup(patch.stop)
 
-    def nodes(self, seeds, is_secure=False):
-        nodes = Nodes(seeds, is_secure)
+    def nodes(self, seeds, is_secure=False, seed_options=()):
+        nodes = Nodes(seeds, is_secure, seed_options)
         self.addCleanup(nodes.stop)
         return nodes
 
@@ -138,7 +153,98 @@ class FaultTest(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(server.stop)
         return server
 
-    async def join(self, seeds, address="127.0.0.1:0", token=None):
-        member = await coterie.aio.join(address, seeds=seeds, token=token, timeout=DEADLINE)
+    async def join(self, seeds, address="127.0.0.1:0", token=None, **options):
+        member = await coterie.aio.join(address, seeds=seeds, token=token, timeout=DEADLINE, **options)
         self.addAsyncCleanup(member.leave)
         return member
+
+
+class Worker:
+    """A Python process that imports the client from this checkout."""
+
+    def __init__(self, *arguments, pass_fds=(), **variables):
+        paths = os.pathsep.join([str(ROOT / "clients/python"), str(ROOT / "clients/python/tests")])
+        self.process = subprocess.Popen(
+            [sys.executable, *arguments],
+            env={**os.environ, "PYTHONPATH": paths, **variables},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            bufsize=0,
+            pass_fds=pass_fds,
+            start_new_session=True,
+        )
+
+    def read(self):
+        assert select.select([self.process.stdout], [], [], DEADLINE)[0], "the process printed nothing"
+        line = self.process.stdout.readline()
+        assert line, self.finish()
+        return json.loads(line)
+
+    def proceed(self):
+        self.process.stdin.write(b"\n")
+
+    def finish(self):
+        """Closes the standard input, and returns the exit status and the standard error."""
+        errors = self.process.communicate(timeout=DEADLINE)[1].decode()
+        return self.process.returncode, errors
+
+    def kill(self):
+        if not self.process.stderr.closed:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            self.finish()
+
+
+class ClusterTest(unittest.TestCase):
+    """The tests of one class share three seeds, a Rust peer with the HTTP API, and a Python member that watches."""
+
+    seed_options = ()
+    is_secure = False
+
+    @classmethod
+    def setUpClass(cls):
+        cls.nodes = Nodes(3, cls.is_secure, cls.seed_options)
+        cls.addClassCleanup(cls.nodes.stop)
+        cls.token = cls.nodes.token if cls.is_secure else None
+        cls.http = f"127.0.0.1:{cls.nodes._reserve_port()}"
+        cls.nodes.peer("--http", cls.http, "--tag", "name=rust", "--campaign", "held")
+        cls.watcher = coterie.join(seeds=cls.nodes.seeds, token=cls.token, timeout=DEADLINE)
+        cls.addClassCleanup(cls.watcher.leave)
+        wait_until(lambda: len(cls.watcher.view()) == 2, "the Rust peer to join")
+
+    def setUp(self):
+        self.changes = self.watcher.changes(updates=True)
+        self.seen = []
+
+    def join(self, **options):
+        member = coterie.join(seeds=self.nodes.seeds, token=self.token, timeout=DEADLINE, **options)
+        self.addCleanup(member.leave)
+        return member
+
+    def start(self, *arguments, **options):
+        worker = Worker(*arguments, **options)
+        self.addCleanup(worker.kill)
+        return worker
+
+    def scenario(self, name):
+        """Starts a scenario of worker.py. Python reports unclosed sockets and lost tasks in it."""
+        return self.start("-X", "dev", str(ROOT / "clients/python/tests/worker.py"), name, *self.nodes.seeds)
+
+    def end_of(self, member):
+        """Returns the change that removed a member, which may be given as text."""
+
+        def ends():
+            for change in itertools.chain(list(self.seen), self.changes):
+                self.seen.append(change)
+                if str(change.member) == str(member) and change.what in ("left", "died"):
+                    yield change
+
+        return first(ends())
+
+    def get(self, path):
+        """Returns the Rust peer's answer."""
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            f"http://{self.http}{path}", timeout=DEADLINE
+        ) as response:
+            return json.load(response)

@@ -30,7 +30,7 @@ DEADLINE = 30.0
 class Nodes:
     """Some seeds on loopback, and peers that a test starts."""
 
-    def __init__(self, seeds: int, is_closed: bool = False) -> None:
+    def __init__(self, seeds: int, is_closed: bool = False, seed_options: tuple[str, ...] = ()) -> None:
         self.directory = tempfile.TemporaryDirectory()
         self.reservations: list[socket.socket] = []
         ports = [self._reserve_port() for _ in range(seeds)]
@@ -40,7 +40,7 @@ class Nodes:
         self.of_peers: list[str] = []
         if is_closed:
             self._close(ports[0])
-        self.running = [self._run("seed", port, "--data-dir", f"{self.directory.name}/{port}") for port in ports]
+        self.running = [self._run("seed", port, *seed_options, "--data-dir", f"{self.directory.name}/{port}") for port in ports]
 
     def _reserve_port(self) -> int:
         """Returns a port that a node can bind, and that Linux gives to no other socket until `stop`."""
@@ -70,9 +70,9 @@ class Nodes:
         command = [PROGRAM, role, "127.0.0.1", str(port), "--config", str(self.config), "--log-file", os.devnull]
         return subprocess.Popen([*command, *arguments], stdout=subprocess.DEVNULL, cwd=self.directory.name)
 
-    def peer(self) -> subprocess.Popen[bytes]:
+    def peer(self, *options: str) -> subprocess.Popen[bytes]:
         port = self._reserve_port()
-        self.running.append(self._run("peer", port, "--messages", "0", *self.of_peers))
+        self.running.append(self._run("peer", port, "--messages", "0", *self.of_peers, *options))
         return self.running[-1]
 
     def stop(self) -> None:
@@ -119,7 +119,7 @@ class MemberTest(unittest.TestCase):
             with coterie.join(seeds=self.nodes.seeds, timeout=DEADLINE) as other:
                 first(changes, what="joined")
                 self.assertEqual(len(other.view()), 2)
-            first(changes, what="died")
+            first(changes, what="left")
 
     def test_words_reach_everybody_once_also_when_they_are_repeated(self) -> None:
         self.nodes.peer()
@@ -143,8 +143,8 @@ class MemberTest(unittest.TestCase):
                 joined = await asyncio.wait_for(changes.__anext__(), DEADLINE)
                 self.assertEqual((joined.what, joined.member.address), ("joined", other.address))
                 await other.leave()
-                died = await asyncio.wait_for(changes.__anext__(), DEADLINE)
-                self.assertEqual((died.what, died.member), ("died", joined.member))
+                left = await asyncio.wait_for(changes.__anext__(), DEADLINE)
+                self.assertEqual((left.what, left.member), ("left", joined.member))
 
         asyncio.run(story())
 
@@ -166,8 +166,8 @@ class ClosedTest(unittest.TestCase):
         self.nodes = Nodes(seeds=3, is_closed=True)
         self.addCleanup(self.nodes.stop)
 
-    def join(self, token: str) -> coterie.Member:
-        return coterie.join(seeds=self.nodes.seeds, token=token, timeout=DEADLINE)
+    def join(self, token: str, **options: Any) -> coterie.Member:
+        return coterie.join(seeds=self.nodes.seeds, token=token, timeout=DEADLINE, **options)
 
     def test_a_program_with_a_token_is_a_member_and_its_words_are_believed(self) -> None:
         with self.join(self.nodes.token) as one:
@@ -209,7 +209,7 @@ class ClosedTest(unittest.TestCase):
             self.assertEqual(next(heard).content, "hello")
 
     def test_who_was_removed_comes_back_with_another_key(self) -> None:
-        with self.join(self.nodes.token) as one, self.join(self.nodes.token) as other:
+        with self.join(self.nodes.token, fast_detection=True) as one, self.join(self.nodes.token) as other:
             changes = other.changes()
             self.nodes.peer()
             first(changes, what="joined")

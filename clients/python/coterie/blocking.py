@@ -1,0 +1,178 @@
+"""The calls of the blocking `Member` that use the protocol's extension. `features` documents each of them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from typing import Any, TypeVar
+
+from . import aio, features
+from .catalog import Catalog
+from .elections import Leader
+from .features import COMMIT_TIMEOUT
+from .loop_thread import LoopThread, StoppedError
+from .shards import ShardEvent, Shards
+from .view import MemberId
+
+T = TypeVar("T")
+
+
+class Features:
+    """Runs the calls of an `aio.Member` on its thread. Those that only read run in the caller's thread."""
+
+    _member: aio.Member
+    _thread: LoopThread
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        try:
+            return self._thread.run(work)
+        except StoppedError:
+            self._member._lifetime.check()
+            raise
+
+    def _call(self, function: Callable[[], T]) -> T:
+        async def call() -> T:
+            return function()
+
+        return self._run(call())
+
+    def _each(self, items: AsyncIterator[T]) -> Iterator[T]:
+        async def read() -> T:
+            return await anext(items)
+
+        while True:
+            try:
+                yield self._run(read())
+            except (StopAsyncIteration, StoppedError):
+                return
+
+    def id(self) -> MemberId | None:
+        """Returns this member's address and incarnation, or None while it rejoins and after it has left."""
+        return self._member.id()
+
+    def set_tags(self, tags: Mapping[str, str], timeout: float | None = COMMIT_TIMEOUT) -> int:
+        """Replaces all of this member's tags, waits for the commit, and returns the epoch of a view that has them."""
+        return self._run(self._member.set_tags(tags, timeout))
+
+    def is_active(self) -> bool:
+        """Returns whether this member holds a lease. The caller's thread reads the clock, so the answer is current."""
+        return self._member.is_active()
+
+    def active_until(self) -> float | None:
+        """Returns the end of the lease as a value of `time.monotonic`, or None if the member is not active."""
+        return self._member.active_until()
+
+    def inactive(self, timeout: float | None = None) -> bool:
+        """Waits until this member holds no lease. Returns False if it still holds one after `timeout` seconds."""
+        try:
+            return self._run(self._member.inactive(timeout))
+        except StoppedError:
+            return True
+
+    def election(self, name: str) -> Election:
+        """Returns the election with this name, in which this member can campaign or follow the leader."""
+        return Election(self, self._member.election(name))
+
+    def shards(self, shards: Shards) -> ShardEvents:
+        """Iterates over the shards that this member gains and loses, starting with those that it owns now."""
+        return ShardEvents(self, self._call(lambda: self._member.shards(shards)))
+
+    def catalog(self) -> Catalog:
+        """Returns the services of all members, as of the latest view."""
+        return self._member.catalog()
+
+    def catalog_changes(self) -> Iterator[Catalog]:
+        """Iterates over the current catalog and each later one. A slow reader gets only the latest."""
+        return self._each(self._member.catalog_changes())
+
+    def advertise(self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit."""
+        self._run(self._member.advertise(name, port, healthy=healthy, timeout=timeout))
+
+    def set_healthy(self, name: str, healthy: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets whether an advertised service can take requests, and waits for the commit."""
+        self._run(self._member.set_healthy(name, healthy, timeout))
+
+    def withdraw(self, name: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Removes a service, if this member advertises it, and waits for the commit."""
+        self._run(self._member.withdraw(name, timeout))
+
+    def set_draining(self, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets maintenance mode, in which none of this member's services is available, and waits for the commit."""
+        self._run(self._member.set_draining(draining, timeout))
+
+
+class Election:
+    """A named election. Candidates lead in the order of their campaigns, and a later one never displaces a leader."""
+
+    def __init__(self, member: Features, election: features.Election) -> None:
+        self._member = member
+        self._election = election
+        self.name = election.name
+
+    def campaign(self, timeout: float | None = None) -> Leadership:
+        """Waits until this member leads. A timeout raises `DeadlineError` and ends the campaign, as Ctrl-C does."""
+        return Leadership(self._member, self._member._run(self._election.campaign(timeout)))
+
+    def leader(self) -> Leader | None:
+        """Returns the leader that this member last learned of. To decide whether to act, use `Leadership.is_leader`."""
+        return self._election.leader()
+
+    def watch(self) -> Iterator[Leader | None]:
+        """Iterates over the current leader and each later one. It can skip a leader that led briefly."""
+        return self._member._each(self._election.watch())
+
+
+class Leadership:
+    """This member's leadership of an election. Leaving the `with` block resigns. Once lost, it never returns."""
+
+    def __init__(self, member: Features, leadership: features.Leadership) -> None:
+        self._member = member
+        self._leadership = leadership
+        self.id = leadership.id
+        """The ID under which this member won."""
+        self.token = leadership.token
+        """The fencing token, which is higher than that of every earlier leader of this election."""
+
+    def is_leader(self) -> bool:
+        """Returns whether this member still leads. With leases, it is never true on two members at once."""
+        return self._leadership.is_leader()
+
+    def lost(self, timeout: float | None = None) -> str | None:
+        """Waits until the leadership ends and returns the reason, or None if it lasts for `timeout` seconds."""
+        try:
+            return self._member._run(self._leadership.lost(timeout))
+        except StoppedError:
+            return self._leadership._campaign.loss or "left"
+
+    def resign(self, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
+        if self.is_leader():
+            self._member._run(self._leadership.resign(timeout))
+
+    def __enter__(self) -> Leadership:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with contextlib.suppress(StoppedError):
+            self._member._thread.run(self._leadership.__aexit__())
+
+
+class ShardEvents(Iterator[ShardEvent]):
+    """The shards that a member gains and loses. When the member leaves, it loses all of them and the iteration ends."""
+
+    def __init__(self, member: Features, events: features.ShardEvents) -> None:
+        self._member = member
+        self._events = events
+
+    def __next__(self) -> ShardEvent:
+        # The last losses can be read after the member's thread has ended.
+        event = next(self._member._each(self._events), None) or self._events._tracker.next_event()
+        if event is None:
+            raise StopIteration
+        return event
+
+    def renew(self, shard: int) -> None:
+        """Asks for a higher token for `shard`, because a resource has rejected the current one."""
+        with contextlib.suppress(StoppedError):
+            self._member._call(lambda: self._events.renew(shard))

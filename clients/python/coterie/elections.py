@@ -1,0 +1,174 @@
+"""A member's campaigns, and the leaders that the seeds have announced.
+
+The rules are those of the Rust peer, and docs/internals/design/elections.md gives their reasons. The member sends the
+complete set of its campaigns under a rising sequence number. A campaign leads once the seeds name its member ID and its
+number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
+that waits starts again under a new number.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+
+from . import signing, wire
+from .errors import RejectedError
+from .lease import Lease
+from .view import MemberId
+from .waiting import Resend
+
+CAMPAIGNS_MAX = 32
+"""The maximum number of campaigns that one member runs at a time."""
+
+_log = logging.getLogger("coterie")
+
+
+@dataclass(frozen=True)
+class Leader:
+    """The member that leads an election, and its fencing token."""
+
+    id: MemberId
+    token: int
+
+
+@dataclass(eq=False)
+class Campaign:
+    election: str
+    number: int | None = None
+    """The number under which the campaign is in the current set, or None until it can be submitted."""
+    leader: Leader | None = None
+    """Set when the campaign wins."""
+    needs_lease: bool = False
+    loss: str | None = None
+    """Why the campaign ended. Any thread may set it when it finds the lease lapsed."""
+    error: Exception | None = None
+    omitted_from: int = 0
+    """The sequence number of the first set without this campaign, once it has resigned."""
+
+    def is_leading(self, lease: Lease) -> bool:
+        """Reads the clock itself, so it is correct while the event loop is stalled. A false result is final."""
+        if self.needs_lease and not lease.remaining() and self.loss is None:
+            self.loss = "lease_lapsed"
+        return self.leader is not None and self.loss is None
+
+
+class Elections:
+    def __init__(self) -> None:
+        self.campaigns: list[Campaign] = []
+        self.resend = Resend()
+        self.confirmed = 0
+        """The highest sequence number that needs no more sending."""
+        self.epoch = 0
+        """The epoch of the leaders, which is independent of the view's."""
+        self._sequence = 0
+        self._leaders: dict[str, tuple[Leader, int]] = {}
+
+    def leader(self, election: str) -> Leader | None:
+        known = self._leaders.get(election)
+        return known[0] if known else None
+
+    def start(self, election: str) -> Campaign:
+        if len(self.campaigns) >= CAMPAIGNS_MAX:
+            raise RejectedError(f"this member already has the maximum of {CAMPAIGNS_MAX} campaigns; resign from one")
+        self.campaigns.append(Campaign(election))
+        return self.campaigns[-1]
+
+    def resign(self, campaign: Campaign) -> None:
+        if campaign in self.campaigns:
+            self._end(campaign, "resigned")
+            if campaign.number is not None:
+                self._change_set()
+                campaign.omitted_from = self._sequence
+
+    def _end(self, campaign: Campaign, reason: str) -> None:
+        self.campaigns.remove(campaign)
+        campaign.loss = campaign.loss or reason
+        if campaign.leader is not None:
+            _log.info("%s no longer leads %s: %s", campaign.leader.id.address, campaign.election, campaign.loss)
+
+    def _change_set(self) -> None:
+        self._sequence += 1
+        self.resend.start()
+
+    def send_again(self) -> None:
+        """Repeats the set, because restored seeds may have lost it."""
+        if self._sequence:
+            self._change_set()
+
+    def adopt(self, announced: wire.Json) -> None:
+        """Takes the leaders of a `LEADERS` message."""
+        self._leaders = {
+            name: (Leader(signing.parse_id(leader), int(leader["token"])), int(leader["number"]))
+            for name, leader in announced["elections"].items()
+        }
+        self.epoch = int(announced["epoch"])
+
+    def on_answer(self, sequence: int, error: Exception | None) -> None:
+        if error is None and sequence <= self._sequence:
+            self._confirm(sequence)
+        elif error is not None and sequence == self._sequence:
+            rejected = [it for it in self.campaigns if it.leader is None and (it.number or 0) > self.confirmed]
+            self.reject(rejected, error)
+
+    def reject(self, campaigns: list[Campaign], error: Exception) -> None:
+        for campaign in campaigns:
+            campaign.error = error
+            # Another copy of a rejected update may still commit, so a later one must replace it.
+            self.resign(campaign)
+
+    def _confirm(self, sequence: int) -> None:
+        self.confirmed = max(self.confirmed, sequence)
+        if self.confirmed == self._sequence:
+            self.resend.stop()
+
+    def interrupt(self, reason: str) -> None:
+        if any(campaign.number is not None for campaign in self.campaigns):
+            self._change_set()
+        for campaign in list(self.campaigns):
+            campaign.number = None
+            if campaign.leader is not None:
+                self._end(campaign, reason)
+
+    def on_all_ended(self, reason: str) -> None:
+        """Interrupts the campaigns after the seeds have ended them, and accepts the next leaders at any epoch."""
+        self.interrupt(reason)
+        self._confirm(self._sequence)
+        self.epoch = 0
+
+    def stop(self) -> None:
+        """Ends every campaign for good. The member's leave ends them at the seeds."""
+        for campaign in list(self.campaigns):
+            self._end(campaign, "left")
+        self.resend.stop()
+
+    def poll(self, own: MemberId, needs_lease: bool, has_lease: bool) -> None:
+        """Starts and ends leaderships, and submits the campaigns that may be submitted."""
+        if any(campaign.loss for campaign in self.campaigns):
+            self.interrupt("lease_lapsed")
+        if any(it.leader is not None and it.leader != self._won(it, own) for it in self.campaigns):
+            # The announcement has overtaken the change that removes this member.
+            return self.interrupt("removed")
+        if needs_lease and not has_lease:
+            # A campaign that is first and cannot lead would hold up the whole election.
+            if any(self._won(campaign, own) for campaign in self.campaigns):
+                self.interrupt("lease_lapsed")
+            return
+        for campaign in self.campaigns:
+            if campaign.leader is None and (leader := self._won(campaign, own)):
+                campaign.needs_lease, campaign.leader = needs_lease, leader
+                _log.info("%s leads %s with token %d", own.address, campaign.election, leader.token)
+            elif campaign.number is None and not self._has_unconfirmed(campaign.election):
+                self._change_set()
+                campaign.number = self._sequence
+
+    def _won(self, campaign: Campaign, own: MemberId) -> Leader | None:
+        leader, number = self._leaders.get(campaign.election, (None, None))
+        return leader if leader is not None and leader.id == own and number == campaign.number else None
+
+    def _has_unconfirmed(self, election: str) -> bool:
+        """One log entry would give two campaigns of an election the same token, so the second one waits."""
+        return any(it.election == election and (it.number or 0) > self.confirmed for it in self.campaigns)
+
+    def request(self, own: MemberId) -> signing.Request:
+        submitted = {it.number: it.election for it in self.campaigns if it.number is not None}
+        return signing.set_campaigns(own, self._sequence, submitted)

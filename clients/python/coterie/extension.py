@@ -1,0 +1,310 @@
+"""The client's side of docs/reference/wire-extension.md: sessions, leases and signed requests.
+
+The `on_*` methods record what happened. `poll` then sends whatever is due, and wakes the calls that wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import secrets
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from . import lease, signing, wire
+from .elections import Elections
+from .errors import RejectedError, UnsupportedError
+from .options import Options
+from .own_state import OwnServices, OwnTags
+from .push_session import PINGS_PER_LEASE, VERSION, PushSession, Read
+from .session import Session
+from .view import MemberId
+from .view_sync import Host, ViewSync
+from .waiting import Resend, Signal
+
+if TYPE_CHECKING:
+    from .closed import Guard
+    from .run_key import RunKey
+
+RECONNECT_DELAY_MIN = 0.1
+"""The shortest delay, in seconds, before a member with a lease dials a lost seed again."""
+
+_UPGRADE = "install a newer release on the seeds and run `coterie upgrade`"
+
+
+def _key_type() -> type[RunKey] | None:
+    try:
+        from .run_key import RunKey
+    except ImportError:
+        return None
+    return RunKey
+
+
+def _error(message: wire.Json) -> Exception | None:
+    """Returns the rejection in a seed's answer. A valid request is a bad one only to a cluster that is too old."""
+    if message.get("reason") is None:
+        return None
+    kind = UnsupportedError if message["reason"] == "bad_request" else RejectedError
+    return kind(f"the seeds rejected the request: {message.get('detail') or message['reason']}")
+
+
+class Extension:
+    """Without the `cryptography` package it announces nothing, so that all sessions are basic."""
+
+    def __init__(self, host: Host, options: Options) -> None:
+        self._host = host
+        self._key_type = _key_type()
+        self._key: RunKey | None = None
+        self._is_extended: dict[str, bool] = {}
+        """What each seed supported when it last answered."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._leave = Resend()
+        self.options = options
+        self.signal = Signal()
+        self.sync = ViewSync(host, self)
+        self.lease = lease.Lease()
+        self.elections = Elections()
+        self.tags = OwnTags(options.tags)
+        self.services = OwnServices()
+        self.own: MemberId | None = None
+        """This member's ID, or None while it is not a member."""
+        self.is_leaving = False
+        self.wants_lease = options.leases
+        self.lease_time = 0.0
+        """The length of the cluster's leases in seconds, or 0 if none was offered."""
+        self.needs_lease = False
+        """Whether a leader must hold a lease."""
+
+    # ---- support ----
+
+    @property
+    def is_installed(self) -> bool:
+        return self._key_type is not None
+
+    @property
+    def has_extended_seed(self) -> bool:
+        return any(self._is_extended.values())
+
+    def require(self, what: str) -> None:
+        """Raises `UnsupportedError` if `what` cannot work."""
+        if not self.is_installed:
+            raise UnsupportedError(f"{what} needs the `cryptography` package; run `pip install cryptography`")
+        if self._is_extended and not self.has_extended_seed:
+            raise UnsupportedError(f"{what} needs seeds that support cluster version {VERSION}; {_UPGRADE}")
+
+    def is_settled(self) -> bool:
+        """Returns whether a new member has its tags, its lease and the leaders, or cannot get them."""
+        if not self.has_extended_seed:
+            admitted = {seed for seed, session in self._host._sessions.items() if session.incarnation is not None}
+            heard = admitted | self._is_extended.keys() | self._host._problems.keys()
+            return not self.is_installed or heard >= set(self._host._seeds)
+        has_lease = not self.lease_time or self.lease.remaining() > 0
+        return has_lease and self.has_desired_tags() and any(session.is_settled for session in self.sync.trusted())
+
+    def has_desired_tags(self) -> bool:
+        return self.own is not None and self._host._view.tags.get(self.own.address, {}) == self.tags.desired
+
+    # ---- membership ----
+
+    def new_run_id(self, guard: Guard | None) -> int:
+        """Starts a new run, and returns its ID."""
+        self.on_removed()
+        if self._key_type is None:
+            # It is not 0, which means none, and it is exact as a JSON double.
+            return 1 + secrets.randbelow((1 << 53) - 1)
+        self._key = self._key_type(None if guard is None else guard.key)
+        return self._key.run_id(self._host.address)
+
+    def on_removed(self) -> None:
+        self.own = None
+        self.elections.on_all_ended("removed")
+        self.lease.clear()
+        self.signal.notify()
+
+    def on_view(self) -> None:
+        own = self._host._view.members[self._host.address]
+        if own != self.own:
+            self.on_removed()
+            self.own = own
+            self.services.send_again()
+        if (advertisement := self.sync.catalog.advertisements.get(own)) is not None:
+            self.services.on_committed(advertisement.sequence)
+        self.poll_soon()
+
+    def on_cluster_changed(self) -> None:
+        self.elections.on_all_ended("cluster_changed")
+        self.lease.clear()
+
+    def leaders_epoch(self) -> int:
+        return self.elections.epoch
+
+    def on_history_read(self, session: PushSession, read: Read) -> None:
+        """A restore of all seeds can discard campaigns and resignations without changing the view."""
+        if session.leaders["epoch"] < read.leaders_epoch:
+            self.elections.interrupt("cluster_changed")
+            self.elections.adopt(session.leaders)
+        self.elections.send_again()
+        self.services.send_again()
+
+    def start_leave(self) -> None:
+        """Gives up the lease first, because the seeds commit a leave without waiting for its end."""
+        if not self.is_leaving:
+            self.is_leaving = True
+            self.elections.stop()
+            self.lease.clear()
+            self._leave.start()
+            self.poll()
+
+    def stop(self) -> None:
+        self.own = None
+        self.signal.end()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    # ---- sessions ----
+
+    def open_session(self, seed: str, connection: wire.Connection, credentials: wire.Json, run_id: int) -> Session:
+        """Sends the first frames on a new connection to a seed."""
+        if not self.is_installed:
+            basic = Session(seed, connection, self._host.address, credentials)
+            basic.register()
+            return basic
+        session = PushSession(
+            seed, connection, self._host.address, {**credentials, "life": run_id}, lambda: self.tags.desired
+        )
+        session.announce(self.sync.cluster, self.options.fast_detection, self.wants_lease)
+        return session
+
+    def reconnect_delay(self, usual: float) -> float:
+        """The usual delay could outlast a short lease."""
+        return min(usual, max(self.lease_time / PINGS_PER_LEASE, RECONNECT_DELAY_MIN)) if self.lease_time else usual
+
+    def request_leases(self) -> None:
+        if not self.wants_lease:
+            self.wants_lease = True
+            for session in self.sync.sessions():
+                session.ping(True)
+
+    def on_message(self, session: Session, message: wire.Json) -> None:
+        """Handles the messages of the extension, and ignores all others."""
+        kind = str(message.get("type"))
+        if not isinstance(session, PushSession) or not (kind == "PONG" or kind.startswith("COTERIE_")):
+            return
+        if session.is_extended is None and kind in ("PONG", "COTERIE_EXTENDED"):
+            session.is_extended = self._is_extended[session.seed] = kind == "COTERIE_EXTENDED"
+            if not session.is_extended:
+                session.register()
+        if kind == "PONG":
+            self._on_pong(session, bool(message.get("ready")))
+        elif (whole := session.assemble(message)) is not None:
+            self._on_whole_message(session, whole)
+        self.poll()
+
+    def _on_pong(self, session: PushSession, is_ready: bool) -> None:
+        sent_at = session.on_pong()
+        session.is_settled = is_ready and session.trusted_at is not None and sent_at >= session.trusted_at
+        if session.is_settled:
+            self._host._history.confirm(sent_at)
+            self._host._problems.pop(session.seed, None)
+        elif session.trusted_at is not None and not is_ready:
+            self._host._note_problem(session.seed, "has no quorum")
+
+    def _on_whole_message(self, session: PushSession, message: wire.Json) -> None:
+        kind = message["type"].removeprefix("COTERIE_")
+        if kind == "SESSION_TIMEOUT":
+            session.timeout = max(message["ms"] / 1000, RECONNECT_DELAY_MIN)
+        elif kind == "PING_EVERY":
+            session.requested_interval = message["ms"] / 1000
+        elif kind == "CLUSTER_VERSION":
+            session.cluster_version = int(message["version"])
+        elif kind == "LEASE":
+            self.lease_time = session.lease_time = max(message["ms"] / 1000, lease.LEASE_RANGE[0])
+            if self.own is not None and session.trusted_at is not None and not self.is_leaving:
+                self.lease.record(session.seed, message, self.own.incarnation)
+        elif kind == "LEADERS":
+            # Invalid leaders must fail here, where that closes only this session.
+            Elections().adopt(message)
+            session.leaders = message
+        elif kind == "CAMPAIGNS_UPDATED":
+            self.elections.on_answer(message["sequence"], _error(message))
+        elif kind == "SERVICES_REJECTED" and (error := _error(message)):
+            # The other reasons are temporary, and the request is repeated anyway.
+            if message["reason"] in ("limit", "bad_request"):
+                self.services.on_rejected(message["sequence"], error)
+        elif kind == "TAGS_REJECTED" and (error := _error(message)):
+            self.tags.on_rejected(message["tags"], error)
+        else:
+            if kind == "CLOSE" and message["reason"] in ("other_cluster", "recovered"):
+                self.lease.discard(session.seed)
+            self.sync.on_message(session, message)
+
+    # ---- time ----
+
+    def poll_soon(self) -> None:
+        self._poll_at(0)
+
+    def _poll_at(self, due_at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if due_at < math.inf and not self.signal.has_ended:
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, due_at - time.monotonic()), self.poll)
+
+    def poll(self) -> None:
+        if self.signal.has_ended:
+            return
+        deadlines = [self.sync.poll()]
+        for session in self.sync.sessions():
+            if time.monotonic() >= session.next_ping_at():
+                session.ping(self.wants_lease and not self.is_leaving)
+            deadlines.append(session.next_ping_at())
+        if self.lease.until and not self.lease.remaining():
+            self.elections.interrupt("lease_lapsed")
+        self.lease.update()
+        if self.lease.until:
+            deadlines.append(time.monotonic() + self.lease.remaining())
+        if (own := self.own) is not None:
+            self._poll_elections(own)
+            deadlines.append(self._poll_requests(own))
+        self._poll_at(min(deadlines))
+        self.signal.notify()
+
+    def _poll_elections(self, own: MemberId) -> None:
+        trusted = self.sync.trusted()
+        for session in trusted:
+            if session.leaders["epoch"] > self.elections.epoch or (session.is_settled and not self.elections.epoch):
+                self.elections.adopt(session.leaders)
+        if trusted:
+            self.needs_lease = any(session.lease_time or session.leaders.get("needs_lease") for session in trusted)
+        versions = [session.cluster_version for session in trusted if session.is_settled]
+        if (
+            self.elections.campaigns
+            and self.needs_lease
+            and len(versions) > len(trusted) // 2
+            and max(versions) < VERSION
+        ):
+            error = UnsupportedError(f"an election with leases needs cluster version {VERSION}; {_UPGRADE}")
+            self.elections.reject(list(self.elections.campaigns), error)
+        self.elections.poll(own, self.needs_lease, self.lease.until > 0)
+
+    def _poll_requests(self, own: MemberId) -> float:
+        """Sends the requests that are due, and returns when the next one is. Without a session they wait for one."""
+        trusted, details = self.sync.trusted(), self._host._history.roster.details
+        if not trusted or details is None or self._key is None:
+            return math.inf
+        self.tags.poll(details[own.address])
+        requests: list[tuple[Resend, Callable[[], signing.Request]]] = [
+            (self.tags.resend, lambda: signing.set_tags(own, details[own.address].updated, self.tags.desired)),
+            (self.elections.resend, lambda: self.elections.request(own)),
+            (self.services.resend, lambda: self.services.request(own)),
+        ]
+        if self.is_leaving:
+            requests = [(self._leave, lambda: signing.leave(own))]
+        for resend, build in requests:
+            if resend.take():
+                request = build()
+                proof = self._key.prove(request.signed)
+                # Two seeds get it, because one may have just failed.
+                for session in {trusted[(resend.attempts + offset) % len(trusted)] for offset in (0, 1)}:
+                    session.connection.say(request.kind, request.fields, proof=proof)
+        return min(resend.due_at for resend, _ in requests)

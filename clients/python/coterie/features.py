@@ -1,0 +1,306 @@
+"""The calls of `aio.Member` that use the protocol's extension, and the objects that they return."""
+
+from __future__ import annotations
+
+import time
+import weakref
+from collections.abc import AsyncIterator, Callable, Mapping
+
+from .catalog import Catalog, Service
+from .elections import Campaign, Leader
+from .errors import DeadlineError, LeftError, UnsupportedError
+from .extension import Extension
+from .options import check_election_name, check_service, check_tags
+from .process import Lifetime
+from .shards import ShardEvent, Shards, ShardTracker
+from .view import MemberId, View
+from .waiting import Latest
+
+COMMIT_TIMEOUT = 10.0
+"""Seconds that a call waits by default for the seeds to commit its change."""
+
+SERVICES_MAX = 32
+"""The maximum number of services of one member."""
+
+
+class Features:
+    """Unless a method says otherwise, it raises `UnsupportedError` without `cryptography` or with older seeds."""
+
+    address: str
+    _view: View
+    _extension: Extension
+    _lifetime: Lifetime
+    _shard_readers: weakref.WeakSet[ShardEvents]
+
+    def _describe_seeds(self) -> str:
+        raise NotImplementedError
+
+    def _require(self, what: str) -> Extension:
+        self._lifetime.check()
+        self._extension.require(what)
+        return self._extension
+
+    def _require_running(self, what: str) -> Extension:
+        if self._require(what).is_leaving:
+            raise LeftError
+        return self._extension
+
+    async def _commit(self, what: str, is_done: Callable[[], object], timeout: float | None) -> None:
+        extension = self._extension
+        extension.poll()
+        await extension.signal.wait_for(lambda: is_done() or extension.is_leaving, timeout)
+        if not is_done():
+            if extension.is_leaving:
+                raise LeftError
+            cause = self._describe_seeds()
+            raise DeadlineError(
+                f"the seeds did not commit {what} within {timeout} s, and the member keeps retrying: {cause}"
+            )
+
+    def id(self) -> MemberId | None:
+        """Returns this member's address and incarnation, or None while it rejoins and after it has left.
+
+        It also works without `cryptography`.
+        """
+        self._lifetime.check()
+        return self._extension.own
+
+    # ---- tags ----
+
+    async def set_tags(self, tags: Mapping[str, str], timeout: float | None = COMMIT_TIMEOUT) -> int:
+        """Replaces all of this member's tags, and returns the epoch of the first view that this member saw them in.
+
+        If a later call replaces the tags before they are committed, both calls wait for the later tags. After a
+        `DeadlineError` or a `RejectedError`, the member keeps retrying in the background.
+        """
+        extension = self._require_running("`set_tags`")
+        extension.tags.set(check_tags(tags))
+        await self._commit("the tags", lambda: extension.has_desired_tags() or extension.tags.error, timeout)
+        if extension.tags.error is not None and not extension.has_desired_tags():
+            raise extension.tags.error
+        return self._view.epoch
+
+    # ---- leases ----
+
+    def _lease_remaining(self, what: str) -> float:
+        self._lifetime.check()
+        # The lease outlasts the sessions, whatever the seeds have become.
+        if remaining := self._extension.lease.remaining():
+            return remaining
+        if not self._require(what).wants_lease:
+            raise UnsupportedError(f"{what} needs a lease; pass `leases=True` to `join`")
+        return 0.0
+
+    def is_active(self) -> bool:
+        """Returns whether this member holds a lease, during which the cluster does not remove it.
+
+        The call compares a deadline with the clock, so it is correct while the event loop is stalled. It is always
+        false if the seeds grant no leases.
+        """
+        return self._lease_remaining("`is_active`") > 0
+
+    def active_until(self) -> float | None:
+        """Returns the end of the lease as a value of `time.monotonic`, or None if the member is not active."""
+        now = time.monotonic()
+        remaining = self._lease_remaining("`active_until`")
+        return now + remaining if remaining else None
+
+    async def inactive(self, timeout: float | None = None) -> bool:
+        """Waits until this member holds no lease. Returns False if it still holds one after `timeout` seconds."""
+        self._lease_remaining("`inactive`")
+        return await self._extension.signal.wait_for(lambda: not self._extension.lease.remaining(), timeout)
+
+    # ---- elections and shards ----
+
+    def election(self, name: str) -> Election:
+        """Returns the election with this name, in which this member can campaign or follow the leader."""
+        self._require("`election`")
+        check_election_name(name)
+        return Election(self, name)
+
+    def shards(self, shards: Shards) -> ShardEvents:
+        """Iterates over the shards that this member gains and loses, starting with those that it owns now."""
+        extension = self._require("`shards`")
+        if not isinstance(shards, Shards):
+            raise TypeError(f"invalid shards {shards!r}: pass a `coterie.Shards`, such as `coterie.Shards(256)`")
+        reader = ShardEvents(self, ShardTracker(shards))
+        reader._tracker.update(self._view, None if extension.is_leaving else extension.own)
+        self._shard_readers.add(reader)
+        return reader
+
+    def _update_shards(self, is_complete: bool) -> None:
+        own = None if self._extension.is_leaving else self._extension.own
+        for reader in self._shard_readers:
+            reader._tracker.update(self._view, own, is_complete)
+
+    # ---- services ----
+
+    def catalog(self) -> Catalog:
+        """Returns the services of all members, as of the latest view."""
+        return self._require("`catalog`").sync.catalog
+
+    def catalog_changes(self) -> AsyncIterator[Catalog]:
+        """Iterates over the current catalog and each later one. A slow reader gets only the latest."""
+        extension = self._require("`catalog_changes`")
+        return Latest(extension.signal, lambda: extension.sync.catalog)
+
+    async def advertise(
+        self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT
+    ) -> None:
+        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit."""
+        own = self._require_running("`advertise`").services
+        check_service(name, port)
+        if name not in own.services and len(own.services) >= SERVICES_MAX:
+            raise ValueError(f"cannot advertise {name}: a member can advertise at most {SERVICES_MAX} services")
+        await self._set_services({**own.services, name: Service(port, bool(healthy))}, own.is_draining, timeout)
+
+    async def set_healthy(self, name: str, healthy: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets whether an advertised service can take requests, and waits for the commit."""
+        own = self._require_running("`set_healthy`").services
+        if name not in own.services:
+            raise ValueError(f"this member has no service {name!r}; call `advertise` first")
+        await self.advertise(name, own.services[name].port, healthy=healthy, timeout=timeout)
+
+    async def withdraw(self, name: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Removes a service, if this member advertises it, and waits for the commit."""
+        own = self._require_running("`withdraw`").services
+        await self._set_services({key: it for key, it in own.services.items() if key != name}, own.is_draining, timeout)
+
+    async def set_draining(self, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets maintenance mode, in which none of this member's services is available, and waits for the commit."""
+        await self._set_services(self._require_running("`set_draining`").services.services, bool(draining), timeout)
+
+    async def _set_services(self, services: Mapping[str, Service], is_draining: bool, timeout: float | None) -> None:
+        own = self._extension.services
+        own.set(services, is_draining)
+        sequence = own.sequence
+        await self._commit("the services", lambda: own.confirmed >= sequence or own.error, timeout)
+        if own.error is not None and own.confirmed < sequence:
+            raise own.error
+
+
+class Election:
+    """A named election. Candidates lead in the order of their campaigns, and a later one never displaces a leader."""
+
+    def __init__(self, member: Features, name: str) -> None:
+        self._member = member
+        self.name = name
+
+    async def campaign(self, timeout: float | None = None) -> Leadership:
+        """Waits until this member leads. A timeout raises `DeadlineError` and ends the campaign, as cancelling does.
+
+        If the seeds grant leases, the member holds one from now on, as with `leases=True`.
+        """
+        extension = self._member._require_running("`campaign`")
+        extension.request_leases()
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while True:
+            campaign = extension.elections.start(self.name)
+            try:
+                await self._wait_for_result(campaign, None if deadline is None else deadline - time.monotonic())
+                if campaign.error is not None:
+                    raise campaign.error
+                if extension.is_leaving:
+                    raise LeftError
+                if campaign.leader is not None and campaign.is_leading(extension.lease):
+                    return Leadership(self._member, campaign, campaign.leader)
+                if campaign.loss is None:
+                    raise DeadlineError(
+                        f"did not become the leader of {self.name} within {timeout} s: {self._obstacle()}"
+                    )
+            except BaseException:
+                extension.elections.resign(campaign)
+                extension.poll()
+                raise
+            # The leadership began and ended before this call saw it, so the caller never had it.
+
+    async def _wait_for_result(self, campaign: Campaign, timeout: float | None) -> None:
+        self._member._extension.poll()
+        await self._member._extension.signal.wait_for(lambda: campaign.leader or campaign.loss, timeout)
+
+    def _obstacle(self) -> str:
+        extension, leader = self._member._extension, self.leader()
+        if extension.needs_lease and not extension.lease.remaining():
+            return f"this member has no lease; check that all seeds run with --lease: {self._member._describe_seeds()}"
+        return f"{leader.id} leads" if leader else self._member._describe_seeds()
+
+    def leader(self) -> Leader | None:
+        """Returns the leader that this member last learned of. To decide whether to act, use `Leadership.is_leader`."""
+        self._member._lifetime.check()
+        extension = self._member._extension
+        return None if extension.signal.has_ended else extension.elections.leader(self.name)
+
+    def watch(self) -> AsyncIterator[Leader | None]:
+        """Iterates over the current leader and each later one. It can skip a leader that led briefly."""
+        self._member._lifetime.check()
+        return Latest(self._member._extension.signal, self.leader)
+
+
+class Leadership:
+    """This member's leadership of an election. Leaving the `async with` block resigns. Once lost, it never returns."""
+
+    def __init__(self, member: Features, campaign: Campaign, leader: Leader) -> None:
+        self._member = member
+        self._campaign = campaign
+        self.id = leader.id
+        """The ID under which this member won."""
+        self.token = leader.token
+        """The fencing token, which is higher than that of every earlier leader of this election."""
+
+    def is_leader(self) -> bool:
+        """Returns whether this member still leads. With leases, it is never true on two members at once."""
+        self._member._lifetime.check()
+        return self._campaign.is_leading(self._member._extension.lease)
+
+    async def lost(self, timeout: float | None = None) -> str | None:
+        """Waits until the leadership ends and returns the reason, or None if it lasts for `timeout` seconds.
+
+        The reason is `resigned`, `left`, `removed`, `lease_lapsed` or `cluster_changed`.
+        """
+        await self._member._extension.signal.wait_for(lambda: not self.is_leader(), timeout)
+        return self._campaign.loss
+
+    async def resign(self, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
+        if self.is_leader():
+            elections = self._member._extension.elections
+            elections.resign(self._campaign)
+            await self._member._commit(
+                "the resignation", lambda: elections.confirmed >= self._campaign.omitted_from, timeout
+            )
+
+    async def __aenter__(self) -> Leadership:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Resigns without waiting for the seeds, so that it raises nothing."""
+        if not self._member._lifetime.is_inherited:
+            self._member._extension.elections.resign(self._campaign)
+            self._member._extension.poll()
+
+
+class ShardEvents(AsyncIterator[ShardEvent]):
+    """The shards that a member gains and loses. When the member leaves, it loses all of them and the iteration ends."""
+
+    def __init__(self, member: Features, tracker: ShardTracker) -> None:
+        self._member = member
+        self._tracker = tracker
+
+    async def __anext__(self) -> ShardEvent:
+        self._member._lifetime.check()
+        found: list[ShardEvent] = []
+
+        def take() -> bool:
+            if event := self._tracker.next_event():
+                found.append(event)
+            return bool(found)
+
+        if not await self._member._extension.signal.wait_for(take):
+            raise StopAsyncIteration
+        return found[0]
+
+    def renew(self, shard: int) -> None:
+        """Asks for a higher token for `shard`, because a resource has rejected the current one."""
+        self._member._lifetime.check()
+        self._tracker.renew(shard)
+        self._member._extension.signal.notify()

@@ -1,0 +1,79 @@
+"""Tracks the seeds' grants, and derives from them until when the member is active."""
+
+from __future__ import annotations
+
+import sys
+import time
+from dataclasses import dataclass
+
+from . import wire
+
+USED_SHARE = 0.95
+"""The share of a lease that the member relies on. The rest allows for clocks that run at different rates."""
+
+LEASE_RANGE = (0.2, 60.0)
+"""The shortest and the longest lease that a seed can grant, in seconds."""
+
+
+def now() -> float:
+    """Returns seconds on a monotonic clock that also runs while the host is suspended."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    elif sys.platform == "win32":
+        return time.monotonic()
+    else:
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def nonce() -> int:
+    """Returns the nonce for a ping that is sent now. It encodes the time, from which a grant is counted."""
+    return max(1, int(now() * 1e6))
+
+
+@dataclass(frozen=True)
+class _Grant:
+    seed_id: object
+    until: float
+    voters: tuple[frozenset[object], ...]
+
+
+class Lease:
+    """Other threads may call `remaining`. The other methods belong to the event loop."""
+
+    def __init__(self) -> None:
+        self._grants: dict[str, _Grant] = {}
+        self.until = 0.0
+        """The end of the lease by `now`, or 0 if there is none."""
+
+    def remaining(self) -> float:
+        """Returns the seconds for which the member is certain to stay in the cluster."""
+        until = self.until
+        return max(0.0, until - now())
+
+    def record(self, address: str, message: wire.Json, incarnation: int) -> None:
+        """Records the grant in a `LEASE` from the seed at `address`, if it has a valid one."""
+        sent_at, duration = message["nonce"] / 1e6, message["ms"] / 1000
+        if message.get("granted") != incarnation or sent_at > now() or not LEASE_RANGE[0] <= duration <= LEASE_RANGE[1]:
+            return
+        grant = _Grant(message["seed"], sent_at + USED_SHARE * duration, tuple(map(frozenset, message["voters"])))
+        # One seed may be known under two addresses, and must count once.
+        self._grants = {at: held for at, held in self._grants.items() if held.seed_id != grant.seed_id}
+        self._grants[address] = grant
+
+    def discard(self, address: str) -> None:
+        self._grants.pop(address, None)
+
+    def clear(self) -> None:
+        self._grants.clear()
+        self.until = 0.0
+
+    def update(self) -> None:
+        """Sets `until`. It needs a majority of every set of voters, because seeds may know different sets."""
+        time_now = now()
+        valid = [grant for grant in self._grants.values() if time_now < grant.until]
+        ends = []
+        for voters in {voters for grant in valid for voters in grant.voters}:
+            granted = sorted((grant.until for grant in valid if grant.seed_id in voters), reverse=True)
+            majority = len(voters) // 2 + 1
+            ends.append(granted[majority - 1] if len(granted) >= majority else 0.0)
+        self.until = min(ends, default=0.0)

@@ -1,0 +1,73 @@
+"""Validates the arguments of `join` and of the calls that change a member."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from .seed_list import read_seeds
+
+TAG_BYTES_MAX = 16 << 10
+"""The maximum size of one member's tags. Each tag counts as its key, its value and two more bytes."""
+
+Seeds = Iterable[str] | os.PathLike[str]
+
+
+@dataclass(frozen=True)
+class Options:
+    """The arguments of `join` that need the protocol's extension."""
+
+    tags: Mapping[str, str] = field(default_factory=dict)
+    leases: bool = False
+    fast_detection: bool = False
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "tags", check_tags(self.tags))
+
+    def used(self) -> list[str]:
+        """Returns the names of the arguments that differ from their defaults."""
+        return [name for name, value in vars(self).items() if value]
+
+
+def seed_entries(seeds: Seeds) -> list[str]:
+    """Returns the entries of `seeds`, which may also be one string or the path of a seed list."""
+    if isinstance(seeds, os.PathLike):
+        return read_seeds(seeds)
+    entries = list(seeds) if isinstance(seeds, Iterable) and not isinstance(seeds, str | bytes) else [seeds]
+    for entry in entries:
+        if not isinstance(entry, str):
+            raise TypeError(f'invalid seed {entry!r}: pass strings in `seeds`, such as ["10.0.0.1:5011"]')
+    return [str(entry) for entry in entries]
+
+
+def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
+    """Returns a copy of valid tags."""
+    if not isinstance(tags, Mapping):
+        raise TypeError(f'invalid tags {tags!r}: pass a mapping, such as {{"role": "worker"}}')
+    for key, value in tags.items():
+        if not isinstance(key, str) or not isinstance(value, str):
+            raise TypeError(f"invalid tag {key!r}: {value!r}; convert the key and the value with `str`")
+    size = sum(len(key.encode()) + len(value.encode()) + 2 for key, value in tags.items())
+    if size > TAG_BYTES_MAX:
+        raise ValueError(f"cannot set tags of {size} bytes: the limit is {TAG_BYTES_MAX} bytes")
+    return dict(tags)
+
+
+def check_election_name(name: str) -> None:
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", name):
+        raise ValueError(
+            f"invalid election name {name!r}: use 1 to 63 ASCII letters, digits, '-', '_' and '.', and start with a "
+            "letter or a digit"
+        )
+
+
+def check_service(name: str, port: int) -> None:
+    if not isinstance(name, str) or not re.fullmatch(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", name):
+        raise ValueError(
+            f"invalid service name {name!r}: use 1 to 63 lower-case ASCII letters, digits and '-', and start and end "
+            "with a letter or a digit"
+        )
+    if type(port) is not int or not 1 <= port <= 65535:
+        raise ValueError(f"invalid port {port!r}: pass an integer from 1 to 65535")

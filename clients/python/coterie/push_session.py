@@ -1,0 +1,119 @@
+"""A connection to a seed on which the client announces the protocol's extension."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from . import lease, session, wire
+from .catalog import Advertisement
+from .view import MemberId
+
+VERSION = 4
+"""The protocol version that the client announces."""
+
+RELEASE = "python-0.1.0"
+
+PING_INTERVAL = 1.0
+"""Seconds between two pings, unless the seed or its leases need another interval."""
+
+PINGS_PER_TIMEOUT = 3
+PINGS_PER_LEASE = 4
+
+
+@dataclass(frozen=True)
+class Read:
+    """What the member knew when it sent a linearizable read. The answer cannot be older, unless after a restore."""
+
+    sent_at: float
+    epoch: int
+    leaders_epoch: int
+
+
+class PushSession(session.Session):
+    """Behaves as a basic session if the seed does not support the extension."""
+
+    def __init__(
+        self,
+        seed: str,
+        connection: wire.Connection,
+        address: str,
+        credentials: wire.Json,
+        tags: Callable[[], Mapping[str, str]],
+    ) -> None:
+        super().__init__(seed, connection, address, credentials)
+        self._own_address = address
+        self._tags = tags
+        self._pings_sent_at: deque[float] = deque()
+        self._parts: dict[str, list[object]] = {}
+        self.pinged_at = 0.0
+        self.is_extended: bool | None = None
+        """Whether the seed supports the extension, or None until it has answered."""
+        self.cluster: str | None = None
+        self.has_registered = False
+        """Whether a registration was sent."""
+        self.trusted_at: float | None = None
+        """Since when the seed is known to have the history of the view. Only then do its pushes count."""
+        self.is_settled = False
+        """Whether the seed has a quorum, and has sent everything that it knew when it became trusted."""
+        self.read: Read | None = None
+        self.cluster_version = 1
+        self.timeout = PINGS_PER_TIMEOUT * PING_INTERVAL
+        self.requested_interval = 0.0
+        self.lease_time = 0.0
+        """The length of the seed's leases in seconds, or 0 if it has offered none."""
+        self.advertisements: dict[MemberId, Advertisement] = {}
+        """The entries of the `CATALOG` that belongs to the next view or changes."""
+        self.leaders: wire.Json = {"epoch": 0, "needs_lease": False, "elections": {}}
+
+    def announce(self, cluster: str | None, has_short_timeouts: bool, wants_lease: bool) -> None:
+        self.connection.say("COTERIE_EXTEND", version=VERSION, release=RELEASE)
+        if has_short_timeouts:
+            self.connection.say("COTERIE_SHORT_TIMEOUTS")
+        self.connection.say("COTERIE_CLUSTER", {"cluster": cluster})
+        self.ping(wants_lease)
+
+    def register(self) -> None:
+        self.has_registered = True
+        if not self.is_extended:
+            super().register()
+        elif self._register_sent_at is None:
+            self._register_sent_at = time.monotonic()
+            self.connection.say("COTERIE_REGISTER", self._address, tags=self._tags(), **self._credentials)
+
+    def ping(self, wants_lease: bool) -> None:
+        self.pinged_at = time.monotonic()
+        self._pings_sent_at.append(self.pinged_at)
+        self.connection.say(
+            "PING", wire.place("from_", self._own_address), nonce=lease.nonce() if wants_lease else None
+        )
+
+    def on_pong(self) -> float:
+        """Records a `PONG` and returns when its ping was sent. A seed answers pings in order."""
+        return self._pings_sent_at.popleft() if self._pings_sent_at else self.pinged_at
+
+    def next_ping_at(self) -> float:
+        interval = max(self.requested_interval, min(PING_INTERVAL, self.timeout / PINGS_PER_TIMEOUT))
+        return self.pinged_at + (min(interval, self.lease_time / PINGS_PER_LEASE) if self.lease_time else interval)
+
+    def assemble(self, message: wire.Json) -> wire.Json | None:
+        """Returns a whole message, or None if more parts follow."""
+        if "more" not in message:
+            return message
+        for key, value in message.items():
+            if isinstance(value, list):
+                self._parts.setdefault(key, []).extend(value)
+        if message["more"]:
+            return None
+        lists, self._parts = self._parts, {}
+        return {**message, **lists}
+
+    def overdue(self) -> str | None:
+        now = time.monotonic()
+        if self._pings_sent_at and now - self._pings_sent_at[0] > session.LIST_TIMEOUT:
+            return f"no answer to a ping within {session.LIST_TIMEOUT:g} s"
+        if self.read is not None and now - self.read.sent_at > session.REGISTER_TIMEOUT:
+            return f"no view within {session.REGISTER_TIMEOUT:g} s"
+        return super().overdue()

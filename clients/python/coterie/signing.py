@@ -1,0 +1,80 @@
+"""Builds the requests that a member signs, as docs/reference/wire-extension.md specifies them."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from . import wire
+from .catalog import Service
+from .view import MemberId
+
+_PURPOSE = "coterie: a member's own wish"
+
+
+@dataclass(frozen=True)
+class Request:
+    kind: str
+    fields: wire.Json
+    signed: bytes
+    """The bytes to sign."""
+
+
+def id_fields(member: MemberId) -> wire.Json:
+    return {**wire.place("", member.address), "incarnation": member.incarnation}
+
+
+def parse_id(message: wire.Json) -> MemberId:
+    return MemberId(wire.at(message), int(message["incarnation"]))
+
+
+def leave(member: MemberId) -> Request:
+    return _request("COTERIE_LEAVE", 0, member, {}, b"")
+
+
+def set_tags(member: MemberId, after: int, tags: Mapping[str, str]) -> Request:
+    # Python orders strings by code point, which is also the order of their UTF-8 bytes.
+    body = _number(after) + _list([_text(key) + _text(tags[key]) for key in sorted(tags)])
+    return _request("COTERIE_SET_TAGS", 1, member, {"after": after, "tags": dict(tags)}, body)
+
+
+def set_campaigns(member: MemberId, sequence: int, campaigns: Mapping[int, str]) -> Request:
+    ordered = sorted(campaigns.items())
+    body = _number(sequence) + _list([_number(number) + _text(election) for number, election in ordered])
+    listed = [{"number": number, "election": election} for number, election in ordered]
+    return _request("COTERIE_SET_CAMPAIGNS", 2, member, {"sequence": sequence, "campaigns": listed}, body)
+
+
+def set_services(member: MemberId, sequence: int, services: Mapping[str, Service], is_draining: bool) -> Request:
+    entries = [
+        _text(name) + _number(services[name].port) + bytes([services[name].is_healthy]) for name in sorted(services)
+    ]
+    listed = {name: {"port": service.port, "healthy": service.is_healthy} for name, service in services.items()}
+    fields = {"sequence": sequence, "services": listed, "draining": is_draining}
+    return _request(
+        "COTERIE_SET_SERVICES", 3, member, fields, _number(sequence) + _list(entries) + bytes([is_draining])
+    )
+
+
+def _request(kind: str, variant: int, member: MemberId, fields: wire.Json, body: bytes) -> Request:
+    host, port = wire.split(member.address)
+    ip = ipaddress.ip_address(host)
+    identity = bytes([ip.version == 6]) + ip.packed + _number(port) + _number(member.incarnation)
+    return Request(kind, {**id_fields(member), **fields}, _text(_PURPOSE) + _number(variant) + identity + body)
+
+
+def _number(value: int) -> bytes:
+    if value <= 250:
+        return bytes([value])
+    marker, size = (b"\xfb", 2) if value < 1 << 16 else (b"\xfc", 4) if value < 1 << 32 else (b"\xfd", 8)
+    return marker + value.to_bytes(size, "little")
+
+
+def _text(text: str) -> bytes:
+    encoded = text.encode()
+    return _number(len(encoded)) + encoded
+
+
+def _list(items: list[bytes]) -> bytes:
+    return _number(len(items)) + b"".join(items)

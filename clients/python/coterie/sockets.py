@@ -1,0 +1,101 @@
+"""Creates the client's sockets, and closes them in forked children.
+
+If a child kept them, a crashed parent's port would accept connections and its links would stay open. The cluster would
+then take the crash for a pause.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import socket
+import threading
+import weakref
+from typing import Any, Protocol
+
+
+class _Socket(Protocol):
+    def fileno(self) -> int: ...
+
+
+_tracked: weakref.WeakSet[_Socket] = weakref.WeakSet()
+_lock = threading.RLock()
+"""Held during a fork, so that no socket is open but not yet tracked."""
+
+
+def track(item: _Socket) -> None:
+    """Makes every forked child close its copy of `item`."""
+    with _lock:
+        _tracked.add(item)
+
+
+class _Listener(socket.socket):
+    def accept(self) -> tuple[socket.socket, Any]:
+        with _lock:
+            accepted, address = super().accept()
+            track(accepted)
+        return accepted, address
+
+
+def listen(family: int, address: tuple[Any, ...]) -> socket.socket:
+    """Returns a listening socket."""
+    with _lock:
+        try:
+            bound = socket.create_server(address, family=family)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            advice = "each process needs its own port, and port 0 selects a free one"
+            raise OSError(error.errno, f"cannot listen on {address[0]} port {address[1]}: in use; {advice}") from None
+        # asyncio disables Nagle's algorithm only on sockets that name their protocol.
+        listener = _Listener(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, bound.detach())
+        track(listener)
+    return listener
+
+
+async def connect(host: str, port: int) -> socket.socket:
+    """Returns a socket that is connected to the first address of `host` that accepts."""
+    loop = asyncio.get_running_loop()
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    failure = OSError(f"{host} has no address")
+    for family, _, _, _, address in found:
+        try:
+            return await _connect_to(family, address)
+        except OSError as error:
+            failure = error
+    raise failure
+
+
+async def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
+    with _lock:
+        connecting = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+        track(connecting)
+    try:
+        connecting.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(connecting, address)
+    except BaseException:
+        connecting.close()
+        raise
+    return connecting
+
+
+def _close_inherited() -> None:
+    _lock.release()
+    descriptors = {item.fileno() for item in _tracked} - {-1}
+    _tracked.clear()
+    if descriptors:
+        # The socket objects may still close their descriptors, so each descriptor is replaced instead of freed.
+        with socket.socket() as placeholder:
+            placeholder.setblocking(False)
+            for descriptor in descriptors - {placeholder.fileno()}:
+                with contextlib.suppress(OSError):
+                    os.dup2(placeholder.fileno(), descriptor, inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_close_inherited)

@@ -1,0 +1,88 @@
+"""Waits for conditions on a member's state, and schedules repeated requests."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator, Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+RESEND_DELAY = (0.2, 2.0)
+"""The first and the longest delay, in seconds, before a request without a result is sent again."""
+
+
+class Signal:
+    """Wakes the tasks that wait for a change of state."""
+
+    def __init__(self) -> None:
+        self._waiters: set[asyncio.Future[None]] = set()
+        self.has_ended = False
+        """Whether the member has left, so that its state changes no more."""
+
+    def notify(self) -> None:
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_result(None)
+
+    def end(self) -> None:
+        self.has_ended = True
+        self.notify()
+
+    async def wait_for(self, condition: Callable[[], object], timeout: float | None = None) -> bool:
+        """Returns whether `condition` came to hold before the timeout and before the member left."""
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while not condition():
+            remaining = None if deadline is None else deadline - time.monotonic()
+            if self.has_ended or (remaining is not None and remaining <= 0):
+                return False
+            waiter = asyncio.get_running_loop().create_future()
+            self._waiters.add(waiter)
+            try:
+                await asyncio.wait([waiter], timeout=remaining)
+            finally:
+                self._waiters.discard(waiter)
+        return True
+
+
+class Latest(AsyncIterator[T]):
+    """Yields a value and then each different one, until the member leaves. It skips values that nobody read in time."""
+
+    def __init__(self, signal: Signal, read: Callable[[], T]) -> None:
+        self._signal = signal
+        self._read = read
+        self._last: tuple[T, ...] = ()
+
+    async def __anext__(self) -> T:
+        await self._signal.wait_for(lambda: (self._read(),) != self._last)
+        if self._signal.has_ended:
+            raise StopAsyncIteration
+        value = self._read()
+        self._last = (value,)
+        return value
+
+
+class Resend:
+    """The schedule of a request that is repeated, with a growing delay, until it has a result."""
+
+    def __init__(self) -> None:
+        self.due_at = math.inf
+        self.attempts = 0
+
+    def start(self, delay: float = 0) -> None:
+        self.due_at, self.attempts = time.monotonic() + delay, 0
+
+    def stop(self) -> None:
+        self.due_at = math.inf
+
+    def take(self) -> bool:
+        """Returns whether the request is due, and then schedules the next attempt."""
+        now = time.monotonic()
+        if now < self.due_at:
+            return False
+        first, longest = RESEND_DELAY
+        self.due_at = now + min(first * 2 ** min(self.attempts, 16), longest)
+        self.attempts += 1
+        return True

@@ -1,0 +1,241 @@
+"""Tags, leases, elections, shards and services, against real seeds and a Rust peer."""
+
+import asyncio
+import concurrent.futures
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+from support import ClusterTest, FaultTest, until, wait_until, within_deadline
+from test_member import DEADLINE, first
+
+import coterie
+import coterie.aio
+
+
+class FeatureTest(ClusterTest):
+    def test_tags_agree_with_rust(self):
+        member = self.join(tags={"role": "worker"})
+        self.assertEqual(first(self.changes, member=member.id()).view.tags_of(member.id()), {"role": "worker"})
+        without_updates = self.watcher.changes()
+        tags = {"role": "db", "zone": "é" * 300}
+        epoch = member.set_tags(tags)
+        updated = first(self.changes, member=member.id())
+        self.assertEqual((updated.what, updated.view.with_tags(tags)), ("updated", [member.id()]))
+        self.assertEqual(len(member.view().with_tags({"name": "rust"})), 1)
+        wait_until(lambda: self.get("/v1/view")["epoch"] >= epoch, "the Rust peer to follow")
+        self.assertEqual(self.get(f"/v1/members/{member.address}")["tags"], tags)
+        self.assertEqual(member.view().cluster, self.get("/v1/view")["cluster_id"])
+        own = member.id()
+        member.close()
+        self.assertEqual(first(without_updates, member=own).what, "left")
+        self.assertIsNone(member.id())
+        with self.assertRaises(coterie.LeftError):
+            member.set_tags({})
+
+    def test_candidates_lead_in_order_and_rust_agrees(self):
+        one, other = self.join(), self.join()
+        leaders = self.watcher.election("jobs").watch()
+        self.assertIsNone(next(leaders))
+        leadership = one.election("jobs").campaign(DEADLINE)
+        self.assertEqual(first(leaders), coterie.Leader(one.id(), leadership.token))
+        wait_until(lambda: self.get("/v1/elections/jobs")["leader"], "the Rust peer to follow")
+        self.assertEqual(self.get("/v1/elections/jobs")["leader"]["token"], leadership.token)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            waiting = pool.submit(other.election("jobs").campaign, DEADLINE)
+            self.assertIsNone(leadership.lost(timeout=0.1))
+            self.assertFalse(waiting.done())
+            leadership.resign()
+            successor = waiting.result()
+        self.assertEqual((leadership.is_leader(), leadership.lost()), (False, "resigned"))
+        self.assertGreater(successor.token, leadership.token)
+        other.leave()
+        self.assertEqual((successor.is_leader(), successor.lost()), (False, "left"))
+        wait_until(lambda: one.election("jobs").leader() is None, "the election to become empty")
+
+    def test_campaign_behind_rust_peer_times_out(self):
+        election = self.watcher.election("held")
+        wait_until(election.leader, "the Rust peer to lead")
+        with self.assertRaisesRegex(
+            coterie.DeadlineError, f"leader of held within 0.1 s: {election.leader().id} leads"
+        ):
+            election.campaign(timeout=0.1)
+
+    def test_shards_move_to_new_member_and_back(self):
+        shards = coterie.Shards(64, {"role": "cache"})
+        one = self.join(tags={"role": "cache", "name": "cache-1"})
+        events = one.shards(shards)
+        tokens = {event.shard: event.token for event in (first(events, what="gained") for _ in range(64))}
+        other = self.join(tags={"role": "cache", "name": "cache-2"})
+        moved = shards.assign(other.view()).shards_of(other.id())
+        self.assertEqual([first(events).shard for _ in moved], moved)
+        other.leave()
+        for shard in moved:
+            event = first(events)
+            self.assertEqual((event.what, event.shard), ("gained", shard))
+            self.assertGreater(event.token, tokens[shard])
+        kept = min(tokens.keys() - moved)
+        events.renew(kept)
+        self.assertEqual(
+            [(it.what, it.shard) for it in (first(events), first(events))], [("lost", kept), ("gained", kept)]
+        )
+        one.leave()
+        self.assertEqual([(event.what, event.shard) for event in events], [("lost", shard) for shard in range(64)])
+
+    def test_services_reach_python_and_rust(self):
+        member, catalogs = self.join(), self.watcher.catalog_changes()
+        self.assertEqual(next(catalogs).names(), [])
+        member.advertise("web", 8080)
+        self.assertEqual(first(catalogs).available("web"), [coterie.Instance(member.id(), 8080, True, False)])
+        self.assertEqual([it.address for it in self.join().catalog().available("web")], ["127.0.0.1:8080"])
+        wait_until(lambda: "web" in str(self.get("/v1/services")), "the Rust peer to follow")
+        member.set_healthy("web", False)
+        self.assertEqual((member.catalog().names(), member.catalog().available("web")), (["web"], []))
+        member.set_healthy("web", True)
+        member.set_draining(True)
+        self.assertEqual(member.catalog().instances("web"), [coterie.Instance(member.id(), 8080, True, True)])
+        member.set_draining(False)
+        member.withdraw("web")
+        self.assertEqual(member.catalog().names(), [])
+        member.advertise("api", 81)
+        wait_until(lambda: self.watcher.catalog().names() == ["api"], "the new service")
+        member.leave()
+        wait_until(lambda: not self.watcher.catalog().names(), "the service to end with its member")
+
+    def test_broadcast_directly_after_join_arrives(self):
+        for _ in range(3):
+            with self.join() as member:
+                messages = member.messages()
+                self.watcher.broadcast(member.address)
+                self.assertEqual(first(messages, content=member.address).origin, self.watcher.address)
+
+
+class SecureFeatureTest(FeatureTest):
+    is_secure = True
+
+    def join(self, **options):
+        self.token = self.nodes._ask("token", "--key-file", next(Path(self.nodes.directory.name).glob("*.key")).name)
+        return super().join(**options)
+
+
+class ArgumentTest(ClusterTest):
+    def test_seeds_may_be_one_string_or_a_path(self):
+        for seeds in (self.nodes.seeds[0], ",".join(self.nodes.seeds), self.nodes.config):
+            with self.subTest(seeds), coterie.join(seeds=seeds, timeout=DEADLINE) as member:
+                self.assertIn(self.watcher.id(), member.view())
+
+    def test_errors_say_what_to_do(self):
+        member = self.join()
+        for call, kind, text in [
+            (lambda: coterie.join(seeds=None), TypeError, "invalid seed None: pass strings"),
+            (lambda: coterie.join(seeds=[("127.0.0.1", 1)]), TypeError, "pass strings in `seeds`"),
+            (lambda: self.join(tags=["a=b"]), TypeError, "pass a mapping"),
+            (lambda: member.set_tags({"port": 80}), TypeError, "invalid tag 'port': 80; convert"),
+            (lambda: member.set_tags({"k": "v" * 16382}), ValueError, "16385 bytes: the limit is 16384"),
+            (lambda: member.election("a b"), ValueError, "invalid election name 'a b': use 1 to 63"),
+            (lambda: member.shards(256), TypeError, "pass a `coterie.Shards`"),
+            (lambda: member.advertise("Web", 80), ValueError, "invalid service name 'Web'"),
+            (lambda: member.advertise("web", 0), ValueError, "invalid port 0"),
+            (lambda: member.set_healthy("web", True), ValueError, "call `advertise` first"),
+            (member.is_active, coterie.UnsupportedError, "pass `leases=True` to `join`"),
+        ]:
+            with self.subTest(text), self.assertRaisesRegex(kind, text):
+                call()
+        member.set_tags({"k": "v" * 16381})
+
+    def test_member_is_never_active_without_leases(self):
+        member = self.join(leases=True)
+        self.assertEqual((member.is_active(), member.active_until(), member.inactive()), (False, None, True))
+
+    def test_campaigns_and_services_are_limited(self):
+        async def exceed():
+            async with await coterie.aio.join(seeds=self.nodes.seeds, timeout=DEADLINE) as member:
+                await asyncio.gather(*(member.election(f"e{n}").campaign(DEADLINE) for n in range(32)))
+                with self.assertRaisesRegex(coterie.RejectedError, "maximum of 32 campaigns"):
+                    await member.election("another").campaign(DEADLINE)
+                await asyncio.gather(*(member.advertise(f"s{n}", 80) for n in range(32)))
+                with self.assertRaisesRegex(ValueError, "at most 32 services"):
+                    await member.advertise("another", 80)
+
+        asyncio.run(exceed())
+
+
+class SeedFaultTest(FaultTest):
+    async def test_lease_and_leadership_need_a_majority(self):
+        nodes = self.nodes(3, seed_options=("--lease", "1s"))
+        member = await self.join(nodes.seeds, leases=True)
+        leadership = await member.election("jobs").campaign(DEADLINE)
+        self.assertTrue(member.is_active())
+        self.assertLess(member.active_until(), time.monotonic() + 1)
+        for seed in nodes.running[:2]:
+            seed.send_signal(signal.SIGSTOP)
+        self.assertTrue(await member.inactive(DEADLINE))
+        self.assertEqual(await leadership.lost(DEADLINE), "lease_lapsed")
+        with self.assertRaisesRegex(coterie.DeadlineError, "did not commit the tags within 0.1 s.*: seed 127"):
+            await member.set_tags({"role": "late"}, timeout=0.1)
+        for seed in nodes.running[:2]:
+            seed.send_signal(signal.SIGCONT)
+        await until(lambda: member.is_active() and member.view().with_tags({"role": "late"}), "the lease and the tags")
+        self.assertFalse(leadership.is_leader())
+        async with await member.election("jobs").campaign(DEADLINE) as again:
+            self.assertGreater(again.token, leadership.token)
+
+    async def test_cancelled_campaign_gives_up_its_place(self):
+        nodes = self.nodes(1)
+        one, other = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        async with await one.election("jobs").campaign(DEADLINE):
+            waiting = asyncio.create_task(other.election("jobs").campaign())
+            await until(lambda: other._extension.elections.confirmed, "the campaign to commit")
+            waiting.cancel()
+        self.assertEqual((await one.election("jobs").campaign(DEADLINE)).id, one.id())
+
+    async def test_python_member_alone_reports_stopped_rust_peer(self):
+        nodes = self.nodes(1)
+        peer = nodes.peer()
+        member = await self.join(nodes.seeds)
+        await until(lambda: member._links, "a link with the peer")
+        changes = member.changes()
+        peer.send_signal(signal.SIGSTOP)
+        death = await within_deadline(anext(changes))
+        self.assertEqual((death.what, death.certainty), ("died", "silent"))
+        evidence = await asyncio.to_thread(nodes._ask, "explain", death.member.address, "--config", str(nodes.config))
+        self.assertIn(member.address, evidence)
+
+    async def test_older_seeds_give_basic_member_and_clear_errors(self):
+        nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
+        member = await self.join(nodes.seeds, fast_detection=True)
+        changes = member.changes()
+        with self.assertRaisesRegex(coterie.UnsupportedError, "`set_tags` needs seeds .* `coterie upgrade`"):
+            await member.set_tags({"role": "worker"})
+        other = await self.join(nodes.seeds)
+        self.assertEqual((await within_deadline(anext(changes))).member, other.id())
+        self.assertIsNone(member.view().cluster)
+        with self.assertRaisesRegex(coterie.UnsupportedError, "the argument `tags` needs seeds"):
+            await self.join(nodes.seeds, tags={"role": "worker"})
+
+    async def test_member_gains_features_when_seed_is_upgraded(self):
+        nodes = self.nodes(1, seed_options=("--max-cluster-version", "3"))
+        member = await self.join(nodes.seeds)
+        own, seed = member.id(), nodes.running[0]
+        seed.kill()
+        seed.wait()
+        arguments = [argument for argument in seed.args if argument not in ("--max-cluster-version", "3")]
+        nodes.running = [subprocess.Popen(arguments, stdout=subprocess.DEVNULL, cwd=nodes.directory.name)]
+        await until(lambda: member.view().cluster, "an extended session")
+        await member.set_tags({"role": "worker"})
+        with self.assertRaisesRegex(coterie.UnsupportedError, "coterie upgrade"):
+            await member.advertise("web", 80)
+        await asyncio.to_thread(nodes._ask, "upgrade", "--config", str(nodes.config))
+        await member.advertise("web", 80)
+        self.assertEqual(member.id(), own)
+
+    async def test_member_uses_added_seeds(self):
+        nodes = self.nodes(1, seed_options=("--lease", "1s"))
+        member = await self.join(nodes.seeds, leases=True)
+        port = nodes._reserve_port()
+        await asyncio.to_thread(nodes._ask, "seed-add", f"127.0.0.1:{port}", "--config", str(nodes.config))
+        nodes.config.write_text(f"{nodes.config.read_text()}\n127.0.0.1,{port}")
+        nodes.running.append(nodes._run("seed", port, "--lease", "1s"))
+        # A majority of two seeds is both of them.
+        await until(lambda: len(member._extension.sync.trusted()) == 2 and member.is_active(), "grants of both seeds")

@@ -1,0 +1,70 @@
+"""The wheel installs outside the checkout, and the README's first program runs there."""
+
+import importlib.metadata
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import venv
+from pathlib import Path
+
+from support import ClusterTest, wait_until
+from test_member import DEADLINE, ROOT
+
+PACKAGE = ROOT / "clients/python"
+
+
+def pip(*arguments):
+    command = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *arguments]
+    subprocess.run([*command, "--no-index", "--no-deps"], check=True, timeout=4 * DEADLINE)
+
+
+class PackageTest(ClusterTest):
+    def install(self, place):
+        """Returns the interpreter of a new virtual environment with the wheel and its extra. It needs no network."""
+        source = shutil.copytree(PACKAGE, place / "source", ignore=shutil.ignore_patterns("build", "*.egg-info"))
+        pip("wheel", "--no-build-isolation", "--wheel-dir", place, source)
+        shutil.rmtree(source)
+        venv.create(place / "venv", symlinks=True)
+        python = place / "venv/bin/python"
+        pip("--python", python, "install", *place.glob("coterie-*.whl"))
+        (packages,) = place.glob("venv/lib/*/site-packages")
+        self.assertTrue((packages / "coterie/py.typed").exists())
+        for name in ("cryptography", "cffi"):
+            distribution = importlib.metadata.distribution(name)
+            for top in {file.parts[0] for file in distribution.files} - {".."}:
+                (packages / top).symlink_to(distribution.locate_file(top))
+        return python
+
+    def test_readme_programs_run_from_installed_wheel(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        place = Path(directory.name)
+        python = self.install(place)
+        (place / "coterie-run").mkdir()
+        shutil.copy(self.nodes.config, place / "coterie-run/config.csv")
+        section = (PACKAGE / "README.md").read_text(encoding="utf-8").split("## First program")[1].split("\n## ")[0]
+        programs = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+        self.assertEqual(len(programs), 2)
+        for program in programs:
+            self.run_program(python, program, place)
+
+    def run_program(self, python, program, place):
+        output = place / "output.txt"
+        # The test may have been started with SIGINT ignored, which a child inherits.
+        program = f"import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n{program}"
+        with output.open("w") as file:
+            process = subprocess.Popen([python, "-I", "-u", "-c", program], cwd=place, stdout=file, stderr=file)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        wait_until(lambda: "\n" in output.read_text(), "the first line")
+        first_line = output.read_text()
+        with self.join() as other:
+            wait_until(lambda: f"{other.address} joined" in output.read_text(), f"a join after {first_line}")
+            (member,) = other.view().with_tags({"role": "worker"})
+        self.assertIn(str(member), first_line)
+        process.send_signal(signal.SIGINT)
+        process.wait(DEADLINE)
+        self.assertEqual(self.end_of(member).what, "left")

@@ -1,0 +1,124 @@
+"""The client in the process models of Python programs and servers."""
+
+import http.client
+import signal
+import socket
+
+from support import ClusterTest, wait_until
+from test_member import DEADLINE
+
+from coterie import wire
+
+
+class ProcessTest(ClusterTest):
+    def test_every_normal_exit_is_a_leave(self):
+        cases = [
+            ("returns", None, 0, ""),
+            ("raises", None, 1, "KeyError: 'the program failed'"),
+            ("handles_sigterm", signal.SIGTERM, 0, ""),
+            ("iterates", signal.SIGINT, -signal.SIGINT, "KeyboardInterrupt"),
+            ("asyncio_returns", None, 0, ""),
+            ("asyncio_handles_sigterm", signal.SIGTERM, 0, ""),
+        ]
+        workers = [self.scenario(name) for name, *_ in cases]
+        for worker, (name, number, status, last_error) in zip(workers, cases, strict=True):
+            with self.subTest(name):
+                member = worker.read()["id"]
+                if number is not None:
+                    worker.process.send_signal(number)
+                    worker.process.wait(DEADLINE)
+                actual_status, errors = worker.finish()
+                # In development mode, asyncio reports each step that a loaded machine delays.
+                lines = [line for line in errors.splitlines() if not line.startswith("Executing <")]
+                self.assertEqual((actual_status, lines[-1] if lines else ""), (status, last_error), errors)
+                self.assertEqual(self.end_of(member).what, "left")
+
+    def test_member_on_stopped_loop_leaves_at_exit(self):
+        worker = self.scenario("asyncio_keeps_its_loop")
+        member = worker.read()["id"]
+        self.assertEqual(worker.finish()[0], 0)
+        self.assertEqual(self.end_of(member).what, "left")
+
+    def test_unhandled_sigterm_is_a_death(self):
+        worker = self.scenario("returns")
+        member = worker.read()["id"]
+        worker.process.terminate()
+        self.assertEqual(self.end_of(member).what, "died")
+
+    def test_children_of_multiprocessing_join_and_leave_by_themselves(self):
+        worker = self.scenario("starts_children")
+        parent, forked, spawned, parent_later = (worker.read()["id"] for _ in range(4))
+        self.assertEqual([self.end_of(child).what for child in (forked, spawned)], ["left", "left"])
+        self.assertEqual(parent_later, parent)
+
+    def test_forked_child_gets_errors_and_does_not_disturb_parent(self):
+        worker = self.scenario("forks")
+        member = worker.read()["id"]
+        for error in worker.read()["errors"]:
+            self.assertIn(f"belongs to process {worker.process.pid}, from which this process was forked", error)
+        self.assertEqual(worker.read(), {"status": 0, "id": member, "is_leader": True})
+        status, errors = worker.finish()
+        self.assertEqual(status, 0, errors)
+        self.assertNotIn("Traceback", errors)
+
+    def test_forked_child_does_not_hide_crash_of_parent(self):
+        worker = self.scenario("crashes_after_fork")
+        member = worker.read()["id"]
+        worker.read()
+        worker.process.kill()
+        self.assertEqual(self.end_of(member).certainty, "refused")
+
+    def test_port_in_use_names_port_zero(self):
+        with self.assertRaisesRegex(OSError, f"port {wire.split(self.watcher.address)[1]}: in use; .* port 0"):
+            self.join(address=self.watcher.address)
+
+    def serve(self, members, *arguments):
+        """Starts a server, and returns it with its port and its members. `{fd}` stands for its socket."""
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            arguments = [argument.format(fd=listener.fileno()) for argument in arguments]
+            variables = {"COTERIE_SEEDS": ",".join(self.nodes.seeds), "SERVER": self.id()}
+            server = self.start("-m", *arguments, pass_fds=[listener.fileno()], **variables)
+            port = listener.getsockname()[1]
+        wait_until(lambda: len(self.watcher.view().with_tags({"server": self.id()})) == members, "the members")
+        return server, port, self.watcher.view().with_tags({"server": self.id()})
+
+    def gunicorn(self, members, *options):
+        common = ["--workers=2", "--bind=fd://{fd}", "--no-control-socket", "web_app:application()"]
+        return self.serve(members, "gunicorn", *options, *common)
+
+    def request(self, port):
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
+        self.addCleanup(connection.close)
+        connection.request("GET", "/")
+        return connection.getresponse().read().decode()
+
+    def assert_all_leave(self, server, members):
+        server.process.terminate()
+        self.assertEqual({self.end_of(member).what for member in members}, {"left"})
+        self.assertNotIn("Traceback", server.finish()[1])
+
+    def test_each_gunicorn_worker_is_a_member(self):
+        server, port, members = self.gunicorn(2)
+        self.assertIn(self.request(port), map(str, members))
+        self.assert_all_leave(server, members)
+
+    def test_preloaded_member_belongs_to_gunicorn_master_and_workers_join_in_hook(self):
+        server, port, members = self.gunicorn(3, "--preload", "--config=python:web_app")
+        self.assertIn(f"belongs to process {server.process.pid}", self.request(port))
+        self.assert_all_leave(server, members)
+
+    def test_uvicorn_workers_join_and_leave_in_lifespan(self):
+        server, _, members = self.serve(2, "uvicorn", "--workers=2", "--fd={fd}", "--lifespan=on", "web_app:asgi")
+        self.assert_all_leave(server, members)
+
+    def test_without_cryptography_it_is_a_basic_member(self):
+        worker = self.scenario("lacks_cryptography")
+        member = worker.read()["id"]
+        # The worker subscribes at some point, and exits after the first message.
+        wait_until(lambda: self.watcher.broadcast("hello") or worker.process.poll() is not None, "the exit")
+        report = worker.read()
+        self.assertEqual(report["message"], "hello")
+        self.assertGreaterEqual(report["members"], 3)
+        for error in report["errors"]:
+            self.assertIn("needs the `cryptography` package; run `pip install cryptography`", error)
+        self.assertEqual(self.end_of(member).what, "died")
