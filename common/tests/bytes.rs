@@ -19,9 +19,10 @@ use coterie_common::message::{
     SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
-    Address, Build, Campaign, CampaignUpdate, Certainty, Change, Ended, Ending, Epoch, Event, Finding,
-    Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId, Message, Past, RejectReason, Rejection,
-    RunId, SecretKey, SeedKey, Timestamp, Token, Version, VersionRange, Wire,
+    Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
+    Epoch, Event, Finding, Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId, Message, Past,
+    RejectReason, Rejection, RunId, SecretKey, SeedKey, Service, ServiceUpdate, Timestamp, Token, Version,
+    VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -468,10 +469,33 @@ fn third_version() -> Vec<(Message, &'static str)> {
 /// Returns the messages that version 4 adds, each with its bytes.
 fn fourth_version() -> Vec<(Message, &'static str)> {
     let revoke = SessionMessage::Revoke(Revoked::MemberOnly(id(6001)));
+    let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
+    let advertisement = Advertisement { services, is_draining: false };
+    let update = ServiceUpdate { member: id(6001), sequence: 4, advertisement };
+    let catalog = Arc::new(CatalogUpdate { epoch: Epoch(9), members: vec![Arc::new(update.clone())] });
+    let services = own(OwnAction::Services(update));
+    let forwarded = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(services.clone()) };
+    let services_bytes = "05040c03007f000001fb7117fb7117040103776562500100fd1724385aa0c75b64fb78cd602fa1d9\
+        91fdebf76b13c58ed702eac835e9f618f78dc635536ddb4ca003957bab68960b743bc126d108867a\
+        1f51908b5620b7bce8273a486f439016294531c50ec9239eb7098b1c620a804f8a014120f7796401";
+    let forwarded_bytes = "050501030103007f000001fb7117fb7117040103776562500100fd1724385aa0c75b64fb78cd602f\
+        a1d991fdebf76b13c58ed702eac835e9f618f78dc635536ddb4ca003957bab68960b743bc126d108\
+        867a1f51908b5620b7bce8273a486f439016294531c50ec9239eb7098b1c620a804f8a014120f779\
+        6401";
     let request = |change| Message::Link(LinkMessage::ChangeRequest(change));
     let edits = [("a".to_owned(), Some("b".to_owned())), ("c".to_owned(), None)];
     vec![
         (Message::Session(revoke), "05042702007f000001fb7117fb7117"),
+        (Message::Session(SessionMessage::Own(services)), services_bytes),
+        (Message::Mesh(forwarded), forwarded_bytes),
+        (
+            Message::Session(SessionMessage::Catalog(catalog)),
+            "0504340901007f000001fb7117fb7117040103776562500100",
+        ),
+        (
+            Message::Session(SessionMessage::ServicesRejected { sequence: 4, rejection: rejection() }),
+            "05043504020673696c656e74",
+        ),
         (request(MemberChange::Draining(true)), "0503090001"),
         (request(MemberChange::Tags(edits.into())), "05030901020161010162016300"),
         (Message::Link(LinkMessage::ChangeResult(Ok(()))), "05030a00"),

@@ -15,8 +15,8 @@ use coterie_common::message::{
     SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
-    Address, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
-    Timestamp, Token, Version, Wire,
+    Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
+    SecretKey, SeedKey, Service, ServiceUpdate, Timestamp, Token, Version, Wire,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
@@ -118,14 +118,43 @@ fn third_version_entries() -> Vec<Entry> {
     vec![Entry::new(Body::Upgrade(Version::THIRD)), campaigns(id(6001), 4, &[(1, "jobs"), (3, "backup")])]
 }
 
+fn services(member: MemberId, sequence: u64, is_draining: bool) -> Entry {
+    let service = |name: &str, port, is_healthy| (name.to_owned(), Service { port, is_healthy });
+    let services = [service("api", 8081, false), service("web", 80, true)].into();
+    let advertisement = Advertisement { services, is_draining };
+    Entry::new(own_request(OwnAction::Services(ServiceUpdate { member, sequence, advertisement })))
+}
+
+/// Returns an entry in which seed 0 revokes `member` without its token.
+fn revocation_of_member_only(member: MemberId) -> Entry {
+    let key = SecretKey::from_bytes([1; 32]);
+    Entry::new(Body::Revoke(Revocation::new(
+        ClusterId([0xab; 16]),
+        &key,
+        SeedId(0),
+        Revoked::MemberOnly(member),
+    )))
+}
+
+/// Returns the entries that need the fourth cluster version.
+fn fourth_version_entries() -> Vec<Entry> {
+    vec![
+        Entry::new(Body::Upgrade(Version::FOURTH)),
+        services(id(6001), 4, true),
+        revocation_of_member_only(id(6001)),
+    ]
+}
+
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
 
 #[test]
 fn entry_encoding_is_unchanged() {
-    let released = ["entries.txt", "entries-2.txt", "entries-3.txt"].map(read_stored).concat();
-    let entries = [entries(), second_version_entries(), third_version_entries()].concat();
+    let released =
+        ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt"].map(read_stored).concat();
+    let entries =
+        [entries(), second_version_entries(), third_version_entries(), fourth_version_entries()].concat();
     assert_eq!(entries.len(), released.lines().count());
     for (entry, line) in entries.iter().zip(released.lines()) {
         // The name is only a label: renaming a variant does not change the format.
@@ -224,6 +253,45 @@ fn third_version_snapshot_encoding_is_unchanged() {
     assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
 }
 
+/// The snapshot has services, current and former addresses of a reusable token, and a barred address.
+#[test]
+fn fourth_version_snapshot_encoding_is_unchanged() {
+    let mut registry = registry();
+    let member = |port, incarnation| MemberId { address: at(port), incarnation: Incarnation(incarnation) };
+    let key = SecretKey::from_bytes([1; 32]);
+    let join = |port| {
+        let token = Some(Box::new(Token::signed(&key, 9, Timestamp::from_micros(5), Token::REUSABLE)));
+        let candidate = Candidate { token, ..Candidate::new(at(port), RunId(10)) };
+        let (ballot, replaces) = (BallotId { term: 2, number: 6 }, Incarnation(0));
+        let vote = Vote::new(SeedId(0), ballot, Subject::admission(&candidate, replaces), Finding::Alive);
+        Entry::new(Body::Join { ballot, candidate, replaces, votes: vec![vote] })
+    };
+    let keys = registry.seeds().keys().zip(1..).map(|(id, n)| (*id, SecretKey::from_bytes([n; 32]).public()));
+    let entries = [
+        Entry::new(Body::Upgrade(Version::FOURTH)),
+        join(6004),
+        join(6005),
+        join(6006),
+        campaigns(member(6001, 2), 1, &[(1, "jobs")]),
+        services(member(6001, 2), 1, false),
+        services(member(6001, 2), 3, true),
+        services(member(6004, 10), 1, false),
+        Entry::new(own_request(OwnAction::Leave(member(6005, 11)))),
+        Entry::new(Body::Secure(keys.collect())),
+        revocation_of_member_only(member(6006, 12)),
+    ];
+    for (index, entry) in (9..).zip(entries) {
+        let outcome = registry.apply(index, &entry);
+        assert!(!matches!(outcome.applied, Applied::Rejected(_)), "{index}: {outcome:?}");
+    }
+    assert_eq!(registry.whole_catalog().unwrap().members.len(), 2);
+    assert!(registry.check_bar(at(6006), Timestamp::default()).is_err());
+    let bytes = to_bytes(&registry);
+    assert_eq!(from_trusted_bytes::<Registry>(&bytes).unwrap(), registry, "the registry round-trips");
+    let released = read_stored("registry-4.txt").replace('\n', "");
+    assert_eq!(hex(&bytes), released, "the released encoding of a snapshot has changed");
+}
+
 #[test]
 fn upgrade_to_fourth_version_keeps_the_state() {
     let mut registry = registry();
@@ -309,6 +377,31 @@ async fn third_version_store_opens() {
         }
     }
     assert_eq!(leads, [None, Some(true), None]);
+}
+
+/// A single seed wrote the store in `format-8.redb`. It bootstrapped a cluster at version 4, and a peer advertised the
+/// service `web`. After a restart with `--force-new-cluster`, which wrote the snapshot, another peer joined, advertised
+/// `api` and was killed.
+#[tokio::test]
+async fn fourth_version_store_opens() {
+    let directory = copy_of("format-8.redb");
+    let mut store = Store::open(directory.path()).unwrap();
+    let mut registry = store.snapshot().unwrap().unwrap();
+    assert_eq!(registry.version(), Version::FOURTH);
+    let services = |registry: &Registry| {
+        let mut updates = registry.whole_catalog().unwrap().members;
+        updates.sort_by_key(|update| update.member.incarnation);
+        updates.iter().map(|update| update.advertisement.to_string()).collect::<Vec<_>>().join(" ")
+    };
+    let mut states = vec![services(&registry)];
+    for entry in store.try_get_log_entries(..).await.unwrap() {
+        if let EntryPayload::Normal(normal) = entry.payload {
+            registry.apply(entry.log_id.index, &normal);
+            states.push(services(&registry));
+        }
+    }
+    states.dedup();
+    assert_eq!(states, ["web:8000", "web:8000 api:8001", "web:8000"]);
 }
 
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
