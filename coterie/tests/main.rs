@@ -11,6 +11,7 @@ mod member;
 mod metrics;
 mod outages;
 mod secure;
+mod services;
 mod shards;
 mod startup;
 #[rustfmt::skip]

@@ -1,0 +1,126 @@
+//! Services and the catalog, on real sockets.
+
+use std::sync::Arc;
+
+use coterie::testing::TestCluster;
+use coterie::{Catalog, Error, LocalMember};
+use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
+use futures_util::FutureExt;
+
+use crate::member::{id, with_deadline};
+
+async fn join(cluster: &TestCluster) -> LocalMember {
+    with_deadline("joining", cluster.join().into_future()).await.unwrap()
+}
+
+/// Returns the ports of the available instances of `web`.
+fn ports(catalog: &Catalog) -> Vec<u16> {
+    let mut ports: Vec<u16> = catalog.available("web").iter().map(|instance| instance.port).collect();
+    ports.sort_unstable();
+    ports
+}
+
+async fn wait_for_ports(member: &LocalMember, expected: &[u16]) -> Arc<Catalog> {
+    let mut changes = member.catalog_changes();
+    let found = async {
+        loop {
+            let catalog = changes.next().await.unwrap();
+            if ports(&catalog) == expected {
+                return catalog;
+            }
+        }
+    };
+    with_deadline("the catalog", found).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_and_draining_reach_every_member_and_keep_membership() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let (one, other) = (join(&cluster).await, join(&cluster).await);
+    let before = id(&one);
+    assert_eq!(*one.catalog(), Catalog::default());
+    one.advertise("web", 81).await.unwrap();
+    assert_eq!(ports(&one.catalog()), [81], "a member reads its own write");
+    other.advertise("web", 82).await.unwrap();
+    let late = join(&cluster).await;
+    assert_eq!(ports(&late.catalog()), [81, 82], "the first view comes with the catalog");
+
+    one.set_healthy("web", false).await.unwrap();
+    let catalog = wait_for_ports(&late, &[82]).await;
+    assert_eq!(catalog.instances("web").count(), 2);
+    assert_eq!(catalog, one.catalog());
+    one.set_healthy("web", true).await.unwrap();
+    other.set_draining(true).await.unwrap();
+    assert!(wait_for_ports(&late, &[81]).await.of(id(&other)).unwrap().is_draining);
+    other.set_draining(false).await.unwrap();
+    one.withdraw("web").await.unwrap();
+    assert_eq!(wait_for_ports(&late, &[82]).await.of(before), None);
+    assert!(late.view().get(before).unwrap().tags.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn departure_removes_instances_no_later_than_the_view() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let (reader, leaves, dies) = (join(&cluster).await, join(&cluster).await, join(&cluster).await);
+    leaves.advertise("web", 81).await.unwrap();
+    dies.advertise("web", 82).await.unwrap();
+    wait_for_ports(&reader, &[81, 82]).await;
+    let mut changes = reader.changes();
+    let mut own_changes = leaves.catalog_changes();
+    leaves.leave().await;
+    drop(dies);
+    with_deadline("both departures", async { while changes.next().await.unwrap().view.len() > 1 {} }).await;
+    assert_eq!(reader.catalog().names().count(), 0);
+    with_deadline("the stream's end", async { while own_changes.next().await.is_some() {} }).await;
+    assert_eq!(own_changes.next().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_changes_of_services_and_tags_all_commit() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let member = join(&cluster).await;
+    let (web, api, tags) = tokio::join!(
+        member.advertise("web", 81),
+        member.advertise("api", 82),
+        member.set_tags([("zone", "b")])
+    );
+    assert_eq!((web, api, tags.map(drop)), (Ok(()), Ok(()), Ok(())));
+    assert_eq!(member.catalog().names().collect::<Vec<_>>(), ["api", "web"]);
+
+    // Both futures are dropped after their first poll. Only the last state may count as committed.
+    for is_healthy in [false, true] {
+        let _ = member.set_healthy("web", is_healthy).now_or_never();
+    }
+    member.set_healthy("api", false).await.unwrap();
+    assert_eq!((ports(&member.catalog()), member.catalog().available("api").len()), (vec![81], 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_changes_are_rejected_and_change_nothing() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = join(&cluster).await;
+    assert!(matches!(member.advertise("Web", 80).await, Err(Error::Usage(_))));
+    assert!(matches!(member.advertise("web", 0).await, Err(Error::Usage(_))));
+    assert!(matches!(member.set_healthy("web", true).await, Err(Error::Usage(_))));
+    assert_eq!(member.withdraw("web").await, Ok(()));
+    assert_eq!(*member.catalog(), Catalog::default());
+    for number in 0..SERVICES_PER_MEMBER_MAX {
+        member.advertise(format!("s{number}"), 80).await.unwrap();
+    }
+    assert!(matches!(member.advertise("web", 80).await, Err(Error::Limit(_))));
+    member.set_draining(true).await.unwrap();
+    assert_eq!(member.catalog().names().count(), SERVICES_PER_MEMBER_MAX);
+
+    member.clone().leave().await;
+    assert_eq!(member.set_draining(false).await, Err(Error::Ended));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_keeps_its_catalog_without_a_quorum() {
+    let mut cluster = TestCluster::start(1).await.unwrap();
+    let member = join(&cluster).await;
+    member.advertise("web", 81).await.unwrap();
+    cluster.seeds.remove(0).stop().await;
+    assert!(matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_))));
+    assert_eq!(ports(&member.catalog()), [81]);
+}
