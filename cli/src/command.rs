@@ -85,6 +85,10 @@ pub enum Command {
     /// reports neighbours that it suspects of having failed.
     ///
     /// On SIGINT or SIGTERM the peer leaves the cluster gracefully and exits with status 0.
+    ///
+    /// With a COMMAND after `--`, the peer runs it as its child and exits with its status. If the command fails, the
+    /// cluster records a death. On SIGINT or SIGTERM the peer first drains, and then stops the command. See
+    /// docs/integrate/wrap.md.
     #[command(after_help = "Example:\n  coterie peer 127.0.0.1 6001")]
     Peer(PeerArgs),
     /// Run a command only while this member leads an election
@@ -445,12 +449,11 @@ impl Command {
     pub fn execute(self) -> ExitCode {
         let name = match self {
             Command::Seed(_) => "seed",
-            Command::Peer(_) => "peer",
             _ => "coterie",
         };
         let result = match self {
             Command::Seed(args) => args.execute(),
-            Command::Peer(args) => args.execute(),
+            Command::Peer(args) => return args.execute_program(),
             Command::Lead(args) => return lead(args),
             Command::Up(args) => block_on(up::run(args)),
             Command::Members(args) => block_on(members(args)),

@@ -31,3 +31,4 @@ mod services;
 mod upgrade;
 mod upgrade_to_elections;
 mod wire_abuse;
+mod wrapped;

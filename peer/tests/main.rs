@@ -4,4 +4,5 @@
 
 mod golden;
 mod limits;
+mod program;
 mod released;

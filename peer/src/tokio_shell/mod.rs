@@ -19,6 +19,8 @@ mod relocation;
 mod services;
 #[cfg(coterie_simulated)]
 pub mod tap;
+#[cfg(feature = "cli")]
+mod wrapped;
 
 pub use coterie_common::ServiceError;
 pub use metrics::metric_catalog;

@@ -21,6 +21,7 @@ use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
+use coterie_integrations::child::{exit_with, run_helper};
 use tokio::task::JoinHandle;
 
 use super::api::PeerApi;
@@ -28,7 +29,11 @@ use super::candidate::keep_campaigning;
 use super::node::{Handle, Options, start_since};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
+use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
+
+/// The default of `--messages` for a peer without a command.
+const DEMO_MESSAGES: u64 = 10;
 
 /// Command-line options of a peer.
 #[derive(Args, Clone, Debug)]
@@ -39,10 +44,10 @@ pub struct PeerArgs {
     #[command(flatten)]
     integrations: IntegrationArgs,
 
-    /// Number of demo messages that the peer broadcasts after it joins; 0 disables them
-    #[arg(long, value_name = "N", default_value_t = 10, env = "COTERIE_MESSAGES")]
+    /// Number of demo messages that the peer broadcasts after it joins; 0 disables them [default: 10; with a COMMAND: 0]
+    #[arg(long, value_name = "N", env = "COTERIE_MESSAGES")]
     #[arg(help_heading = "Demo")]
-    messages: u64,
+    messages: Option<u64>,
 
     /// Time between demo messages [example: 500ms]
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_MESSAGE_INTERVAL", value_parser = parse_duration)]
@@ -63,6 +68,9 @@ pub struct PeerArgs {
 
     #[command(flatten)]
     changes: ChangeArgs,
+
+    #[command(flatten)]
+    wrap: WrapArgs,
 }
 
 /// Command-line options of every program that joins as a member.
@@ -106,49 +114,89 @@ struct Command {
 
 /// Runs the `peer` program.
 pub fn main() -> ExitCode {
-    exit("peer", parse::<Command>().and_then(|command| command.args.execute()))
+    run_helper().unwrap_or_else(|| match parse::<Command>() {
+        Ok(command) => command.args.execute_program(),
+        Err(failure) => exit("peer", Err(failure)),
+    })
 }
 
 impl PeerArgs {
-    /// Runs the peer until it is stopped.
-    pub fn execute(self) -> Result<(), Failure> {
-        process::block_on(self.run())
+    /// Runs the peer until it is stopped. Fails if the arguments have a command, which needs [`Self::execute_program`].
+    pub fn execute(mut self) -> Result<(), Failure> {
+        if take_command(&mut self.node.place, std::mem::take(&mut self.wrap.operands))?.is_some() {
+            return Err(Failure::usage("this program cannot run a command; use `coterie peer`"));
+        }
+        process::block_on(async { self.run(None).await.map(drop) })
     }
 
-    async fn run(self) -> Result<(), Failure> {
+    /// Runs the peer and its command, if it has one, and returns the process's exit code. The program's `main` function
+    /// must begin with [`run_helper`].
+    pub fn execute_program(self) -> ExitCode {
+        exit_with("peer", self.run_program())
+    }
+
+    fn run_program(mut self) -> Result<u8, Failure> {
+        let Some(launcher) = take_command(&mut self.node.place, std::mem::take(&mut self.wrap.operands))?
+        else {
+            return self.execute().map(|()| 0);
+        };
+        if let Some(result) = Wrapper::run_as_init() {
+            return result;
+        }
+        let mut status = 0;
+        process::block_on(async {
+            let wrapper = Wrapper::new(launcher, self.wrap.clone())?;
+            status = self.run(Some(wrapper)).await?;
+            Ok(())
+        })?;
+        Ok(status)
+    }
+
+    /// Runs the peer, and returns the exit status.
+    async fn run(self, mut wrapper: Option<Wrapper>) -> Result<u8, Failure> {
         if let Some(address) = &self.node.check {
             let auth = self.node.auth()?;
-            return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await;
+            return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await.map(|()| 0);
         }
         let elections = self.elections()?;
         let plan = self.services.plan()?;
+        let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
         let mut stopped = std::pin::pin!(stop_signal());
+        let stop_requested = async {
+            match &mut wrapper {
+                Some(wrapper) => wrapper.stop_requested().await,
+                None => stopped.as_mut().await,
+            }
+        };
         let mut prepared = tokio::select! {
             // Polling the signal first installs its handlers before any work is done.
             biased;
-            () = &mut stopped => return Ok(()),
+            () = stop_requested => return Ok(0),
             prepared = integrations.serve_while_starting(startup.cause(), preparing) => prepared?,
         };
         let options = &mut prepared.options;
         options.http = integrations.http();
         options.http_monitor = integrations.http_monitor();
         options.dns = integrations.dns();
-        options.console = true;
-        options.core.messages = self.messages;
+        options.console = wrapper.is_none();
+        options.core.messages = self.messages.unwrap_or(if wrapper.is_some() { 0 } else { DEMO_MESSAGES });
         options.core.message_interval = self.message_interval;
         let (handle, running) = prepared.start()?;
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
-        let _checks = plan.start(&handle)?;
+        let mut checks = plan.start(&handle)?;
         integrations.start(Role::Peer, handle.local_address(), auth, Arc::new(PeerApi(handle.clone())))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
-        until_stopped(running, stopped, async || handle.stop().await).await
+        match wrapper {
+            Some(wrapper) => wrapper.run(&handle, running, || checks.stop()).await,
+            None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0),
+        }
     }
 
     /// Returns the distinct elections of `--campaign`.

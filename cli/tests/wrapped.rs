@@ -1,0 +1,385 @@
+//! `coterie peer -- COMMAND`, with real processes.
+
+#![cfg(target_os = "linux")]
+
+use std::fs::File;
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use coterie::{Instance, LocalMember};
+use coterie_common::Address;
+use coterie_common::net::ports::free;
+use coterie_local_cluster::directory::seed_list_path;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::common::{ClusterLogs, TestCluster, became_true, command, wait_until};
+
+/// Starts a grandchild that ignores signals, and prints both process IDs. Then runs until a line arrives on stdin, and
+/// exits with the status that the line holds.
+const SERVE: &str = "(trap '' TERM INT HUP USR1; exec sleep 100) & echo run $$ $!
+until read status; do :; done; exit $status";
+
+/// A service that is healthy from the start.
+const SERVICE: [&str; 4] = ["--service", "web:8080", "--health-check", "cmd:true"];
+
+fn form(seed_args: &[&str]) -> TestCluster {
+    let mut cluster = TestCluster::prepare(1, 0, seed_args, &[]);
+    cluster.start_all();
+    cluster
+}
+
+fn free_address(cluster: &TestCluster) -> Address {
+    free(cluster.ip, 1).unwrap().remove(0)
+}
+
+/// A member that reads the catalog.
+struct Client {
+    member: LocalMember,
+    _runtime: Runtime,
+}
+
+impl Client {
+    fn join(cluster: &TestCluster) -> Self {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let join = coterie::join(free_address(cluster).to_string()).seed_list(seed_list_path(cluster.path()));
+        Client { member: runtime.block_on(join.into_future()).unwrap(), _runtime: runtime }
+    }
+
+    fn wait_for(&self, description: &str, condition: impl Fn(&Instance) -> bool) {
+        wait_until(description, || self.member.catalog().instances("web").any(|it| condition(&it)));
+    }
+}
+
+/// Returns the name, the state and the parent of a process.
+fn describe(process: i32) -> Option<(String, char, i32)> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+    Some((name.to_owned(), rest.chars().next()?, rest.split(' ').nth(1)?.parse().ok()?))
+}
+
+fn is_alive(process: i32) -> bool {
+    describe(process).is_some_and(|(_, state, _)| state != 'Z')
+}
+
+fn children(parent: i32) -> Vec<i32> {
+    let all =
+        std::fs::read_dir("/proc").unwrap().filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+    all.filter(|process| describe(*process).is_some_and(|(_, _, of)| of == parent)).collect()
+}
+
+fn send(process: i32, signal: Signal) {
+    kill_process(Pid::from_raw(process).unwrap(), signal).unwrap();
+}
+
+/// A peer in a process group and a directory of its own.
+struct Peer {
+    child: Child,
+    files: TempDir,
+}
+
+impl Peer {
+    fn spawn(mut command: Command, files: TempDir) -> Self {
+        let output = |name: &str| File::create(files.path().join(name)).unwrap();
+        command.current_dir(files.path()).process_group(0).stdin(Stdio::piped());
+        Peer { child: command.stdout(output("stdout")).stderr(output("stderr")).spawn().unwrap(), files }
+    }
+
+    /// Starts a peer whose command runs `setup` and then serves.
+    fn start(cluster: &TestCluster, options: &[&str], setup: &str) -> Self {
+        let mut peer = command();
+        peer.args(["peer", &free_address(cluster).to_string(), "--config"])
+            .arg(seed_list_path(cluster.path()));
+        peer.args(options).args(["--", "sh", "-c", &format!("{setup}\n{SERVE}")]);
+        Self::spawn(peer, tempfile::tempdir().unwrap())
+    }
+
+    /// Like `start`, and waits until the peer has joined and the command runs.
+    fn serve(cluster: &TestCluster, options: &[&str], setup: &str) -> Self {
+        let peer = Self::start(cluster, options, setup);
+        peer.wait_for("stdout", "JOINED");
+        peer.processes();
+        peer
+    }
+
+    fn read(&self, file: &str) -> String {
+        std::fs::read_to_string(self.files.path().join(file)).unwrap_or_default()
+    }
+
+    fn wait_for(&self, file: &str, text: &str) {
+        let has_text = became_true(|| self.read(file).contains(text));
+        assert!(has_text, "no {text:?} in {file}: {}\nstderr: {}", self.read(file), self.read("stderr"));
+    }
+
+    /// Returns the IDs of the shell and its grandchild.
+    fn processes(&self) -> Vec<i32> {
+        self.wait_for("stdout", "run ");
+        let stdout = self.read("stdout");
+        let ids = stdout.lines().find_map(|line| line.strip_prefix("run ")).unwrap();
+        ids.split(' ').map(|id| id.parse().unwrap()).collect()
+    }
+
+    fn is_group_dead(&self) -> bool {
+        !self.processes().into_iter().any(is_alive)
+    }
+
+    fn id(&self) -> i32 {
+        self.child.id().cast_signed()
+    }
+
+    /// Sends a signal to the peer's process group, as a terminal does.
+    fn signal(&self, signal: Signal) {
+        kill_process_group(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    fn type_line(&mut self, line: &str) {
+        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+    }
+
+    fn assert_exits_with(&mut self, status: i32) {
+        wait_until("the peer to exit", || self.child.try_wait().unwrap().is_some());
+        assert_eq!(self.child.wait().unwrap().code(), Some(status), "{}", self.read("stderr"));
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Waits until the seed has recorded the end of a membership, and returns whether it was a death.
+fn has_died(cluster: &mut TestCluster, mark: usize) -> bool {
+    cluster.wait_for("an ending", mark, &[0], |_, e| e.event == "LEFT" || e.event == "DEAD_CONFIRMED");
+    cluster.events_of(mark, 0).iter().any(|e| e.event == "DEAD_CONFIRMED")
+}
+
+#[test]
+fn clean_exit_is_a_leave_and_any_other_is_a_death() {
+    let mut cluster = form(&[]);
+    let client = Client::join(&cluster);
+    for status in [0, 7, 137] {
+        let mut peer = Peer::serve(&cluster, &SERVICE, "");
+        client.wait_for("a healthy instance", Instance::is_available);
+        let mark = cluster.mark();
+        if status == 137 {
+            send(peer.processes()[0], Signal::KILL);
+        } else {
+            peer.type_line(&status.to_string());
+        }
+        peer.assert_exits_with(status);
+        assert!(peer.is_group_dead());
+        assert_eq!(has_died(&mut cluster, mark), status != 0, "status {status}");
+        assert_eq!(peer.read("stderr").contains(&format!("failed with status {status}")), status != 0);
+        wait_until("the instance to go", || client.member.catalog().instances("web").count() == 0);
+    }
+}
+
+#[test]
+fn crash_is_known_before_a_lease_allows_the_death() {
+    let cluster = form(&["--lease", "60s"]);
+    let client = Client::join(&cluster);
+    let mut peer = Peer::serve(&cluster, &SERVICE, "");
+    client.wait_for("a healthy instance", Instance::is_available);
+    peer.type_line("1");
+    client.wait_for("an unhealthy instance", |instance| !instance.is_healthy);
+}
+
+#[test]
+fn service_is_unhealthy_until_its_port_accepts() {
+    let cluster = form(&[]);
+    let client = Client::join(&cluster);
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::new(cluster.ip, 0).into()).unwrap();
+    let service = format!("web:{}", socket.local_addr().unwrap().as_socket().unwrap().port());
+    let _peer = Peer::serve(&cluster, &["--service", &service], "");
+    client.wait_for("an instance", |_| true);
+    assert!(client.member.catalog().available("web").is_empty());
+    socket.listen(64).unwrap();
+    let _listener = TcpListener::from(socket);
+    client.wait_for("a healthy instance", Instance::is_available);
+}
+
+#[test]
+fn stop_drains_before_it_signals_the_command() {
+    let mut cluster = form(&[]);
+    let client = Client::join(&cluster);
+    let options = [&SERVICE[..], &["--drain-time", "10m", "--stop-timeout", "10m"]].concat();
+    let traps = "for name in TERM INT HUP USR1; do trap \"echo got $name\" $name; done";
+    let mut peer = Peer::serve(&cluster, &options, traps);
+    client.wait_for("a healthy instance", Instance::is_available);
+    let mark = cluster.mark();
+    peer.signal(Signal::TERM);
+    client.wait_for("a draining instance", |instance| instance.is_draining);
+    peer.signal(Signal::TERM);
+    for (signal, name) in [(Signal::HUP, "got HUP"), (Signal::USR1, "got USR1")] {
+        peer.signal(signal);
+        peer.wait_for("stdout", name);
+    }
+    assert!(!peer.read("stdout").contains("got TERM"));
+    peer.signal(Signal::INT);
+    peer.wait_for("stdout", "got TERM");
+    assert!(!peer.read("stdout").contains("got INT"));
+    client.wait_for("the member to stay while the command stops", |_| true);
+    peer.type_line("3");
+    peer.assert_exits_with(3);
+    assert!(peer.is_group_dead() && !has_died(&mut cluster, mark));
+}
+
+#[test]
+fn command_that_dies_of_the_stop_signal_is_a_success() {
+    let mut cluster = form(&[]);
+    for signal in [Signal::TERM, Signal::QUIT] {
+        let mut peer = Peer::serve(&cluster, &[], "ulimit -c 0; trap 'exit 131' QUIT");
+        let mark = cluster.mark();
+        peer.signal(signal);
+        peer.assert_exits_with(0);
+        assert!(peer.is_group_dead() && !has_died(&mut cluster, mark));
+    }
+}
+
+#[test]
+fn stop_is_bounded_without_a_quorum() {
+    let mut cluster = form(&[]);
+    let options = [&SERVICE[..], &["--drain-time", "0s", "--stop-timeout", "100ms"]].concat();
+    let mut stubborn = Peer::serve(&cluster, &options, "trap '' TERM");
+    let mut crashing = Peer::serve(&cluster, &options, "");
+    cluster.pause(0);
+    stubborn.signal(Signal::TERM);
+    crashing.type_line("5");
+    crashing.assert_exits_with(5);
+    stubborn.assert_exits_with(137);
+    assert!(stubborn.is_group_dead() && stubborn.read("stderr").contains("did not exit within 100ms"));
+}
+
+#[test]
+fn failed_join_stops_the_command() {
+    let cluster = TestCluster::prepare(1, 0, &[], &[]);
+    let mut peer = Peer::start(&cluster, &["--join-timeout", "2s"], "trap 'echo got TERM; exit' TERM");
+    peer.assert_exits_with(1);
+    assert!(peer.is_group_dead() && peer.read("stdout").contains("got TERM"));
+}
+
+#[test]
+fn killed_peer_takes_the_group_with_it_after_a_change_of_supervisor() {
+    let cluster = form(&[]);
+    let peer = Peer::serve(&cluster, &[], "");
+    let is_supervisor = |child: &i32| describe(*child).is_some_and(|(name, ..)| name == "peer-supervisor");
+    let first = children(peer.id()).into_iter().find(is_supervisor).unwrap();
+    send(first, Signal::KILL);
+    peer.wait_for("stderr", "started a new one");
+    assert!(peer.processes().into_iter().all(is_alive));
+    peer.signal(Signal::KILL);
+    wait_until("the group to die", || peer.is_group_dead());
+}
+
+#[test]
+fn suspending_the_peer_suspends_the_command() {
+    let cluster = form(&[]);
+    let mut peer = Peer::serve(&cluster, &[], "");
+    peer.signal(Signal::TSTP);
+    let processes = [peer.processes(), vec![peer.id()]].concat();
+    wait_until("all to pause", || processes.iter().all(|it| describe(*it).unwrap().1 == 'T'));
+    peer.signal(Signal::CONT);
+    peer.type_line("4");
+    peer.assert_exits_with(4);
+}
+
+#[test]
+fn wrapper_leaves_the_statuses_of_checks_to_their_tasks() {
+    let cluster = form(&[]);
+    let client = Client::join(&cluster);
+    let check =
+        ["--health-check", "cmd:echo pass >> checks", "--health-interval", "100ms", "--health-fall", "1"];
+    let peer = Peer::serve(&cluster, &[&SERVICE[..2], &check, &["--health-timeout", "20s"]].concat(), "");
+    client.wait_for("a healthy instance", Instance::is_available);
+    let epoch = client.member.catalog().epoch;
+    wait_until("ten checks", || peer.read("checks").lines().count() > 10);
+    assert_eq!(client.member.catalog().epoch, epoch, "{}", peer.read("stderr"));
+}
+
+#[test]
+fn demo_messages_need_their_option() {
+    let cluster = form(&[]);
+    let quiet = Peer::serve(&cluster, &["--message-interval", "1ms"], "");
+    let sending = Peer::serve(&cluster, &["--message-interval", "50ms", "--messages", "1000"], "");
+    sending.wait_for("stdout", "GOSSIP_SENT");
+    assert!(!quiet.read("stdout").contains("GOSSIP_SENT"));
+}
+
+/// Starts a peer with `words` in a directory that has seed lists and scripts.
+fn start_with_files(cluster: &TestCluster, words: &str) -> Peer {
+    let files = tempfile::tempdir().unwrap();
+    let list = std::fs::read_to_string(seed_list_path(cluster.path())).unwrap();
+    let write = |name: &str, text: &str, mode: u32| {
+        let path = files.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+    };
+    write("config.csv", &list, 0o644);
+    write("list.csv", &list, 0o644);
+    write("true", &list, 0o755);
+    write("invalid.csv", "ip,port\nx,y\n", 0o644);
+    write("script", "#!/bin/sh\nexit 42\n", 0o755);
+    write("unmarked", "#!/bin/sh\n", 0o644);
+    write("broken", "#!/no/such/interpreter\n", 0o755);
+    let address = free_address(cluster);
+    let words = words.replace("IP", &address.ip().to_string()).replace("PORT", &address.port().to_string());
+    let mut peer = command();
+    peer.arg("peer").args(words.split(' '));
+    let mut peer = Peer::spawn(peer, files);
+    // The peer may have exited already.
+    let _ = peer.child.stdin.take().unwrap().write_all(list.as_bytes());
+    peer
+}
+
+#[test]
+fn separator_within_the_address_starts_no_command() {
+    let cluster = form(&[]);
+    for (words, list) in [
+        ("-- PORT", "config.csv"),
+        ("-- IP:PORT", "config.csv"),
+        ("-- IP PORT list.csv", "list.csv"),
+        ("IP -- PORT", "config.csv"),
+        ("IP -- PORT list.csv", "list.csv"),
+        ("IP --messages 0 PORT -- list.csv", "list.csv"),
+        ("IP:PORT -- list.csv", "list.csv"),
+        ("IP:PORT -- true", "true"),
+        ("IP:PORT -- ./true", "./true"),
+        ("IP:PORT -- /dev/stdin", "/dev/stdin"),
+        ("IP PORT list.csv --", "list.csv"),
+    ] {
+        let peer = start_with_files(&cluster, words);
+        peer.wait_for("stdout", &format!("config={list} "));
+        assert_eq!(children(peer.id()), [0; 0], "{words}");
+    }
+}
+
+#[test]
+fn words_after_a_complete_address_are_a_command() {
+    let cluster = form(&[]);
+    for (words, status, message) in [
+        ("IP:PORT -- ./script", 42, "failed with status 42"),
+        ("IP PORT -- false", 1, "failed with status 1"),
+        ("IP PORT list.csv -- ./script --help -- x", 42, "failed with status 42"),
+        ("IP:PORT -- ./broken", 127, "cannot run"),
+        ("IP:PORT -- no-such-program", 2, "command not found"),
+        ("IP:PORT -- ./unmarked", 2, "not an executable file"),
+        ("IP:PORT -- missing.csv", 2, "missing.csv: No such file"),
+        ("IP:PORT -- invalid.csv", 2, "peer: invalid.csv"),
+        ("-- ./script", 2, "put it before `--`"),
+        ("-- 70000", 2, "port 70000"),
+        ("--check IP:PORT -- ./script", 2, "cannot be used with"),
+        ("IP:PORT --drain-time 3 -- ./script", 2, "a duration with a unit"),
+    ] {
+        let mut peer = start_with_files(&cluster, words);
+        peer.assert_exits_with(status);
+        assert!(peer.read("stderr").contains(message), "{words}: {}", peer.read("stderr"));
+    }
+}

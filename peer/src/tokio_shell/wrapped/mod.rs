@@ -1,0 +1,45 @@
+//! `peer ... -- COMMAND`: runs a service as the peer's child.
+//!
+//! `operands` separates the command from the address, and `wrapper` ties the membership to the command's life.
+
+#[cfg(unix)]
+mod operands;
+#[cfg(not(unix))]
+mod unsupported;
+#[cfg(unix)]
+mod wrapper;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use coterie_common::net::options::parse_duration;
+
+#[cfg(not(unix))]
+pub(super) use unsupported::{Wrapper, take_command};
+#[cfg(unix)]
+pub(super) use {operands::take_command, wrapper::Wrapper};
+
+/// Command-line options of a peer that runs a command.
+#[derive(Args, Clone, Debug)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "a command runs only on Unix"))]
+pub(super) struct WrapArgs {
+    /// A service to run as the peer's child, and its arguments; the peer exits when it does
+    #[arg(value_name = "COMMAND", last = true, conflicts_with = "check")]
+    pub(super) operands: Vec<OsString>,
+
+    /// Time from the start of the drain until COMMAND is told to stop [default: 2s with --service, otherwise 0s]
+    #[arg(long, value_name = "TIME", env = "COTERIE_DRAIN_TIME", value_parser = parse_drain_time)]
+    #[arg(help_heading = "Services")]
+    drain_time: Option<Duration>,
+
+    /// Time that COMMAND has to exit after it is told to stop, before it is killed
+    #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
+    #[arg(help_heading = "Services")]
+    stop_timeout: Duration,
+}
+
+/// Parses a duration that may be zero.
+fn parse_drain_time(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text).or_else(|_| parse_duration(text))
+}

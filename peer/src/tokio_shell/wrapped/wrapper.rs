@@ -1,0 +1,234 @@
+//! Ties the peer's membership to the life of its command.
+//!
+//! | The command | The peer |
+//! |---|---|
+//! | fails by itself | marks its services unhealthy, and exits without leaving, so the cluster records a death |
+//! | exits with status 0 | leaves |
+//! | is stopped, after a signal to the peer | drains first, and leaves afterwards |
+
+use std::time::Duration;
+
+use coterie_common::net::diagnostics::print_line;
+use coterie_common::net::process::reopen_log_files;
+use coterie_common::net::{Failure, notify};
+use coterie_integrations::child::{
+    self, Group, Launcher, Progress, Reaping, Request, Signal, Signals, Supervisor, suspend,
+};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::WrapArgs;
+use crate::tokio_shell::Handle;
+
+/// The default of `--drain-time` for a peer with services. It lets load balancers that poll every second catch up.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// How long the peer waits for the commit of its drain. With the default times, a stop without a quorum then takes at
+/// most the 10 s that `docker stop` allows.
+const DRAIN_COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How long the peer waits for the commit of its command's failure. The wait delays the command's restart.
+const FAILURE_COMMIT_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The command of a peer, before it starts.
+pub(in crate::tokio_shell) struct Wrapper {
+    launcher: Launcher,
+    args: WrapArgs,
+    signals: Signals,
+}
+
+impl Wrapper {
+    /// If this is the first process of a container, runs the peer as a child and returns its status.
+    pub(in crate::tokio_shell) fn run_as_init() -> Option<Result<u8, Failure>> {
+        child::is_init().then(|| Ok(child::run_as_init()?))
+    }
+
+    /// Installs the signal handlers.
+    pub(in crate::tokio_shell) fn new(launcher: Launcher, args: WrapArgs) -> Result<Self, Failure> {
+        Ok(Wrapper { launcher, args, signals: Signals::install()? })
+    }
+
+    /// Waits for a signal that stops the peer before the command has started.
+    pub(in crate::tokio_shell) async fn stop_requested(&mut self) {
+        self.signals.unless_stopped(std::future::pending::<()>()).await;
+    }
+
+    /// Runs the command until it or the peer ends, then ends the other. Returns the exit status.
+    pub(in crate::tokio_shell) async fn run(
+        self,
+        peer: &Handle,
+        mut running: JoinHandle<Result<(), Failure>>,
+        stop_checks: impl FnOnce(),
+    ) -> Result<u8, Failure> {
+        let Wrapper { launcher, args, signals } = self;
+        let mut command = match Child::start(&launcher, signals).await {
+            Ok(command) => command,
+            Err(error) => {
+                leave(peer, running).await?;
+                return Err(Failure::running(format!("cannot start the command: {error}")));
+            }
+        };
+        let event = tokio::select! {
+            event = command.next() => event,
+            ended = &mut running => {
+                let status = command.stop(Signal::TERM, args.stop_timeout).await;
+                return ended.map_err(Failure::running)?.map(|()| status);
+            }
+        };
+        notify::stopping();
+        match event {
+            Event::Stop(signal) => {
+                command.wait_during(drain(peer, args.drain_time)).await;
+                stop_checks();
+                // Many servers reload on SIGHUP, which the peer gets when its terminal closes.
+                let signal = if signal == Signal::HUP { Signal::TERM } else { signal };
+                let status = command.stop(signal, args.stop_timeout).await;
+                leave(peer, running).await.map(|()| status)
+            }
+            Event::Exited(status) => {
+                stop_checks();
+                // A death takes a ballot, and the end of any lease. This takes one log entry.
+                let has_services = mark_unhealthy(peer);
+                command.kill().await;
+                if status == 0 {
+                    return leave(peer, running).await.map(|()| 0);
+                }
+                if has_services {
+                    let _ = timeout(FAILURE_COMMIT_TIME_MAX, peer.services().committed()).await;
+                }
+                running.abort();
+                let _ = running.await;
+                print_line(&format!("peer: the command failed with status {status}"));
+                Ok(status)
+            }
+        }
+    }
+}
+
+async fn leave(peer: &Handle, running: JoinHandle<Result<(), Failure>>) -> Result<(), Failure> {
+    peer.stop().await;
+    running.await.map_err(Failure::running)?
+}
+
+/// Tells the cluster that this member drains, and gives the clients time to notice.
+async fn drain(peer: &Handle, time: Option<Duration>) {
+    let services = peer.services();
+    let default = if services.desired().services.is_empty() { Duration::ZERO } else { DRAIN_TIME };
+    if services.update(|state| state.is_draining = true).is_ok() {
+        let _ = timeout(DRAIN_COMMIT_TIME_MAX, services.committed()).await;
+    }
+    sleep(time.unwrap_or(default)).await;
+}
+
+/// Marks every service unhealthy, and returns whether there is one.
+fn mark_unhealthy(peer: &Handle) -> bool {
+    let services = peer.services();
+    !services.desired().services.is_empty()
+        && services.update(|state| state.services.values_mut().for_each(|it| it.is_healthy = false)).is_ok()
+}
+
+/// Something that the wrapper must react to.
+enum Event {
+    /// The command has exited with this status.
+    Exited(u8),
+    /// This signal asks the peer to stop.
+    Stop(Signal),
+}
+
+/// The running command.
+struct Child {
+    group: Group,
+    /// `None` if the supervisor has died and no new one could start.
+    supervisor: Option<Supervisor>,
+    signals: Signals,
+}
+
+impl Child {
+    async fn start(launcher: &Launcher, signals: Signals) -> std::io::Result<Self> {
+        let mut group = Group::spawn(launcher.command()?, Reaping::Command)?;
+        group.progress_from(Progress::Starting).await;
+        match supervise(&group).await {
+            Ok(supervisor) => {
+                group.signal(Signal::CONT);
+                Ok(Child { group, supervisor: Some(supervisor), signals })
+            }
+            Err(error) => {
+                group.kill().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Waits for the next event. Meanwhile forwards other signals, and replaces a supervisor that dies.
+    async fn next(&mut self) -> Event {
+        loop {
+            tokio::select! {
+                // A service manager may signal the command too. Its exit is then no failure.
+                biased;
+                request = self.signals.next() => match request {
+                    Request::Stop(signal) => return Event::Stop(signal),
+                    Request::Forward(signal) => {
+                        if signal == Signal::HUP {
+                            reopen_log_files();
+                        }
+                        self.group.signal(signal);
+                    }
+                    Request::Suspend => {
+                        self.group.signal(Signal::STOP);
+                        suspend();
+                        self.group.signal(Signal::CONT);
+                    }
+                },
+                Progress::Exited(status) = self.group.progress_from(Progress::Ready) => return Event::Exited(status),
+                Some(_) = async { Some(self.supervisor.as_mut()?.ended().await) } => {
+                    let replacement = supervise(&self.group).await;
+                    match &replacement {
+                        Ok(_) => tracing::warn!("the command's supervisor died; started a new one"),
+                        Err(error) => tracing::warn!("the command's supervisor died; cannot start a new one: {error}"),
+                    }
+                    self.supervisor = replacement.ok();
+                }
+            }
+        }
+    }
+
+    /// Waits until `work` completes, the command exits, or SIGINT arrives. Returns whether `work` completed.
+    async fn wait_during(&mut self, work: impl Future<Output = ()>) -> bool {
+        // Only a person repeats Ctrl-C. Programs such as `timeout` send SIGTERM twice.
+        let interrupted =
+            async { while matches!(self.next().await, Event::Stop(it) if it != Signal::INT) {} };
+        tokio::select! {
+            biased;
+            () = work => true,
+            () = interrupted => false,
+        }
+    }
+
+    /// Sends `signal`, and kills the command if it still runs after `time_max`. Returns the peer's exit status.
+    async fn stop(mut self, signal: Signal, time_max: Duration) -> u8 {
+        self.group.signal(signal);
+        self.group.signal(Signal::CONT);
+        if self.wait_during(sleep(time_max)).await {
+            print_line(&format!("peer: killing the command, which did not exit within {time_max:?}"));
+        }
+        let status = self.kill().await;
+        // A command without a handler for the signal has also stopped as it was asked to.
+        if i32::from(status) == 128 + signal.as_raw() { 0 } else { status }
+    }
+
+    /// Kills what is left of the command's group, and returns the command's status.
+    async fn kill(self) -> u8 {
+        let status = self.group.kill().await;
+        if let Some(supervisor) = self.supervisor {
+            supervisor.release();
+        }
+        status
+    }
+}
+
+/// Starts a supervisor that kills `group` when this process dies.
+async fn supervise(group: &Group) -> std::io::Result<Supervisor> {
+    let supervisor = Supervisor::start("peer-supervisor").await?;
+    supervisor.watch(group.id(), Duration::MAX)?;
+    Ok(supervisor)
+}
