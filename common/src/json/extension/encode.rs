@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{List, split};
 use super::{Id, JsonService};
-use crate::message::{CloseReason, Lease, Registration, Roster, SessionMessage};
+use crate::message::{CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage};
 use crate::{
     Address, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Message, Rejection,
     RunId, ServiceUpdate, Tags, Wire,
@@ -18,14 +18,16 @@ use crate::{
 pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
     let extended = match message {
         Message::Versions(build) => Some(frame(
-            json!({"type": "COTERIE_EXTENDED", "version": build.versions.max, "release": build.release}),
+            &json!({"type": "COTERIE_EXTENDED", "version": build.versions.max, "release": build.release}),
         )),
-        Message::Pong { nonce, address, ready, .. } => Some(frame(json!({
+        Message::Pong { nonce, address, ready, .. } => Some(frame(&json!({
             "type": "PONG", "from_ip": address.ip().to_string(), "from_port": address.port(),
             "nonce": nonce, "ready": ready,
         }))),
-        Message::Close(reason) => Some(frame(close(reason))),
-        Message::Session(message) => encode_lists(message).or_else(|| encode_session(message).map(frame)),
+        Message::Close(reason) => Some(frame(&close(reason))),
+        Message::Session(message) => {
+            encode_lists(message).or_else(|| encode_session(message).as_ref().map(frame))
+        }
         Message::Ping { .. }
         | Message::Link(_)
         | Message::Mesh(_)
@@ -36,7 +38,7 @@ pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
     extended.unwrap_or_else(|| crate::json::encode(message, me))
 }
 
-fn frame(message: Value) -> Vec<Vec<u8>> {
+fn frame(message: &Value) -> Vec<Vec<u8>> {
     vec![message.to_string().into_bytes()]
 }
 
@@ -67,7 +69,7 @@ fn encode_lists(message: &SessionMessage) -> Option<Vec<Vec<u8>>> {
 fn encode_session(message: &SessionMessage) -> Option<Value> {
     Some(match message {
         SessionMessage::Cluster(cluster) => {
-            json!({"type": "COTERIE_CLUSTER", "cluster": cluster.map(|cluster| cluster.to_hex())})
+            json!({"type": "COTERIE_CLUSTER", "cluster": cluster.map(ClusterId::to_hex)})
         }
         SessionMessage::ClusterVersion(version) => {
             json!({"type": "COTERIE_CLUSTER_VERSION", "version": version})
