@@ -207,10 +207,11 @@ impl Bench<'_> {
         let dns = self.lookup.time_until_gone(victim.port, BACKENDS - 1, killed)?;
         let dropped = self.wait("the balancer to drop the backend", victim.port, |seen| seen.dropped)?;
         peer.wait_or_kill(STOP_TIME_MAX);
-        // The requests that were under way end meanwhile.
-        logs::settle(PAUSE / 3, Vec::new);
-        let failures = self.load.seen().remove(&victim.port).unwrap_or_default().failures;
+        self.load.seen().entry(victim.port).and_modify(|seen| (seen.process, seen.dropped) = (None, None));
         self.start(victim)?;
+        // By now, the requests that were under way at the kill have ended.
+        let failures =
+            self.load.seen().get_mut(&victim.port).map_or(0, |seen| std::mem::take(&mut seen.failures));
         Ok(Round { dns, balancer: dropped.since(killed), failures })
     }
 
