@@ -191,10 +191,7 @@ impl Peer {
 
     /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.
     pub fn services_outcome(&self) -> Option<Result<(), ServiceError>> {
-        if self.services.is_committed(self.member()) {
-            return Some(Ok(()));
-        }
-        self.services.rejection().map(|rejection| Err(rejection.into()))
+        self.services.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

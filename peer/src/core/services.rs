@@ -132,6 +132,15 @@ impl Services {
         }
     }
 
+    /// Returns whether the seeds have committed or rejected the desired advertisement of `me`, or `None` if that is open.
+    pub(crate) fn outcome(&self, me: Option<MemberId>) -> Option<Result<(), &Rejection>> {
+        if self.is_committed(me) {
+            return Some(Ok(()));
+        }
+        // Seeds reject an empty advertisement only if they support no services, and then they hold none of this peer.
+        self.rejection().map(|rejection| if self.desired.is_empty() { Ok(()) } else { Err(rejection) })
+    }
+
     /// Returns why the seeds have rejected the desired advertisement.
     pub(crate) fn rejection(&self) -> Option<&Rejection> {
         self.rejection.as_ref()
