@@ -170,6 +170,11 @@ impl Player {
                 leaders: Arc::new(leaders(words.from(1))),
                 needs_lease: words.has("needs-lease"),
             },
+            "catalog" => SessionMessage::Catalog(Arc::new(catalog_update(words.from(1)))),
+            "services-rejected" => SessionMessage::ServicesRejected {
+                sequence: number(words.at(1)),
+                rejection: parse_rejection(words.from(2)),
+            },
             "campaigns-updated" => {
                 SessionMessage::CampaignsUpdated { sequence: number(words.at(1)), result: Ok(()) }
             }

@@ -15,6 +15,9 @@
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
+//! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
+//! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
+//! services                           shows the catalog, and whether this peer's own services are committed
 //! moved 6009                         the peer now listens at that address
 //! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
 //! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
@@ -344,6 +347,20 @@ impl Player {
     }
 }
 
+/// Formats the peer's catalog, and the outcome of its own advertisement.
+fn show_services(core: &Peer) -> String {
+    let catalog = core.catalog().map_or("unknown".to_owned(), |catalog| {
+        let members: BTreeSet<_> = catalog
+            .names()
+            .flat_map(|name| catalog.instances(name))
+            .map(|instance| instance.member)
+            .collect();
+        let members = members.into_iter().map(|id| format!(" & {id} {}", catalog.of(id).unwrap()));
+        format!("{}{}", catalog.epoch, members.collect::<String>())
+    });
+    format!("catalog {catalog}; own {:?}", core.services_outcome())
+}
+
 /// Parses the content of a broadcast: text, or one byte written as `hex:ff`.
 fn content(words: Words<'_>) -> Bytes {
     match words.at(0).strip_prefix("hex:") {
@@ -402,6 +419,8 @@ impl script::Player for Player {
             ("broadcast", ..) => Input::Broadcast(content(words.from(1))),
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
             ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
+            ("set-services", ..) => Input::SetServices(advertisement(words.from(1))),
+            ("services", ..) => return vec![show_services(&self.core)],
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),
             ("token-read", ..) => {
                 Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))

@@ -18,9 +18,9 @@ use coterie_common::message::{
     Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
-    Address, Build, Campaign, CampaignUpdate, Certainty, Change, Ended, Ending, Epoch, Event, Finding,
-    HostEvidence, Incarnation, Leaders, Member, MemberId, RejectReason, Rejection, RunId, SecretKey, Tags,
-    Version, VersionRange, Wire,
+    Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
+    Epoch, Event, Finding, HostEvidence, Incarnation, Leaders, Member, MemberId, RejectReason, Rejection,
+    RunId, SecretKey, Service, ServiceUpdate, Tags, Version, VersionRange, Wire,
 };
 
 pub(crate) const HOST: &str = "127.0.0.1:";
@@ -200,6 +200,41 @@ pub(crate) fn show_own_request(request: &OwnAction) -> String {
             format!("services {} sequence={} {}", update.member, update.sequence, update.advertisement)
         }
     }
+}
+
+/// Parses services: `web:80,api:81:unhealthy`, or `none`, and then optionally `draining`.
+pub(crate) fn advertisement(words: Words<'_>) -> Advertisement {
+    let service = |text: &str| {
+        let mut parts = text.split(':');
+        let name = parts.next()?.to_owned();
+        let port = parts.next()?.parse().ok()?;
+        Some((name, Service { port, is_healthy: parts.next().is_none() }))
+    };
+    Advertisement {
+        services: words.at(0).split(',').filter_map(service).collect(),
+        is_draining: words.has("draining"),
+    }
+}
+
+/// Parses an update of services: `6002#3 sequence=2 web:80 draining`.
+pub(crate) fn service_update(words: Words<'_>) -> ServiceUpdate {
+    let sequence = words.number("sequence").unwrap_or_else(|| panic!("the update needs sequence=N"));
+    ServiceUpdate { member: id(words.at(0)), sequence, advertisement: advertisement(words.from(2)) }
+}
+
+/// Parses a catalog's epoch and its updates: `9 & 6002#3 sequence=2 web:80 & 6003#4 sequence=1 none`.
+pub(crate) fn catalog_update(words: Words<'_>) -> CatalogUpdate {
+    let members =
+        words.0.split(|word| *word == "&").skip(1).map(|part| Arc::new(service_update(Words(part))));
+    CatalogUpdate { epoch: Epoch(number(words.at(0))), members: members.collect() }
+}
+
+pub(crate) fn show_catalog_update(update: &CatalogUpdate) -> String {
+    let members = update
+        .members
+        .iter()
+        .map(|it| format!(" & {} sequence={} {}", it.member, it.sequence, it.advertisement));
+    format!("catalog {}{}", update.epoch, members.collect::<String>())
 }
 
 /// Parses a member's campaigns by number: `6002#3 sequence=2 1:jobs 2:backup`. `1..4:jobs` stands for four campaigns.

@@ -57,7 +57,7 @@ impl Player {
             "changes-since" => SessionMessage::ChangesSince(Epoch(number(rest.at(0)))),
             "hint" => SessionMessage::Hint { suspect: words::id(rest.at(0)), cause: cause(rest.at(1)) },
             "report" => SessionMessage::Report(report(rest)),
-            "leave" | "update" | "campaigns" => SessionMessage::Own(own_request(words)),
+            "leave" | "update" | "campaigns" | "services" => SessionMessage::Own(own_request(words)),
             "neighbours" => {
                 let to = list(rest.0.first().copied().unwrap_or_default()).into_iter().map(address).collect();
                 SessionMessage::Neighbours(Links { number: self.next_number(), to })
@@ -250,7 +250,9 @@ impl Player {
             }
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
             "join" => self.join(candidate(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
-            "leave" | "update" | "campaigns" => Entry::new(Body::Own(own_request(words.from(1)))),
+            "leave" | "update" | "campaigns" | "services" => {
+                Entry::new(Body::Own(own_request(words.from(1))))
+            }
             "deaths" => {
                 let finding = if rest.has("silent") { Finding::Silent } else { Finding::Refused };
                 let dead = list(rest.at(0)).into_iter();
@@ -308,13 +310,14 @@ fn death(dead: MemberId, finding: Finding) -> DeathRecord {
     }
 }
 
-/// Parses `leave 6001#3`, `update 6001#3 ..` or `campaigns 6001#3 ..`. It signs the request with that member's key, or
-/// with that of `signer=6002#4`.
+/// Parses `leave 6001#3`, `update 6001#3 ..`, `campaigns 6001#3 ..` or `services 6001#3 ..`. It signs the request with
+/// that member's key, or with that of `signer=6002#4`.
 pub(super) fn own_request(words: Words<'_>) -> OwnRequest {
     let rest = words.from(1);
     let request = match words.at(0) {
         "leave" => OwnAction::Leave(id(rest.at(0))),
         "campaigns" => OwnAction::Campaigns(campaigns(rest)),
+        "services" => OwnAction::Services(service_update(rest)),
         _ => OwnAction::Update(update(rest)),
     };
     OwnRequest::new(&key(rest.key("signer").unwrap_or(rest.at(0))), request)

@@ -30,6 +30,7 @@
 //! s1 request 4 revoke-keeping-token 6001#3                       the revocation of a member without its token
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
 //!                                       a member's campaigns; also after `request` and `commit`
+//! 1 services 6001#3 sequence=2 web:80,api:81:unhealthy draining  a member's services, in the same places
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
@@ -377,7 +378,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
     });
     match words.at(0) {
         "register" => ForwardedRequest::Register(candidate(words.from(1))),
-        "leave" | "update" | "campaigns" => ForwardedRequest::Own(input::own_request(words)),
+        "leave" | "update" | "campaigns" | "services" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
         "revoke-keeping-token" => {
             let (key, revoked) = (SecretKey::from_bytes([1; 32]), Revoked::MemberOnly(id(words.at(1))));

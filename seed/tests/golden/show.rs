@@ -10,7 +10,8 @@ use coterie_seed::core::entry::{Body, DeathRecord};
 
 use super::show_ids;
 use super::words::{
-    show_change, show_cluster, show_ended, show_leaders, show_own_request, show_report, show_roster,
+    show_catalog_update, show_change, show_cluster, show_ended, show_leaders, show_own_request, show_report,
+    show_roster,
 };
 
 pub(super) fn show_message(message: &Message) -> String {
@@ -94,6 +95,10 @@ fn show_session(message: &SessionMessage) -> String {
         }
         SessionMessage::CampaignsUpdated { sequence, result: Err(rejection) } => {
             format!("campaigns-rejected {sequence} {}", show_rejection(rejection))
+        }
+        SessionMessage::Catalog(update) => show_catalog_update(update),
+        SessionMessage::ServicesRejected { sequence, rejection } => {
+            format!("services-rejected {sequence} {}", show_rejection(rejection))
         }
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
