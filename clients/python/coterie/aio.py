@@ -148,7 +148,7 @@ class Member(Features):
         self._tasks: set[asyncio.Task[None]] = set()
         self._session_tasks: dict[str, asyncio.Task[None]] = {}
         self._added_seeds: list[str] = []
-        self._fast_neighbours: set[MemberId] = set()
+        self._fast_links: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._has_tried_link = False
         self._shard_readers = weakref.WeakSet()
         self._lifetime = Lifetime(self.leave)
@@ -468,7 +468,6 @@ class Member(Features):
         self._view, roster = view, self._history.roster
         self._life_at = {address: life for address, (_, life) in roster.others.items()}
         self._dead = {member for member in self._dead if member in view}
-        self._fast_neighbours = {member for member in self._fast_neighbours if member in view}
         self._extension.on_view()
         if roster.details is not None:
             self._update_shards(is_complete)
@@ -582,7 +581,7 @@ class Member(Features):
         elif kind == "PONG" and neighbour is not None:
             self._note_link_attempt()
         elif kind == "COTERIE_EXTEND" and neighbour is not None:
-            self._begin(self._note_short_timeouts(neighbour, connection))
+            self._fast_links.add(connection)
         elif kind == "PING":
             life = self._life if self._guard is None else None
             connection.say("PONG", wire.place("from_", self.address), nonce=message.get("nonce"), life=life)
@@ -593,25 +592,18 @@ class Member(Features):
             self._begin(self._answer_jury(connection, suspect, message.get("incarnation")))
         return neighbour
 
-    async def _is_known_soon(self, neighbour: str) -> bool:
-        """A new member's `HELLO` can arrive before the view that has it."""
-        return await self._extension.signal.wait_for(lambda: neighbour in self._life_at, CONNECT_TIME_MAX)
-
     async def _dial_back(self, neighbour: str) -> None:
-        if await self._is_known_soon(neighbour) and self._is_to_be_dialled_back(neighbour):
+        # A new member's `HELLO` can arrive before the view that has it.
+        await self._extension.signal.wait_for(lambda: neighbour in self._life_at, CONNECT_TIME_MAX)
+        if self._is_to_be_dialled_back(neighbour):
             await self._dial(neighbour)
-
-    async def _note_short_timeouts(self, neighbour: str, connection: Connection) -> None:
-        # In a secure cluster, only a connection that this member dialled proves who the neighbour is.
-        if await self._is_known_soon(neighbour) and connection in self._links.get(neighbour, []):
-            self._fast_neighbours.add(self._view.members[neighbour])
 
     def _idle_time(self, neighbour: str) -> Optional[float]:
         """Returns the silence after which a neighbour is pinged, or None if it has no short timeouts."""
         details = (self._history.roster.details or {}).get(neighbour)
         if details is not None and details.is_native:
             return detector.NATIVE_IDLE
-        return detector.JSON_IDLE if self._view.members.get(neighbour) in self._fast_neighbours else None
+        return detector.JSON_IDLE if any(link in self._fast_links for link in self._links.get(neighbour, [])) else None
 
     def _is_to_be_dialled_back(self, neighbour: str) -> bool:
         """Anybody may claim to be any member: that leads to so many connections, and no more."""

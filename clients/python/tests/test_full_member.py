@@ -239,3 +239,19 @@ class SeedFaultTest(FaultTest):
         nodes.running.append(nodes._run("seed", port, "--lease", "1s"))
         # A majority of two seeds is both of them.
         await until(lambda: len(member._extension.sync.trusted()) == 2 and member.is_active(), "grants of both seeds")
+
+    async def test_member_stays_in_recovered_cluster_without_its_leadership(self):
+        self.set("view_sync.FOLLOW_AFTER", 0)
+        nodes = self.nodes(1)
+        member = await self.join(nodes.seeds, tags={"role": "worker"})
+        leadership = await member.election("jobs").campaign(DEADLINE)
+        own, cluster, seed = member.id(), member.view().cluster, nodes.running[0]
+        seed.kill()
+        seed.wait()
+        arguments = [*seed.args, "--force-new-cluster", cluster[:4]]
+        with self.assertLogs("coterie", "WARNING"):
+            nodes.running = [subprocess.Popen(arguments, stdout=subprocess.DEVNULL, cwd=nodes.directory.name)]
+            self.assertEqual(await leadership.lost(DEADLINE), "cluster_changed")
+        self.assertGreater((await member.election("jobs").campaign(DEADLINE)).token, leadership.token)
+        self.assertNotEqual(member.view().cluster, cluster)
+        self.assertEqual((member.view().with_tags({"role": "worker"}), member.view().resets), ([own], 0))

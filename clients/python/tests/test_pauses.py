@@ -38,3 +38,5 @@ class LeasedPauseTest(ClusterTest):
         self.assertEqual((after["is_active"], after["is_leader"]), (True, False))
         paused = {"role": "paused"}
         wait_until(lambda: list(map(str, self.watcher.view().with_tags(paused))) == [after["id"]], "the tags to return")
+        wait_until(lambda: self.watcher.catalog().available("paused"), "the service to return")
+        self.assertEqual([str(it.member) for it in self.watcher.catalog().available("paused")], [after["id"]])

@@ -62,11 +62,13 @@ class ProcessTest(ClusterTest):
         self.assertNotIn("Traceback", errors)
 
     def test_forked_child_does_not_hide_crash_of_parent(self):
-        worker = self.scenario("crashes_after_fork")
-        member = worker.read()["id"]
-        worker.read()
-        worker.process.kill()
-        self.assertEqual(self.end_of(member).certainty, "refused")
+        for name in ("crashes_after_fork", "asyncio_crashes_after_fork"):
+            with self.subTest(name):
+                worker = self.scenario(name)
+                member = worker.read()["id"]
+                worker.read()
+                worker.process.kill()
+                self.assertEqual(self.end_of(member).certainty, "refused")
 
     def test_port_in_use_names_port_zero(self):
         with self.assertRaisesRegex(OSError, f"port {wire.split(self.watcher.address)[1]}: in use; .* port 0"):

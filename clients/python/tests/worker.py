@@ -10,6 +10,7 @@ import multiprocessing
 import os
 import signal
 import sys
+from concurrent.futures import ProcessPoolExecutor
 
 import coterie
 import coterie.aio
@@ -130,6 +131,16 @@ def crashes_after_fork():
     wait()
 
 
+def asyncio_crashes_after_fork():
+    async def main():
+        await join_on_loop()
+        with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+            report(child=await asyncio.get_running_loop().run_in_executor(pool, os.getpid))
+            await asyncio.to_thread(wait)
+
+    asyncio.run(main())
+
+
 def pauses():
     pause(join())
 
@@ -148,6 +159,7 @@ def pause(member):
 
 def leads_and_pauses():
     member = join(leases=True, tags={"role": "paused"})
+    member.advertise("paused", 80)
     leadership = member.election("paused").campaign()
     report(token=leadership.token, is_active=member.is_active(), is_leader=leadership.is_leader())
     wait()
