@@ -150,3 +150,6 @@ impl Registry {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
