@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from types import MappingProxyType
+from typing import NoReturn
 
 from . import wire
 from .history import Details, Roster
@@ -11,8 +11,20 @@ from .signing import parse_id
 from .view import Change, MemberId, View
 
 
+class _Tags(dict[str, str]):
+    """Read-only tags. A mapping proxy would keep programs from pickling or copying a view."""
+
+    def _reject(self, *_: object, **__: object) -> NoReturn:
+        raise TypeError("the tags in a view are read-only; copy them with `dict`")
+
+    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _reject
+
+    def __reduce__(self) -> tuple[type[_Tags], tuple[dict[str, str]]]:
+        return _Tags, (dict(self),)
+
+
 def _details(member: wire.Json) -> Details:
-    return Details(MappingProxyType(dict(member["tags"])), int(member["updated"]), member["wire"] == "native")
+    return Details(_Tags(member["tags"]), int(member["updated"]), member["wire"] == "native")
 
 
 def parse_roster(message: wire.Json, own: MemberId) -> Roster | None:

@@ -2,6 +2,10 @@
 
 import asyncio
 import concurrent.futures
+import copy
+import dataclasses
+import json
+import pickle
 import signal
 import subprocess
 import time
@@ -33,6 +37,15 @@ class FeatureTest(ClusterTest):
         self.assertIsNone(member.id())
         with self.assertRaises(coterie.LeftError):
             member.set_tags({})
+
+    def test_view_with_tags_can_be_copied_and_serialized(self):
+        view = self.watcher.view()
+        (rust,) = view.with_tags({"name": "rust"})
+        for copied in (pickle.loads(pickle.dumps(view)), copy.deepcopy(view)):
+            self.assertEqual((copied, copied.tags_of(rust)), (view, {"name": "rust"}))
+        self.assertEqual(json.loads(json.dumps(dataclasses.asdict(view)))["tags"][rust.address], {"name": "rust"})
+        with self.assertRaisesRegex(TypeError, "read-only"):
+            view.tags_of(rust)["name"] = "python"
 
     def test_candidates_lead_in_order_and_rust_agrees(self):
         one, other = self.join(), self.join()
