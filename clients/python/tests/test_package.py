@@ -32,9 +32,9 @@ class PackageTest(ClusterTest):
         pip("--python", python, "install", *place.glob("coterie-*.whl"))
         (packages,) = place.glob("venv/lib/*/site-packages")
         self.assertTrue((packages / "coterie/py.typed").exists())
-        for name in ("cryptography", "cffi"):
+        for name in ["cryptography", "cffi"] + ["typing_extensions"] * (sys.version_info < (3, 11)):
             distribution = importlib.metadata.distribution(name)
-            for top in {file.parts[0] for file in distribution.files} - {".."}:
+            for top in {file.parts[0] for file in distribution.files} - {"..", "__pycache__"}:
                 (packages / top).symlink_to(distribution.locate_file(top))
         return python
 
