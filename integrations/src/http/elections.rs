@@ -113,7 +113,8 @@ struct ElectionName(String);
     get,
     path = "/v1/elections",
     params(
-        ("epoch" = Option<u64>, Query, description = "The epoch of the leaders that the client already has"),
+        ("epoch" = Option<u64>, Query, format = "uint64", maximum = 18_446_744_073_709_551_615_usize,
+            description = "The epoch of the leaders that the client already has"),
         ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
             description = "How long to wait for a change of any leader, for example `30s`. Capped at 60 s")
     ),
@@ -137,7 +138,8 @@ pub(crate) async fn elections(
     path = "/v1/elections/{name}",
     params(
         ("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`"),
-        ("token" = Option<u64>, Query, description = "The token of the leader that the client knows, or 0 for none"),
+        ("token" = Option<u64>, Query, format = "uint64", maximum = 18_446_744_073_709_551_615_usize,
+            description = "The token of the leader that the client knows, or 0 for none"),
         ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
             description = "How long to wait for a change of this leader, for example `30s`. Capped at 60 s")
     ),

@@ -132,7 +132,8 @@ pub(crate) struct AddressHistoryJson {
     get,
     path = "/v1/view",
     params(
-        ("epoch" = Option<u64>, Query, description = "The epoch that the client already has"),
+        ("epoch" = Option<u64>, Query, format = "uint64", maximum = 18_446_744_073_709_551_615_usize,
+            description = "The epoch that the client already has"),
         ("wait" = Option<String>, Query, pattern = "^[0-9]{1,3}(ms|s)$",
             description = "How long to wait for a newer view, for example `30s`. Capped at 60 s")
     ),

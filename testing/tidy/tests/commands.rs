@@ -66,6 +66,9 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie up", "\"$STATIC_PROGRAM\" up --fresh --dir target/demo --for 20s --kill-after 8s"),
     ("coterie completions", "completions_and_man_pages_are_generated"),
     ("coterie doctor", "doctor_detects_mismatched_seed_list"),
+    ("coterie drain", "commands_return_after_the_commit"),
+    ("coterie tag", "commands_return_after_the_commit"),
+    ("coterie services", "http_and_tcp_checks_follow_their_backends_without_a_death"),
     ("coterie lead", "lead_runs_the_command_and_exits_with_its_status"),
     ("coterie man", "completions_and_man_pages_are_generated"),
     ("coterie reach", "reach_lists_unreachable_nodes"),
@@ -80,6 +83,7 @@ const RUNNERS: &[(&str, &str)] = &[
     // The browser tests run the manual's nginx and HAProxy configurations.
     ("curl https://ops.example/", "python -m unittest discover -s cli/tests/page"),
     ("curl -N -H", "python -m unittest discover -s cli/tests/page"),
+    ("curl -X", "http_writes_return_after_the_commit"),
     ("curl -H", "https_follows_renewed_files_and_keeps_the_last_valid_ones"),
     ("curl localhost:8080", "compose_file_starts_and_scales"),
     ("curl localhost:8000", "haproxy_follows_the_instances_over_udp"),
@@ -159,8 +163,11 @@ fn documented_options_exist() {
     let mut tried = 0;
     for (document, command) in commands() {
         let Some(arguments) = command.strip_prefix("coterie ") else { continue };
-        // Brackets enclose optional arguments, and words in capitals are placeholders.
-        let arguments = arguments.split([' ', '[', ']', '\'']).filter(|word| !word.is_empty());
+        // Single quotes enclose one argument, brackets enclose optional ones, and words in capitals are placeholders.
+        let arguments = arguments.split('\'').enumerate().flat_map(|(index, part)| {
+            let separators: &[char] = if index % 2 == 0 { &[' ', '[', ']'] } else { &[] };
+            part.split(separators).filter(|word| !word.is_empty())
+        });
         let arguments =
             arguments.take_while(|word| !["then", "it", "--", "|"].contains(word)).map(|word| match word {
                 "N" | "N/10" => "10",

@@ -120,11 +120,14 @@ pub(crate) fn compose_file_starts_and_scales(image: &str) {
     }
     for tool in tools() {
         let composed = Composed::new(tool);
-        check_nine_healthy_nodes(&composed, image);
+        check_nine_healthy_nodes(&composed);
         check_documented_faults(&composed);
         composed.run(&["down", "-v"]);
         check_secure_cluster(&composed);
     }
+    // The size comes last, so that a large image does not hide another failure.
+    let bytes: u64 = output("docker", &["image", "inspect", "--format", "{{.Size}}", image]).parse().unwrap();
+    assert!(bytes < 15_000_000, "the image has {bytes} bytes");
 }
 
 fn check_secure_cluster(composed: &Composed) {
@@ -159,7 +162,7 @@ fn check_secure_cluster(composed: &Composed) {
     run(&["down", "-v"]);
 }
 
-fn check_nine_healthy_nodes(composed: &Composed, image: &str) {
+fn check_nine_healthy_nodes(composed: &Composed) {
     composed.run(&["up", "-d", "--no-build"]);
     wait_until("nine healthy nodes", || healthy(&composed.project) == 9);
     let logs: Vec<String> = (1..=6)
@@ -167,9 +170,7 @@ fn check_nine_healthy_nodes(composed: &Composed, image: &str) {
         .chain((1..=3).map(|n| format!("outputfile_seed_{}.txt", 5000 + n)))
         .collect();
     assert_eq!(composed.logs(), logs);
-    // Check the image's size and the containers' privileges.
-    let bytes: u64 = output("docker", &["image", "inspect", "--format", "{{.Size}}", image]).parse().unwrap();
-    assert!(bytes < 15_000_000, "{bytes} bytes");
+    // Check the containers' privileges.
     let facts = "{{.Config.User}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.RestartPolicy.Name}} {{.HostConfig.CapDrop}}";
     let facts = output("docker", &["inspect", "--format", facts, "peer1"]);
     assert!(facts == "65532:65532 true no [ALL]" || facts == "65532:65532 true  [ALL]", "{facts}");

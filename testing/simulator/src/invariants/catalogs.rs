@@ -48,7 +48,7 @@ impl Invariant for Catalogs {
                 return self.compare(peer, epoch, catalog, truth);
             }
             Observed::Advertising { peer, advertisement } => {
-                drop(self.desired.insert(peer, advertisement.clone()))
+                drop(self.desired.insert(peer, advertisement.clone()));
             }
             Observed::Installed { host, max_version } if max_version < Version::FOURTH => {
                 self.installed_old.insert(host.address());
