@@ -126,9 +126,10 @@ impl Seed {
 
     /// Returns whether `member` may have got a lease from any seed. The log does not say which JSON members ask for one.
     fn can_hold_lease(&self, member: MemberId) -> bool {
-        // A restarted seed that is not ready may have granted under an upgrade that it has not applied again yet.
+        // A restarted seed may have granted under an upgrade that it has not applied again yet. It can be ready by then.
+        let may_lack_upgrade = || !self.is_ready() || !self.has_caught_up();
         let can_hold =
-            |member: &Member| self.can_grant_to(member) || (member.life != RunId::NONE && !self.is_ready());
+            |member: &Member| self.can_grant_to(member) || (member.life != RunId::NONE && may_lack_upgrade());
         !self.longest_lease().is_zero() && self.registry.member(member).is_some_and(can_hold)
     }
 

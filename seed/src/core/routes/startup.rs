@@ -25,6 +25,11 @@ impl Seed {
         self.is_ready() && self.poll_startup()
     }
 
+    /// Returns whether the seed has applied everything that was committed before it started.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.leadership.is_new_entry(self.registry.applied() + 1)
+    }
+
     /// Advances the startup, and returns whether it has finished.
     pub(super) fn poll_startup(&mut self) -> bool {
         let until = match self.startup {
@@ -32,11 +37,9 @@ impl Seed {
             Startup::WithoutQuorum => self.cx.now + STARTUP_WAIT_MAX,
             Startup::Granting { until } => until,
         };
-        // The seed has applied everything that was committed before it started.
-        let has_caught_up = self.leadership.is_new_entry(self.registry.applied() + 1);
         self.startup = if !self.is_ready() {
             Startup::WithoutQuorum
-        } else if self.cx.now >= until || (has_caught_up && self.has_granted_to_all()) {
+        } else if self.cx.now >= until || (self.has_caught_up() && self.has_granted_to_all()) {
             Startup::Finished
         } else {
             Startup::Granting { until }

@@ -378,7 +378,6 @@ impl Sessions {
         for (id, previous) in sent {
             // Prefer the recent changes, because `changes` lacks those that were waiting behind a push.
             let changes = self.recent.since(previous).unwrap_or_else(|| changes.to_vec());
-            self.send_catalog_since(cx, registry, &[id], previous, &changes);
             self.send(cx, id, SessionMessage::Changes { previous, epoch, changes });
         }
     }

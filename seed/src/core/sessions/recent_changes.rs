@@ -19,7 +19,8 @@ pub(super) struct RecentChanges {
     /// A session at an older epoch needs the whole view.
     floor: Epoch,
     changes: VecDeque<Change>,
-    /// The epoch of the last change that removed a member or made an instance unavailable. Such changes are pushed without delay.
+    /// The epoch of the last change that removed a member or made an instance unavailable. Such changes are pushed
+    /// without delay.
     urgent: Epoch,
     /// The estimated encoded size of all changes, which must fit in one frame.
     bytes: usize,
