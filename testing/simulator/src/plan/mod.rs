@@ -14,6 +14,7 @@ mod versions;
 use std::fmt;
 use std::time::Duration;
 
+use coterie_common::Version;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -84,6 +85,12 @@ impl Plan {
 
     /// Generates the plan for an RNG seed without the services, the campaigns and the faults that accompany them.
     pub fn without_elections(rng_seed: u64) -> Self {
+        Plan::up_to_version(rng_seed, Version::LATEST)
+    }
+
+    /// Like [`without_elections`](Self::without_elections), but with only the faults of the cluster versions up to
+    /// `latest`. A new version therefore does not change the plan.
+    pub fn up_to_version(rng_seed: u64, latest: Version) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
         let mut swarm = Swarm::generate(&mut rng);
         let mut faults = Fault::generate(&mut rng, &swarm);
@@ -99,8 +106,8 @@ impl Plan {
         let sequences =
             if rng.random_bool(HAS_SEQUENCES) { FaultSequence::generate(&mut rng) } else { Vec::new() };
         faults.extend(sequences.iter().flat_map(|sequence| sequence.faults(&mut rng, &swarm)));
-        faults.extend(additions::generate(rng_seed, &swarm));
-        faults.extend(versions::generate(rng_seed, &mut swarm));
+        faults.extend(additions::generate(rng_seed, &swarm, latest));
+        faults.extend(versions::generate(rng_seed, &mut swarm, latest));
         faults.sort_by_key(|(at, _)| *at);
         Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
     }

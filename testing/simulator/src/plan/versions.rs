@@ -17,8 +17,8 @@ use crate::model::host::Host;
 const IS_MIXED: f64 = 0.35;
 
 /// Decides whether the plan with this RNG seed has mixed versions. If so, sets the old programs in `swarm` and returns
-/// the additional faults, unsorted.
-pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm) -> Vec<(u64, Fault)> {
+/// the additional faults, unsorted. No fault names a version above `latest`.
+pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm, latest: Version) -> Vec<(u64, Fault)> {
     let mut rng = ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ 6);
     if !rng.random_bool(IS_MIXED) {
         return Vec::new();
@@ -28,32 +28,33 @@ pub(super) fn generate(rng_seed: u64, swarm: &mut Swarm) -> Vec<(u64, Fault)> {
     let seeds = (0..swarm.seeds + SPARE_SEEDS).map(|index| (Host::Seed(index), old_seeds));
     for (host, share) in seeds.chain((0..swarm.peers).map(|index| (Host::Peer(index), old_peers))) {
         if rng.random_bool(share) {
-            swarm.old_programs.insert(host, old_version(&mut rng));
+            swarm.old_programs.insert(host, old_version(&mut rng, latest));
         }
     }
     swarm.outdated_for = Duration::from_millis(rng.random_range(100..15_000));
     let until = swarm.chaos.as_millis() as u64;
-    let mut generator = Generator { rng, swarm, until, faults: Vec::new() };
+    let mut generator = Generator { rng, swarm, latest, until, faults: Vec::new() };
     generator.add_rollouts();
     generator.add_scattered();
     generator.faults.retain(|(at, _)| *at < until);
     generator.faults
 }
 
-/// Samples a version below the latest.
-fn old_version(rng: &mut ChaCha8Rng) -> Version {
-    Version(rng.random_range(Version::FIRST.0..Version::LATEST.0))
+/// Samples a version below `latest`.
+fn old_version(rng: &mut ChaCha8Rng, latest: Version) -> Version {
+    Version(rng.random_range(Version::FIRST.0..latest.0))
 }
 
 /// Samples a version above the first.
-fn new_version(rng: &mut ChaCha8Rng) -> Version {
-    Version(old_version(rng).0 + 1)
+fn new_version(rng: &mut ChaCha8Rng, latest: Version) -> Version {
+    Version(old_version(rng, latest).0 + 1)
 }
 
 /// Collects the faults of one plan. All times are in milliseconds.
 struct Generator<'a> {
     rng: ChaCha8Rng,
     swarm: &'a Swarm,
+    latest: Version,
     until: u64,
     faults: Vec<(u64, Fault)>,
 }
@@ -62,7 +63,7 @@ impl Generator<'_> {
     /// Adds up to one rollout per version. A rollout restarts every seed with a newer program and requests the upgrade.
     fn add_rollouts(&mut self) {
         let mut at = self.rng.random_range(0..self.until / 3);
-        for version in (Version::SECOND.0..=Version::LATEST.0).map(Version) {
+        for version in (Version::SECOND.0..=self.latest.0).map(Version) {
             if self.rng.random_bool(0.15) {
                 continue;
             }
@@ -149,7 +150,7 @@ impl Generator<'_> {
     fn add_scattered(&mut self) {
         for _ in 0..self.rng.random_range(0..16) {
             let at = self.rng.random_range(100..self.until);
-            let version = Version(self.rng.random_range(Version::FIRST.0..=Version::LATEST.0));
+            let version = Version(self.rng.random_range(Version::FIRST.0..=self.latest.0));
             let seed = self.rng.random_range(0..self.swarm.seeds + SPARE_SEEDS);
             let peer = self.rng.random_range(0..self.swarm.peers);
             match self.rng.random_range(0..4) {
@@ -157,7 +158,7 @@ impl Generator<'_> {
                     self.restart(at, Host::Seed(seed), version);
                 }
                 1 => {
-                    let target = new_version(&mut self.rng);
+                    let target = new_version(&mut self.rng, self.latest);
                     self.request_upgrade(at, target);
                 }
                 _ => {

@@ -1,12 +1,14 @@
 //! Random plans with a restore of all seeds that once failed.
 
+use coterie_common::Version;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::run::run;
 
 fn assert_passes(number: u64) {
-    // These plans failed without campaigns, which would change their timing.
-    let marks =
-        run(&Plan::without_elections(number), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    // These plans failed without campaigns and later faults, which would change their timing.
+    let marks = run(&Plan::up_to_version(number, Version::THIRD), None)
+        .unwrap_or_else(|violation| panic!("{violation}"))
+        .marks;
     assert!(marks.get("epoch_resets") > 0, "plan {number} no longer has a restore that loses changes");
 }
 
