@@ -206,7 +206,16 @@ async fn reported_live_member_stays() {
     };
     let logged = with_deadline("the end of the suspicion", wait).await;
     assert!(logged.contains("why=\"answers no query\"") && logged.contains("cause=complaint"), "{logged}");
-    assert_eq!(with_deadline("an answer", one.confirm(id(&two))).await, Ok(true));
+    // The seeds give no answer while they elect a leader.
+    let answer = async {
+        loop {
+            match one.confirm(id(&two)).await {
+                Err(Error::Unsure(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
+                answer => return answer,
+            }
+        }
+    };
+    assert_eq!(with_deadline("an answer", answer).await, Ok(true));
     let unknown = MemberId { incarnation: coterie::Incarnation(9_999), ..id(&two) };
     assert_eq!(one.report(unknown, "gone").await, Err(Error::NotMember(unknown)));
 }

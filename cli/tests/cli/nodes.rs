@@ -404,8 +404,11 @@ fn peer_leaves_when_terminal_closes() {
         .unwrap();
     let mark = cluster.mark();
     let name = address.to_string();
-    cluster
-        .wait_for("the peer to register", 0, &[0], |_, e| e.event == "REGISTERED" && e.get("peer") == name);
+    // The seed logs the admission before the peer learns of it, and a peer that is still joining has nothing to leave.
+    let log = directory.path().join(format!("outputfile_peer_{}.txt", address.port()));
+    wait_until("the peer to join", || {
+        std::fs::read_to_string(&log).is_ok_and(|text| text.contains("JOINED"))
+    });
     drop(keyboard);
     cluster.wait_for("the peer to leave", mark, &[0], |_, e| e.event == "LEFT" && e.get("peer") == name);
     assert_eq!(peer.wait().unwrap().code(), Some(0));
