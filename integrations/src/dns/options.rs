@@ -6,6 +6,8 @@ use clap::Args;
 use coterie_common::net::{Authenticator, Failure};
 use ipnet::IpNet;
 
+#[cfg(feature = "dns")]
+use super::DnsServer;
 use crate::options::parse_listen_address;
 
 /// The default of `--dns-domain`.
@@ -44,7 +46,7 @@ pub(crate) struct DnsArgs {
 
 impl DnsArgs {
     /// Starts the server if `--dns` is set. It answers SERVFAIL until it follows a node.
-    pub(crate) fn start(&self, auth: &Authenticator) -> Result<Option<super::DnsServer>, Failure> {
+    pub(crate) fn start(&self, auth: &Authenticator) -> Result<Option<DnsServer>, Failure> {
         let Some(at) = self.dns else { return Ok(None) };
         if auth.is_secure() && !at.ip().is_loopback() && self.dns_allow.is_empty() {
             return Err(Failure::usage(format!(
@@ -52,7 +54,7 @@ impl DnsArgs {
                  --dns-allow to name the networks that may read the members' addresses"
             )));
         }
-        super::DnsServer::start(at, &self.dns_domain, self.dns_allow.clone()).map(Some)
+        DnsServer::start(at, &self.dns_domain, self.dns_allow.clone()).map(Some)
     }
 }
 
