@@ -3,7 +3,7 @@
 //! Nothing is sent until a program calls `enable`. An application that embeds a node never does, because the socket in
 //! its environment is meant for its own notifications.
 //!
-//! The functions here only update a [`Notification`] in memory. A thread sends it, so a manager that does not read its
+//! The functions here only update a `Notification` in memory. A thread sends it, so a manager that does not read its
 //! socket cannot block a node.
 
 #[cfg(all(unix, feature = "cli"))]

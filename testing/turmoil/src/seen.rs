@@ -392,11 +392,11 @@ impl Seen {
         let me = host.address();
         match effect {
             peer::Effect::Send { message, .. } => {
-                self.observe_suspicion_frames(is_suspicion_traffic(message), 1)
+                self.observe_suspicion_frames(is_suspicion_traffic(message), 1);
             }
             peer::Effect::RequestVote { .. } => self.observe(&Observed::SuspicionFrameSent),
             peer::Effect::SendMany { to, message } => {
-                self.observe_suspicion_frames(is_suspicion_traffic(message), to.len())
+                self.observe_suspicion_frames(is_suspicion_traffic(message), to.len());
             }
             peer::Effect::SendToSeed { message, .. } => {
                 self.observe_suspicion_frames(is_suspicion_traffic(message), 1);

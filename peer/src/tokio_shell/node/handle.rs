@@ -78,7 +78,8 @@ pub struct PeerStatus {
 }
 
 /// An event for the node's task, from a [`Handle`] or a background task.
-#[derive(Debug)]
+// The simulated listener has no `Debug`.
+#[cfg_attr(not(coterie_simulated), derive(Debug))]
 pub(super) enum NodeEvent {
     Accepted(Stream),
     SessionDialled(SeedSlot, u64, Result<Stream, String>),
