@@ -147,6 +147,8 @@ fn running_command_ends_with_its_node_but_a_daemon_stays() {
         );
         let mut cluster = TestCluster::prepare(1, 1, &["--on-event", &hook], &[]);
         cluster.start_all();
+        // Otherwise the hook's first view may contain both peers, and there is no second call.
+        wait_until("the first call", || read(&daemon).ends_with('\n'));
         cluster.add_peer();
         wait_until("the second call", || read(&hung).ends_with('\n'));
         assert!(is_running(&hung));
