@@ -43,8 +43,6 @@ pub struct OwnAddress {
 }
 
 /// A node's advertised address and its listening sockets.
-// The simulated listener has no `Debug`.
-#[cfg_attr(not(coterie_simulated), derive(Debug))]
 pub struct Listening {
     /// The address that the node advertises.
     pub address: Address,

@@ -78,8 +78,6 @@ pub struct PeerStatus {
 }
 
 /// An event for the node's task, from a [`Handle`] or a background task.
-// The simulated listener has no `Debug`.
-#[cfg_attr(not(coterie_simulated), derive(Debug))]
 pub(super) enum NodeEvent {
     Accepted(Stream),
     SessionDialled(SeedSlot, u64, Result<Stream, String>),
