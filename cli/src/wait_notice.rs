@@ -1,4 +1,4 @@
-//! Tells a person which seed an operator command is waiting for.
+//! Prints which seed an operator command is waiting for.
 
 use std::io::IsTerminal;
 use std::pin::pin;

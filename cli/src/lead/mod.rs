@@ -1,6 +1,6 @@
 //! `coterie lead`: runs a command only while this member leads an election.
 //!
-//! [`coterie_integrations::child`] describes the processes that take part. The supervisor's deadline is the end of the
+//! [`coterie_integrations::child`] describes the processes involved. The supervisor's deadline is the end of the
 //! lease.
 
 #[cfg(unix)]

@@ -259,7 +259,7 @@ async fn respond(
         Cursor { epoch: Epoch(0), history_id: hasher.finish() }
     };
     let (view, catalog) = shared.view_and_catalog()?;
-    // The instances that the client has, if this node can tell.
+    // The instances that the client has, if this node can determine them.
     let client_etag = match poll.epoch {
         Some(epoch) => (epoch == view.epoch.0).then(|| etag_of(&view, &catalog)),
         None => if_none_match(headers),

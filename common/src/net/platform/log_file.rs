@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::access::open_without_waiting;
 
-/// The start of the name of the default log files. Only these have a size limit, because nobody asked for them and so
-/// nobody rotates them.
+/// The start of the name of the default log files. Only these have a size limit, because operators do not configure
+/// log rotation for files that they did not request.
 const BOUNDED_PREFIX: &str = "outputfile_";
 
 /// The size at which a default log file is rotated, in bytes.

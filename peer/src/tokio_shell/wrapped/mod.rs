@@ -1,6 +1,6 @@
 //! `peer ... -- COMMAND`: runs a service as the peer's child.
 //!
-//! `operands` separates the command from the address, and `wrapper` ties the membership to the command's life.
+//! `operands` separates the command from the address, and `wrapper` ends the membership when the command exits.
 
 #[cfg(unix)]
 mod operands;
@@ -28,12 +28,12 @@ pub(super) struct WrapArgs {
     #[arg(value_name = "COMMAND", last = true, conflicts_with = "check")]
     pub(super) operands: Vec<OsString>,
 
-    /// Time from the start of the drain until COMMAND is told to stop [default: 2s with --service, otherwise 0s]
+    /// Time from the start of the drain until the peer signals COMMAND to stop [default: 2s with --service, otherwise 0s]
     #[arg(long, value_name = "TIME", env = "COTERIE_DRAIN_TIME", value_parser = parse_drain_time)]
     #[arg(help_heading = "Services")]
     drain_time: Option<Duration>,
 
-    /// Time that COMMAND has to exit after it is told to stop, before it is killed
+    /// Time that COMMAND has to exit after the stop signal, before the peer kills it
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Services")]
     stop_timeout: Duration,
