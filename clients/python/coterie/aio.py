@@ -12,13 +12,14 @@ from collections import OrderedDict, deque
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Mapping, Optional
 
-from . import detector, sockets, wire
+from . import detector, wire
 from .errors import DeadlineError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
 from .feed import Feed, Reader
 from .history import History, Roster, jitter
 from .keepalive import Keepalive
+from .listener import Listener
 from .options import Options, Seeds, seed_entries
 from .process import Lifetime
 from .push_session import RELEASE, VERSION
@@ -143,7 +144,7 @@ class Member(Features):
         self._is_answered = asyncio.Event()
         self._may_speak = asyncio.Event()
         self._look_now = asyncio.Event()
-        self._server: Optional[asyncio.AbstractServer] = None
+        self._listener: Optional[Listener] = None
         self._open: set[Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._session_tasks: dict[str, asyncio.Task[None]] = {}
@@ -232,8 +233,8 @@ class Member(Features):
         self._has_left = True
         self._extension.stop()
         self._lifetime.end()
-        if self._server is not None:
-            self._server.close()
+        if self._listener is not None:
+            await self._listener.close()
         own = asyncio.current_task()
         while tasks := {task for task in self._tasks if task is not own}:
             # Before Python 3.12 a task may miss it, where what it waits for comes at that moment: then it is told again.
@@ -244,6 +245,8 @@ class Member(Features):
         for connection in last:
             connection.close()
         await asyncio.gather(*(connection.end() for connection in last))
+        if self._listener is not None:
+            await self._listener.end_connections()
         self._changes.end()
         self._changes_and_updates.end()
         self._messages.end()
@@ -297,12 +300,10 @@ class Member(Features):
         host, port = wire.split(address)
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         ip = str(found[0][4][0])
-        tls = self._guard and self._guard.server
-        handshake_timeout = HANDSHAKE_TIMEOUT if tls else None
+        tls = self._guard.server if self._guard else None
         self._lifetime.start()
-        listener = sockets.listen(found[0][0], found[0][4])
-        self._server = await asyncio.start_server(self._accept, sock=listener, ssl=tls, ssl_handshake_timeout=handshake_timeout)
-        self.address = wire.join(ip, self._server.sockets[0].getsockname()[1])
+        self._listener = await Listener.start(found[0][0], found[0][4], self._accept, tls, HANDSHAKE_TIMEOUT)
+        self.address = wire.join(ip, self._listener.port)
         self._life = self._extension.new_run_id(self._guard)
         self._start_sessions()
         self._begin(self._leave_with_loop())

@@ -31,15 +31,27 @@ def track(item: _Socket) -> None:
         _tracked.add(item)
 
 
-class _Listener(socket.socket):
+class ListeningSocket(socket.socket):
+    """Tracks the sockets that it accepts."""
+
+    def __init__(self, family: int, descriptor: int) -> None:
+        # asyncio disables Nagle's algorithm only on sockets that name their protocol.
+        super().__init__(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, descriptor)
+        self.is_accepting = True
+        self.accepted: list[socket.socket] = []
+        """The accepted sockets. Those that are closed stay until the next `accept`."""
+
     def accept(self) -> tuple[socket.socket, Any]:
+        if not self.is_accepting:
+            raise BlockingIOError
         with _lock:
             accepted, address = super().accept()
             track(accepted)
+        self.accepted = [*(earlier for earlier in self.accepted if earlier.fileno() != -1), accepted]
         return accepted, address
 
 
-def listen(family: int, address: tuple[Any, ...]) -> socket.socket:
+def listen(family: int, address: tuple[Any, ...]) -> ListeningSocket:
     """Returns a listening socket."""
     with _lock:
         try:
@@ -49,8 +61,7 @@ def listen(family: int, address: tuple[Any, ...]) -> socket.socket:
                 raise
             advice = "each process needs its own port, and port 0 selects a free one"
             raise OSError(error.errno, f"cannot listen on {address[0]} port {address[1]}: in use; {advice}") from None
-        # asyncio disables Nagle's algorithm only on sockets that name their protocol.
-        listener = _Listener(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, bound.detach())
+        listener = ListeningSocket(family, bound.detach())
         track(listener)
     return listener
 

@@ -34,6 +34,11 @@ async def join_on_loop():
     return member
 
 
+def run(main):
+    # In debug mode asyncio reports its own task, if the end of `run` cancels it while it accepts a connection.
+    asyncio.run(main, debug=False)
+
+
 def wait():
     sys.stdin.readline()
 
@@ -72,7 +77,7 @@ def asyncio_returns():
         await join_on_loop()
         await asyncio.to_thread(wait)
 
-    asyncio.run(main())
+    run(main())
 
 
 def asyncio_handles_sigterm():
@@ -81,7 +86,7 @@ def asyncio_handles_sigterm():
         async with await join_on_loop():
             await asyncio.Event().wait()
 
-    asyncio.run(main())
+    run(main())
 
 
 def asyncio_keeps_its_loop():
@@ -138,7 +143,7 @@ def asyncio_crashes_after_fork():
             report(child=await asyncio.get_running_loop().run_in_executor(pool, os.getpid))
             await asyncio.to_thread(wait)
 
-    asyncio.run(main())
+    run(main())
 
 
 def pauses():

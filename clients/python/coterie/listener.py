@@ -1,0 +1,67 @@
+"""Accepts inbound connections, and stops without leaving one open."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Any
+
+from . import sockets
+
+END_ITERATIONS = 50
+"""Iterations that the event loop gets to close the transports of ended sockets. It needs about three."""
+
+
+class Listener:
+    """A server whose accepted sockets can all be closed, including those that asyncio is still setting up."""
+
+    def __init__(self, listening: sockets.ListeningSocket, server: asyncio.AbstractServer) -> None:
+        self._listening, self._server = listening, server
+        self.port: int = listening.getsockname()[1]
+
+    @classmethod
+    async def start(
+        cls,
+        family: int,
+        address: tuple[Any, ...],
+        accept: Callable[[asyncio.StreamReader, asyncio.StreamWriter], None],
+        tls: ssl.SSLContext | None,
+        handshake_timeout: float,
+    ) -> Listener:
+        listening = sockets.listen(family, address)
+        try:
+            timeout = handshake_timeout if tls else None
+            server = await asyncio.start_server(accept, sock=listening, ssl=tls, ssl_handshake_timeout=timeout)
+        except BaseException:
+            listening.close()
+            raise
+        return cls(listening, server)
+
+    async def close(self) -> None:
+        """Closes the port."""
+        # asyncio creates a transport one iteration after it has accepted the socket. If the server closes in between,
+        # an assertion fails and the socket stays open.
+        self._listening.is_accepting = False
+        try:
+            await asyncio.sleep(0)
+        finally:
+            self._server.close()
+
+    async def end_connections(self) -> None:
+        """Ends the accepted connections that are still open, such as those in a TLS handshake."""
+        for accepted in self._open_sockets():
+            with contextlib.suppress(OSError):
+                accepted.shutdown(socket.SHUT_RDWR)
+        for _ in range(END_ITERATIONS):
+            if not self._open_sockets():
+                return
+            await asyncio.sleep(0.001)
+        # `asyncio.run` may have cancelled the task that was to create a socket's transport.
+        for accepted in self._open_sockets():
+            accepted.close()
+
+    def _open_sockets(self) -> list[socket.socket]:
+        return [accepted for accepted in self._listening.accepted if accepted.fileno() != -1]
