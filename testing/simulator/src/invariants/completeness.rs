@@ -1,17 +1,24 @@
 //! While a majority of the seeds runs, every dead peer is removed. This includes a peer without neighbours, many peers
 //! that die at once, and a peer that died while all seeds were down. A member that an operator keeps revoking is
-//! removed too, and an address that a revocation has barred gets no new member.
+//! removed too, and an address that a revocation has barred gets no new member until the bar ends.
 
-use coterie_common::{Instant, MemberId, RunId, Timestamp};
+use std::collections::BTreeMap;
+
+use coterie_common::{Address, Event, Instant, MemberId, RunId, Timestamp};
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::truth::Truth;
 
+/// An upper bound on the difference between two seeds' clocks, as a share of the run's time. Each drifts by up to 2%.
+const CLOCK_ERROR: f64 = 0.05;
+
 #[derive(Default)]
 pub(super) struct Completeness {
     revoked: Vec<(MemberId, RunId)>,
+    /// When the latest join at each address was committed.
+    joined_at: BTreeMap<Address, Instant>,
 }
 
 impl Invariant for Completeness {
@@ -19,9 +26,17 @@ impl Invariant for Completeness {
         "completeness"
     }
 
-    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
-        if let Observed::Revoking { member, run_id } = observed {
-            self.revoked.push((*member, *run_id));
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+        match observed {
+            Observed::Revoking { member, run_id } => self.revoked.push((*member, *run_id)),
+            Observed::Committed { outcome: Some(outcome), .. } => {
+                for change in &outcome.changes {
+                    if let Event::Joined(new) | Event::Replaced { new, .. } = &change.event {
+                        self.joined_at.insert(new.id.address, now);
+                    }
+                }
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -33,8 +48,11 @@ impl Invariant for Completeness {
         if let Some((member, _)) = self.revoked.iter().find(is_member) {
             return Some(format!("{member} is revoked but is still a member"));
         }
-        // A bar outlasts any run, so the time of the check does not matter.
-        let is_barred = |id: &MemberId| truth.registry().check_bar(id.address, Timestamp::default()).is_err();
+        let is_barred = |id: &MemberId| {
+            let joined = self.joined_at.get(&id.address).unwrap_or(&Instant::START).since(Instant::START);
+            let latest_clock = Timestamp::default().after(joined.mul_f64(1.0 + CLOCK_ERROR));
+            truth.registry().check_bar(id.address, latest_clock).is_err()
+        };
         if let Some(member) = truth.registry().members().map(|member| member.id).find(is_barred) {
             return Some(format!("{member} has joined at a barred address"));
         }

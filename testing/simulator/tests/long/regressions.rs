@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coterie_common::limits::ADDRESS_BAR_TIME;
 use coterie_simulator::model::host::Host;
-use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
+use coterie_simulator::plan::{Plan, Restriction};
 use coterie_simulator::run::run;
 
 /// Asserts that the plan for an RNG seed passes when it is reduced to these peers and faults.
@@ -27,6 +28,16 @@ fn peer_stays_with_recovered_cluster() {
     let marks =
         run(&Plan::without_services(237), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
     assert_eq!((marks.get("clusters_recovered"), marks.get("epoch_resets")), (1, 0));
+}
+
+/// A member is revoked with `--keep-token`, and the cluster is recovered from one seed. That seed is no majority of the
+/// peer's list, so the peer retries. It must be admitted when the bar ends, and not before.
+#[test]
+fn barred_peer_rejoins_recovered_cluster_when_the_bar_ends() {
+    let to = Restriction { peers: Some(14), keep: Some(vec![131, 140, 158, 164]), until: Some(25_600) };
+    let report = run(&Plan::generate(100_047).restricted(&to), None).unwrap_or_else(|it| panic!("{it}"));
+    assert_eq!(report.marks.get("clusters_recovered"), 1);
+    assert!(report.simulated > ADDRESS_BAR_TIME, "{:?}", report.simulated);
 }
 
 /// The simulated operator must keep intact seeds that a long-isolated peer has in its list. In run 71680 the peer was
