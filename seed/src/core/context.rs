@@ -32,6 +32,8 @@ pub(crate) struct Context {
     pub(crate) warnings: Warnings,
     /// When this seed learned of each recent death. Informational only.
     pub(crate) confirmed: ConfirmedDeaths,
+    /// The latest reading of the system clock, and its instant.
+    system_clock: (Timestamp, Instant),
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
 }
@@ -41,6 +43,7 @@ impl Context {
     pub(crate) fn new(config: Config, seed: [u8; 32]) -> Self {
         Context {
             now: Instant::START,
+            system_clock: (config.started, Instant::START),
             config,
             rng: SeededRng::new(seed),
             counters: BTreeMap::new(),
@@ -96,7 +99,10 @@ impl Context {
 
     /// Like [`propose`](Self::propose), for an entry whose version does not follow from its command.
     pub(crate) fn propose_entry(&mut self, entry: Entry) {
-        self.emit(Effect::Propose(entry.with_timestamp(self.wall_time(self.now))));
+        // A revocation's timestamp starts a bar, whose end the voters compare with their system clocks.
+        let is_revocation = matches!(entry.body, Body::Revoke(_));
+        let at = if is_revocation { self.system_time() } else { self.wall_time(self.now) };
+        self.emit(Effect::Propose(entry.with_timestamp(at)));
     }
 
     /// Raises a health warning with the given reason, or clears it if the reason is `None`. The warning is printed once
@@ -127,8 +133,19 @@ impl Context {
         self.measured.entry(name).or_default().record(took);
     }
 
-    /// Converts an instant to wall-clock time, for display only. It counts from the process start, so it does not jump
-    /// when the system clock is set.
+    /// Records that the system clock showed `time` at `at`.
+    pub(crate) fn set_system_time(&mut self, at: Instant, time: Timestamp) {
+        self.system_clock = (time, at);
+    }
+
+    /// Returns the current time by the system clock, which may jump. It decides when tokens and bars expire.
+    pub(crate) fn system_time(&self) -> Timestamp {
+        let (time, at) = self.system_clock;
+        time.after(self.now.max(at).since(at))
+    }
+
+    /// Converts an instant to wall-clock time, for records and for ordering this seed's reports. It counts from the
+    /// process start, so it does not jump when the system clock is set.
     pub(crate) fn wall_time(&self, at: Instant) -> Timestamp {
         self.config.started.after(at.since(Instant::START))
     }

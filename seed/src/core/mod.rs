@@ -53,7 +53,7 @@ use std::time::Duration;
 
 use coterie_common::limits::SEED_SILENCE_MAX;
 use coterie_common::message::{LogPosition, SeedId};
-use coterie_common::{Address, Histogram, Instant, Message, Tally};
+use coterie_common::{Address, Histogram, Instant, Message, Tally, Timestamp};
 
 pub use config::{Config, Keys};
 pub use counters::Counter;
@@ -245,6 +245,11 @@ impl Seed {
     /// Returns the time of the last step.
     pub fn now(&self) -> Instant {
         self.cx.now
+    }
+
+    /// Records that the system clock showed `time` at `at`. Tokens and bars expire by the latest reading.
+    pub fn note_system_time(&mut self, at: Instant, time: Timestamp) {
+        self.cx.set_system_time(at, time);
     }
 
     /// Records the position of the last entry on disk, for the status.

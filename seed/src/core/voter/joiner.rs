@@ -49,9 +49,9 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
             "the cluster is switching to secure mode; retry later",
         ));
     }
-    registry.check_bar(joiner.address, cx.wall_time(cx.now))?;
+    registry.check_bar(joiner.address, cx.system_time())?;
     if cx.config.keys.requires_tokens && registry.is_secure() {
-        registry.check_token(joiner, cx.wall_time(cx.now))?;
+        registry.check_token(joiner, cx.system_time())?;
     }
     check_tags(joiner)?;
     // A joiner that replaces a member does not increase the count.
@@ -70,4 +70,68 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
     }
     let present = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
     if present == proposal.replaces { Ok(()) } else { Err(RejectReason::Superseded.into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use coterie_common::message::{BallotId, ClusterId, SeedId};
+    use coterie_common::{Address, Instant, SecretKey, Timeouts, Timestamp, Token, Version};
+
+    use super::*;
+    use crate::core::config::{Config, Keys};
+    use crate::core::entry::{Body, Entry};
+
+    fn hours(hours: u64) -> Timestamp {
+        Timestamp::default().after(Duration::from_secs(hours * 3_600))
+    }
+
+    /// A host can boot with a wrong clock, which NTP corrects after the seed has started.
+    #[test]
+    fn token_expires_by_the_corrected_system_clock() {
+        let key = SecretKey::from_bytes([1; 32]);
+        let address = |port| Address::new([10, 0, 0, 1].into(), port);
+        let seed =
+            SeedRecord { address: "seed:1".to_owned(), directory_id: Some(1), key: Some(key.public()) };
+        let mut registry = Registry::default();
+        registry.set_voter_sets(0, vec![[SeedId(0)].into()]);
+        let bootstrap = Body::Bootstrap { cluster: ClusterId([7; 16]), seeds: [(SeedId(0), seed)].into() };
+        registry.apply(1, &Entry::new(bootstrap));
+
+        let token = Some(Box::new(Token::signed(&key, 1, hours(10), 1)));
+        let proposal = RegisterProposal {
+            ballot: BallotId { term: 1, number: 1 },
+            candidate: Candidate { token, ..Candidate::new(address(2), key.public().run_id(address(2))) },
+            replaces: Incarnation::NONE,
+            commit: 1,
+        };
+        let config = Config {
+            id: SeedId(0),
+            address: address(1),
+            seeds: [(SeedId(0), "seed:1".to_owned())].into(),
+            directory_id: 1,
+            cluster: None,
+            requests_from: 0,
+            patience: Timeouts::default(),
+            printed: 0,
+            started: hours(20),
+            keys: Keys { requires_tokens: true, ..Keys::default() },
+            lease: Duration::ZERO,
+            max_version: Version::LATEST,
+        };
+        let mut cx = Context::new(config, [0; 32]);
+        let is_expired = |cx: &Context| match check(cx, &registry, &proposal) {
+            Ok(()) => false,
+            Err(rejection) => {
+                assert!(rejection.detail.contains("expired"), "{rejection}");
+                true
+            }
+        };
+        assert!(is_expired(&cx));
+        cx.set_system_time(Instant::START, hours(9));
+        assert!(!is_expired(&cx));
+        cx.begin(Instant::START + Duration::from_secs(2 * 3_600));
+        assert!(is_expired(&cx));
+    }
 }

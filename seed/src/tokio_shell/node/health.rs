@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, wall};
 use coterie_common::limits::SEED_SILENCE_MAX;
 use coterie_common::net::EventLog;
 use coterie_common::net::listener::connections_max;
@@ -56,6 +56,7 @@ impl Health {
         let now = self.clock.now();
         if now >= self.next_check {
             self.next_check = now + CHECK_INTERVAL;
+            core.note_system_time(now, wall());
             self.check_resources(core, mesh, event_log, open);
             self.check_disk_and_quorum(core, log);
             self.check_commits(core, log);
