@@ -341,11 +341,16 @@ impl Node {
         self.options.address = address;
         self.probing.prober =
             Prober::new(address, Arc::clone(&self.probing.pinger), self.options.auth.clone());
-        let token = self.options.core.token.clone();
-        self.options.auth.set_credentials(Credentials { member: Some(address), token });
+        self.update_credentials();
         self.log_listening();
         self.step(Input::Moved(address));
         Ok(())
+    }
+
+    /// Gives the current address and the latest token to the sessions that this peer's HTTP server opens.
+    fn update_credentials(&self) {
+        let (member, token) = (Some(self.options.address), self.options.core.token.clone());
+        self.options.auth.set_credentials(Credentials { member, token });
     }
 
     /// Returns the status line for a service manager.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::limits::{BROADCAST_BACKLOG_MAX, GOSSIP_BACKLOG_MAX};
-use coterie_common::message::{Credentials, LinkMessage};
+use coterie_common::message::LinkMessage;
 use coterie_common::net::task::report;
 use coterie_common::net::token_file::read_token_again;
 use coterie_common::net::{Identity, diagnostics, probe};
@@ -133,16 +133,11 @@ impl Node {
 
     fn read_token(&self) {
         let file = self.options.core.token_file.clone();
-        let (auth, member) = (self.options.auth.clone(), Some(self.options.address));
         let work = async move {
             let token = tokio::task::spawn_blocking(move || read_token_again(&file?)).await.ok().flatten();
-            if token.is_some() {
-                // This peer's HTTP server opens sessions of its own.
-                auth.set_credentials(Credentials { member, token: token.clone() });
-            }
-            NodeEvent::Input(Input::TokenRead(token.map(Box::new)))
+            NodeEvent::TokenRead(token.map(Box::new))
         };
-        report(self.node_events.0.clone(), work, |_| NodeEvent::Input(Input::TokenRead(None)));
+        report(self.node_events.0.clone(), work, |_| NodeEvent::TokenRead(None));
     }
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {

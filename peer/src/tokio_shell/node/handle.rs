@@ -10,7 +10,7 @@ use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::net::Stream;
 use coterie_common::net::tcp::Bound;
 use coterie_common::{
-    Address, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, View, Wire,
+    Address, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, Token, View, Wire,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -86,6 +86,7 @@ pub(super) enum NodeEvent {
     JurorAnswered(Address, LinkMessage),
     Status(oneshot::Sender<PeerStatus>),
     Seeds(oneshot::Sender<Vec<String>>),
+    TokenRead(Option<Box<Token>>),
     /// An input from the application.
     Input(Input),
     Own(OwnEvent),

@@ -6,7 +6,7 @@ use coterie_common::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection, notify};
-use coterie_common::{Message, Wire};
+use coterie_common::{Message, Token, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, Origin, PeerStatus};
 use crate::core::{ConnectionId, Counter, DialFailure, Input, SeedSlot};
@@ -53,6 +53,13 @@ impl Node {
             }
             NodeEvent::Seeds(reply) => {
                 let _ = reply.send(self.core.seeds());
+            }
+            NodeEvent::TokenRead(token) => {
+                if let Some(token) = &token {
+                    self.options.core.token = Some(Token::clone(token));
+                    self.update_credentials();
+                }
+                self.step(Input::TokenRead(token));
             }
             NodeEvent::Input(input) => self.step(input),
             NodeEvent::Own(event) => self.handle_own_event(event),
