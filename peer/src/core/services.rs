@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::{
-    Advertisement, Backoff, Catalog, CatalogUpdate, Instant, MemberId, RejectReason, Rejection,
-    ServiceUpdate, View,
+    Advertisement, Backoff, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, RejectReason,
+    Rejection, ServiceUpdate, View,
 };
 
 use crate::core::context::Context;
@@ -78,6 +78,18 @@ impl Services {
     /// Removes and returns the services that `seed` has sent since its last view message.
     pub(crate) fn take_pending(&mut self, seed: SeedSlot) -> Option<Arc<CatalogUpdate>> {
         self.pending.remove(&seed)
+    }
+
+    /// Returns an empty update if `changes` remove a member that has services. A correct seed sends one itself, but the
+    /// catalog must never list a member that the view lacks.
+    pub(crate) fn implied_update(&self, epoch: Epoch, changes: &[Change]) -> Option<Arc<CatalogUpdate>> {
+        let removes_services = |change: &Change| match &change.event {
+            Event::Left(id) | Event::Died(id, _) | Event::Replaced { old: id, .. } => {
+                self.catalog.of(*id).is_some()
+            }
+            Event::Joined(_) | Event::Updated(_) => false,
+        };
+        changes.iter().any(removes_services).then(|| Arc::new(CatalogUpdate { epoch, members: Vec::new() }))
     }
 
     /// Applies the services that came with the changes that led to `view`. Returns whether they show a new update from

@@ -10,6 +10,7 @@ mod frames;
 mod peer;
 mod registry;
 mod seed_lists;
+mod services;
 mod stream;
 mod versions;
 

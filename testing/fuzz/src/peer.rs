@@ -1,4 +1,5 @@
-//! Fuzzes the peer's core with arbitrary input. It must not panic, busy-loop or exceed its limits.
+//! Fuzzes the peer's core with arbitrary input. It must not panic, busy-loop or exceed its limits. Its catalog must list
+//! only members of its view.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +10,12 @@ use coterie_common::limits::{LINKS_MAX, SUSPICIONS_MAX};
 use coterie_common::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
     Address, Build, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId,
-    Tags, Version, Wire,
+    Tags, Version, View, Wire,
 };
 use coterie_peer::core::{CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
-use crate::{elections, versions};
+use crate::{elections, services, versions};
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
@@ -82,22 +83,34 @@ impl Connections {
     fn any(&mut self, stream: &mut Stream<'_>) -> ConnectionId {
         match stream.below(12) {
             0 => self.allocate(),
+            _ if self.last == 0 => self.allocate(),
             back => ConnectionId(self.last.saturating_sub(back - 1).max(1)),
         }
     }
 }
 
-/// Generates an input. `campaigns` counts the campaigns so far, because a shell reuses no ID.
-fn input(stream: &mut Stream<'_>, connections: &mut Connections, campaigns: &mut u64) -> Option<Input> {
+/// Generates one input, or a few that belong together. `campaigns` counts the campaigns so far, because a shell reuses
+/// no ID.
+fn inputs(
+    stream: &mut Stream<'_>,
+    view: &View,
+    connections: &mut Connections,
+    campaigns: &mut u64,
+) -> Option<Vec<Input>> {
     let connection = connections.any(stream);
     let seed = SeedSlot(stream.below(3) as usize);
     let other = id(stream.below(8));
     // The twelve oldest kinds keep most of their byte values, so that the corpus keeps its meaning.
     let kind = match stream.byte() {
-        byte @ ..216 => byte % 12,
+        byte @ ..192 => byte % 12,
+        ..198 => 17,
+        ..216 => {
+            let input = |message| Input::Session { seed, message: Message::Session(message) };
+            return Some(services::messages(stream, view, other).into_iter().map(input).collect());
+        }
         byte => 12 + byte % 5,
     };
-    Some(match kind {
+    let input = match kind {
         0 => Input::Wake,
         1 => Input::Dialled { address: other.address, connection: connections.allocate() },
         2 => Input::DialFailed { address: other.address, failure: DialFailure::Refused },
@@ -120,8 +133,11 @@ fn input(stream: &mut Stream<'_>, connections: &mut Connections, campaigns: &mut
         }
         13 => Input::Resign(CampaignId(campaigns.saturating_sub(stream.below(4)))),
         14 => Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
+        // The shell passes only valid advertisements.
+        17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
-    })
+    };
+    Some(vec![input])
 }
 
 pub(crate) fn target(bytes: &[u8]) {
@@ -132,9 +148,12 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut now = Instant::START + Duration::from_secs(1);
     while !stream.is_empty() {
         now = now + Duration::from_millis(u64::from(stream.byte()) * 8);
-        if let Some(input) = input(&mut stream, &mut connections, &mut campaigns) {
+        for input in inputs(&mut stream, peer.view(), &mut connections, &mut campaigns).unwrap_or_default() {
             let effects = peer.step(now, input);
             peer.verify();
+            for member in peer.catalog().iter().flat_map(|catalog| services::check_catalog(catalog)) {
+                assert!(peer.view().get(member).is_some(), "{member} is in the catalog but not in the view");
+            }
             if effects.iter().any(|effect| matches!(effect, Effect::Exit(_))) {
                 return;
             }

@@ -1,6 +1,6 @@
 //! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, a
 //! removed member must never return, and the cluster version must never decrease. Only members may have campaigns, and
-//! the leaders must change exactly when their epoch does.
+//! the leaders must change exactly when their epoch does. The catalog's changes must add up to the whole catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,14 @@ use coterie_common::message::{
     Stages, Subject, Vote,
 };
 use coterie_common::{
-    Address, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey, Version,
+    Address, Catalog, Change, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
+    Version,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
 
 use crate::stream::Stream;
-use crate::{elections, versions};
+use crate::{elections, services, versions};
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -104,12 +105,29 @@ fn add_candidate(registry: &mut Registry, stream: &mut Stream<'_>, index: u64) -
     index + 1
 }
 
-/// Generates an update of campaigns, for a member if the chosen address has one.
-fn campaigns(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
-    let number = stream.below(6);
+/// Generates an update of campaigns or services, for a member if the chosen address has one.
+fn update(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
+    let choice = stream.byte();
+    let number = u64::from(choice % 6);
     let stranger = MemberId { address: address(number), incarnation: Incarnation(1) };
     let member = registry.at(stranger.address).map_or(stranger, |member| member.id);
-    Entry::new(Body::Own(OwnRequest::new(&key_of(number), elections::update(stream, member))))
+    let action = match choice {
+        ..128 => elections::update(stream, member),
+        _ => OwnAction::Services(services::update(stream, member)),
+    };
+    Entry::new(Body::Own(OwnRequest::new(&key_of(number), action)))
+}
+
+/// Applies the services of `changes` to `catalog`, as a peer does, and compares the result with the whole catalog.
+fn check_services(before: &Registry, after: &Registry, changes: &[Change], catalog: &mut Catalog) {
+    let view = after.view();
+    if let Some(update) = after.catalog_since(before.epoch(), changes) {
+        catalog.apply(&update, &view);
+    }
+    let mut whole = Catalog::default();
+    whole.apply(&after.whole_catalog().unwrap_or_default(), &view);
+    assert_eq!(*catalog, whole);
+    assert!(services::check_catalog(catalog).is_empty() || after.version() >= Version::FOURTH);
 }
 
 fn check_elections(before: &Registry, after: &Registry, is_rejected: bool) {
@@ -125,6 +143,7 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![(0..3).map(SeedId).collect()]);
     let mut gone: BTreeSet<MemberId> = BTreeSet::new();
+    let mut catalog = Catalog::default();
     let mut index = 0;
     while !stream.is_empty() {
         index += 1;
@@ -138,7 +157,7 @@ pub(crate) fn target(bytes: &[u8]) {
             index = add_candidate(&mut registry, &mut stream, index);
         }
         let entry = match kind {
-            12 | 13 => Some(campaigns(&mut stream, &registry)),
+            12 | 13 => Some(update(&mut stream, &registry)),
             14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
             _ => entry(&mut stream, index),
         };
@@ -156,6 +175,7 @@ pub(crate) fn target(bytes: &[u8]) {
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
         }
         check_elections(&before, &registry, matches!(outcome.applied, Applied::Rejected(_)));
+        check_services(&before, &registry, &outcome.changes, &mut catalog);
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
         if before.cluster().is_some() {
             let requested = if let Body::Upgrade(version) = entry.body { version } else { before.version() };

@@ -193,6 +193,7 @@ impl Peer {
             return self.seeds.send(&mut self.cx, seed, Message::Session(request));
         }
         let delta = self.membership.apply_changes(epoch, changes);
+        let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
         if let Some(update) = services
             && self.services.apply(&mut self.cx, &update, self.membership.view())
         {

@@ -1,0 +1,68 @@
+//! Generates advertisements and the messages that carry them. Random bytes rarely decode as one of them.
+
+use std::sync::Arc;
+
+use coterie_common::message::SessionMessage;
+use coterie_common::{
+    Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, Member, MemberId,
+    RejectReason, Service, ServiceUpdate, View,
+};
+
+use crate::elections;
+use crate::stream::Stream;
+
+/// Generates an advertisement, which may have an invalid name or port.
+pub(crate) fn advertisement(stream: &mut Stream<'_>) -> Advertisement {
+    let service = |stream: &mut Stream<'_>| {
+        let service = Service { port: stream.below(16) as u16, is_healthy: stream.below(2) == 0 };
+        (elections::name(stream), service)
+    };
+    let services = (0..stream.below(4)).map(|_| service(stream)).collect();
+    Advertisement { services, is_draining: stream.below(4) == 3 }
+}
+
+pub(crate) fn update(stream: &mut Stream<'_>, member: MemberId) -> ServiceUpdate {
+    ServiceUpdate { member, sequence: stream.below(8), advertisement: advertisement(stream) }
+}
+
+/// Generates what a seed sends to a peer that has `view`: a rejection, or a catalog and a change of the view. The
+/// catalog need not match the change, and it may name `other`, which need not be a member.
+pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) -> Vec<SessionMessage> {
+    let Some(member) = view.get(other).or_else(|| view.members().next().map(Arc::as_ref)) else {
+        return Vec::new();
+    };
+    let epoch = Epoch(view.epoch.0.saturating_add(1));
+    let event = match stream.below(8) {
+        0 => {
+            let reasons = [RejectReason::Limit, RejectReason::BadRequest, RejectReason::NoQuorum];
+            let rejection = reasons[stream.below(3) as usize].into();
+            return vec![SessionMessage::ServicesRejected { sequence: stream.below(8), rejection }];
+        }
+        1 => Event::Died(member.id, Certainty::Refused),
+        _ => Event::Updated(Arc::new(Member { updated: epoch, ..Member::clone(member) })),
+    };
+    let members = (0..stream.below(3)).map(|_| Arc::new(update(stream, other))).collect();
+    let catalog = SessionMessage::Catalog(Arc::new(CatalogUpdate { epoch, members }));
+    let changes =
+        SessionMessage::Changes { previous: view.epoch, epoch, changes: vec![Change { epoch, event }] };
+    match stream.below(8) {
+        0 => vec![catalog],
+        1 => vec![changes],
+        _ => vec![catalog, changes],
+    }
+}
+
+/// Checks that the catalog's index matches its advertisements. Returns the members that have an instance.
+pub(crate) fn check_catalog(catalog: &Catalog) -> Vec<MemberId> {
+    let mut members = Vec::new();
+    for name in catalog.names() {
+        let available: Vec<_> = catalog.instances(name).filter(Instance::is_available).collect();
+        assert_eq!(catalog.available(name), available);
+        for instance in catalog.instances(name) {
+            let advertised = catalog.of(instance.member).and_then(|it| it.services.get(name));
+            assert_eq!(advertised, Some(&Service { port: instance.port, is_healthy: instance.is_healthy }));
+            members.push(instance.member);
+        }
+    }
+    members
+}
