@@ -234,7 +234,7 @@ class Member(Features):
         self._extension.stop()
         self._lifetime.end()
         if self._listener is not None:
-            await self._listener.close()
+            self._listener.close()
         own = asyncio.current_task()
         while tasks := {task for task in self._tasks if task is not own}:
             # Before Python 3.12 a task may miss it, where what it waits for comes at that moment: then it is told again.

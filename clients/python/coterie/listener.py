@@ -11,8 +11,8 @@ from typing import Any
 
 from . import sockets
 
-END_ITERATIONS = 50
-"""Iterations that the event loop gets to close the transports of ended sockets. It needs about three."""
+END_POLLS = 50
+"""Sleeps of 1 ms in which the event loop can close the transports of ended sockets. It needs about three."""
 
 
 class Listener:
@@ -32,30 +32,32 @@ class Listener:
         handshake_timeout: float,
     ) -> Listener:
         listening = sockets.listen(family, address)
-        try:
-            timeout = handshake_timeout if tls else None
-            server = await asyncio.start_server(accept, sock=listening, ssl=tls, ssl_handshake_timeout=timeout)
-        except BaseException:
-            listening.close()
-            raise
+        timeout = handshake_timeout if tls else None
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(listening.close)
+            # A cancelled `start_server` that serves would leave the socket registered with the event loop.
+            server = await asyncio.start_server(
+                accept, sock=listening, ssl=tls, ssl_handshake_timeout=timeout, start_serving=False
+            )
+            on_failure.callback(server.close)
+            await server.start_serving()
+            on_failure.pop_all()
         return cls(listening, server)
 
-    async def close(self) -> None:
-        """Closes the port."""
+    def close(self) -> None:
+        """Closes the port in the next iteration of the event loop."""
         # asyncio creates a transport one iteration after it has accepted the socket. If the server closes in between,
         # an assertion fails and the socket stays open.
         self._listening.is_accepting = False
-        try:
-            await asyncio.sleep(0)
-        finally:
-            self._server.close()
+        asyncio.get_running_loop().call_soon(self._server.close)
 
     async def end_connections(self) -> None:
-        """Ends the accepted connections that are still open, such as those in a TLS handshake."""
+        """After `close`, ends the accepted connections that are still open, such as those in a TLS handshake."""
+        await asyncio.sleep(0)
         for accepted in self._open_sockets():
             with contextlib.suppress(OSError):
                 accepted.shutdown(socket.SHUT_RDWR)
-        for _ in range(END_ITERATIONS):
+        for _ in range(END_POLLS):
             if not self._open_sockets():
                 return
             await asyncio.sleep(0.001)

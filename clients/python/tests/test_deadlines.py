@@ -30,13 +30,15 @@ class SessionTest(FaultTest):
     async def test_view_age_grows_only_while_seeds_are_silent(self):
         self.set("session.LIST_TIMEOUT", 0.3)
         self.set("session.REGISTER_TIMEOUT", 0.5)
-        self.set("aio.STALE_AFTER", 1.0)
+        self.set("aio.STALE_AFTER", 600.0)
         seed = await self.start(ScriptedSeed())
         proxy = await self.start(Proxy(seed.address))
         with self.assertLogs("coterie", "WARNING") as logs:
             member = await self.join([proxy.address])
             proxy.drops_new_connections = True
             proxy.black_hole()
+            await until(lambda: member._problems, "an overdue request")
+            self.set("aio.STALE_AFTER", 1.0)
             await until(lambda: member.view_age() > 1 and logs.output, "a stale view and a warning")
         self.assertIn(f"seed {proxy.address}: no ", logs.output[0])
         proxy.drops_new_connections = False
@@ -62,6 +64,8 @@ class SessionTest(FaultTest):
 
 class JoinTimeoutTest(FaultTest):
     async def test_error_names_problem_of_each_seed(self):
+        self.set("session.LIST_TIMEOUT", 600.0)
+        self.set("session.REGISTER_TIMEOUT", 600.0)
         silent, rejecting = await self.start(Server()), await self.start(ScriptedSeed())
         rejecting.registration = {"status": "timeout", "reason": "no_quorum", "retry": True}
         seeds = [UNREACHABLE, silent.address, rejecting.address]

@@ -207,7 +207,7 @@ class SeedFaultTest(FaultTest):
         nodes = self.nodes(1)
         peer = nodes.peer()
         member = await self.join(nodes.seeds)
-        await until(lambda: member._links, "a link with the peer")
+        await until(lambda: member._links and len(member.view()) == 2, "a link with the peer")
         changes = member.changes()
         peer.send_signal(signal.SIGSTOP)
         death = await within_deadline(anext(changes))

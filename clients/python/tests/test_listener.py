@@ -5,12 +5,15 @@ import contextlib
 import gc
 import socket
 import warnings
+from unittest import mock
 
-from support import FaultTest, ScriptedSeed
+from support import FaultTest, ScriptedSeed, within_deadline
 from test_member import DEADLINE
 
 import coterie.aio
 from coterie import wire
+
+UNREACHABLE = "127.0.0.1:1"
 
 STAGES = range(6)
 """Iterations of the event loop between a client's connect and the end of the member."""
@@ -66,3 +69,22 @@ class ListenerTest(FaultTest):
         for iterations in STAGES:
             with self.subTest(iterations):
                 self.assert_all_closed(await asyncio.to_thread(asyncio.run, main(iterations), debug=False))
+
+    async def test_cancelled_join_does_not_disturb_the_next_listener(self):
+        seed = await self.start(ScriptedSeed())
+        found = socket.getaddrinfo("127.0.0.1", 0, type=socket.SOCK_STREAM)
+        for iterations in STAGES:
+            with self.subTest(iterations):
+                # Without the resolver's thread, each iteration is one stage of the join.
+                with mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", mock.AsyncMock(return_value=found)):
+                    joining = asyncio.create_task(coterie.aio.join(seeds=[UNREACHABLE]))
+                    for _ in range(iterations):
+                        await asyncio.sleep(0)
+                    joining.cancel()
+                    await asyncio.wait([joining])
+                member = await self.join([seed.address])
+                connection = await wire.Connection.open(member.address, DEADLINE)
+                connection.say("PING")
+                self.assertEqual((await within_deadline(connection.hear()))["type"], "PONG")
+                connection.close()
+                await member.leave()

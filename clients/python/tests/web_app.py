@@ -3,10 +3,14 @@
 import contextlib
 import os
 
+import long_leave
+
 import coterie
 import coterie.aio
 
 SEEDS = os.environ["COTERIE_SEEDS"]
+
+long_leave.allow()
 
 
 def application():

@@ -10,12 +10,17 @@ import multiprocessing
 import os
 import signal
 import sys
+import warnings
 from concurrent.futures import ProcessPoolExecutor
+
+import long_leave
 
 import coterie
 import coterie.aio
 
 SEEDS = sys.argv[2:]
+
+long_leave.allow()
 
 
 def report(**fields):
@@ -35,7 +40,7 @@ async def join_on_loop():
 
 
 def run(main):
-    # In debug mode asyncio reports its own task, if the end of `run` cancels it while it accepts a connection.
+    # In debug mode, asyncio logs an error if `run` cancels an accept.
     asyncio.run(main, debug=False)
 
 
@@ -68,6 +73,8 @@ def handles_sigterm():
 def iterates():
     # The test may have been started with SIGINT ignored, which a child inherits.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    # The signal can arrive between the creation of a coroutine and its submission to the event loop.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
     with join() as member:
         list(member.changes())
 
