@@ -83,7 +83,9 @@ fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation
         matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
     };
     (0..FOUND_WITHIN).find_map(|number| {
-        let mut plan = Plan::generate(number);
+        // Only one invariant needs services. Without them, a new kind of service fault leaves the other runs unchanged.
+        let mut plan =
+            if invariant == "catalogs" { Plan::generate(number) } else { Plan::without_services(number) };
         if number % 4 == 3 {
             plan.faults.retain(|(_, fault)| is_peaceful(fault));
         }
