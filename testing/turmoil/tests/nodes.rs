@@ -35,6 +35,12 @@ fn runs_40_to_79_keep_invariants() {
     assert_invariants_hold(40, 40);
 }
 
+/// Two members die at one address within a second, and the leader repeats its ballot until each lease has ended.
+#[test]
+fn two_lease_waits_at_one_address_are_proportionate() {
+    assert_invariants_hold(1_249_565_530, 1);
+}
+
 /// In the run that this test repeats, Raft's stream of results for a batch ends before every entry has a result.
 #[test]
 fn unanswered_batch_does_not_panic() {

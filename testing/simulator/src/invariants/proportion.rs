@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::{Address, Instant};
+use coterie_common::{Address, Instant, MemberId};
 
 use super::knob_slack;
 use crate::check::invariant::Invariant;
@@ -35,12 +35,18 @@ const REGISTRATIONS_PER_SECOND_MAX: u64 = 8;
 /// absence, and retries after a change of leader or stale evidence.
 const BALLOTS_PER_SECOND_MAX: u64 = 8;
 
+/// The leader repeats a ballot this many times while a dead member's lease runs out. The limit above covers one such
+/// wait, so this is added for each further member that dies at the same address.
+const BALLOTS_PER_LEASE: u64 = 8;
+
 /// The registrations and ballots per address within the current second.
 #[derive(Default)]
 struct Second {
     began: Instant,
     registrations: BTreeMap<Address, u64>,
     ballots: BTreeMap<Address, u64>,
+    /// The members that the ballots were about.
+    subjects: BTreeSet<MemberId>,
 }
 
 /// The start time and link count of each active cut. The two ends suspect each other repeatedly, with exponential
@@ -72,7 +78,13 @@ pub(super) struct Proportion {
 
 impl Second {
     /// Checks the per-second limits, which no fault raises.
-    fn observe(&mut self, now: Instant, observed: &Observed<'_>, peers: u64) -> Result<(), String> {
+    fn observe(
+        &mut self,
+        now: Instant,
+        observed: &Observed<'_>,
+        peers: u64,
+        has_leases: bool,
+    ) -> Result<(), String> {
         if now.since(self.began) >= Duration::from_secs(1) {
             *self = Second { began: now, ..Second::default() };
         }
@@ -81,7 +93,10 @@ impl Second {
                 (*peer, "registrations", &mut self.registrations, REGISTRATIONS_PER_SECOND_MAX)
             }
             Observed::Ballot { dead } => {
-                (dead.address, "ballots", &mut self.ballots, BALLOTS_PER_SECOND_MAX + peers)
+                self.subjects.insert(*dead);
+                let others = self.subjects.iter().filter(|id| id.address == dead.address && *id != dead);
+                let for_leases = if has_leases { others.count() as u64 * BALLOTS_PER_LEASE } else { 0 };
+                (dead.address, "ballots", &mut self.ballots, BALLOTS_PER_SECOND_MAX + peers + for_leases)
             }
             _ => return Ok(()),
         };
@@ -112,7 +127,7 @@ impl Invariant for Proportion {
         "proportion"
     }
 
-    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match observed {
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
             Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
@@ -130,7 +145,7 @@ impl Invariant for Proportion {
             Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
         }
-        self.second.observe(now, observed, self.population.len() as u64)
+        self.second.observe(now, observed, self.population.len() as u64, !truth.registry().lease().is_zero())
     }
 
     fn check_state(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
