@@ -103,8 +103,8 @@ fn inputs(
     // The twelve oldest kinds keep most of their byte values, so that the corpus keeps its meaning.
     let kind = match stream.byte() {
         byte @ ..192 => byte % 12,
-        ..198 => 17,
-        ..216 => {
+        192..198 => 17,
+        198..216 => {
             let input = |message| Input::Session { seed, message: Message::Session(message) };
             return Some(services::messages(stream, view, other).into_iter().map(input).collect());
         }
