@@ -34,15 +34,7 @@ struct Warning {
 
 impl Warnings {
     /// Raises or updates the warning about `subject`, or clears it if `reason` is `None`. The latest reason applies.
-    #[inline]
     pub fn set(&mut self, now: Instant, subject: &str, reason: Option<String>) {
-        // A healthy peer clears several warnings in every step.
-        if reason.is_some() || !self.all.is_empty() {
-            self.update(now, subject, reason);
-        }
-    }
-
-    fn update(&mut self, now: Instant, subject: &str, reason: Option<String>) {
         let has_capacity = self.all.len() < WARNINGS_MAX;
         match (self.all.get_mut(subject), reason) {
             (Some(warning), Some(reason)) => {
@@ -74,9 +66,6 @@ impl Warnings {
     #[must_use]
     pub fn poll_messages(&mut self, now: Instant) -> Vec<String> {
         let mut messages = Vec::new();
-        if self.all.is_empty() {
-            return messages;
-        }
         for (subject, warning) in &mut self.all {
             if now >= warning.due() {
                 match warning.cleared_at {
