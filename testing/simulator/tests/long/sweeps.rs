@@ -82,10 +82,16 @@ fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation
     let is_peaceful = |fault: &Fault| {
         matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
     };
-    (0..FOUND_WITHIN).find_map(|number| {
-        // Only one invariant needs services. Without them, a new kind of service fault leaves the other runs unchanged.
-        let mut plan =
-            if invariant == "catalogs" { Plan::generate(number) } else { Plan::without_services(number) };
+    // Exclusive leadership is checked only with leases and campaigns, so other runs do not count.
+    let applies = |number: &u64| {
+        invariant != "leaders_exclusive" || {
+            let plan = Plan::generate(*number);
+            let has_campaign = plan.faults.iter().any(|(_, fault)| matches!(fault, Fault::Campaign(..)));
+            has_campaign && !plan.swarm.lease.is_zero()
+        }
+    };
+    (0..).filter(applies).take(FOUND_WITHIN as usize).find_map(|number| {
+        let mut plan = Plan::generate(number);
         if number % 4 == 3 {
             plan.faults.retain(|(_, fault)| is_peaceful(fault));
         }
