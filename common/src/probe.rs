@@ -63,7 +63,8 @@ const SCHEDULE_AFTER_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72,
 const OPEN_AT_ONCE: usize = 3;
 const SECOND_RETRANSMISSION: Duration = Duration::from_millis(600);
 
-/// The maximum number of connections of one probe.
+/// The maximum number of scheduled connections of one probe. One more follows if the target closes a connection without
+/// an answer after the last of them.
 pub const PROBE_CONNECTIONS: usize = SCHEDULE_AFTER_SILENCE.len();
 
 impl ProbeOrder {

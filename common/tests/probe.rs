@@ -7,6 +7,7 @@ use std::time::Duration;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::{Authenticator, Prober};
 use coterie_common::{Address, Effort, Finding, ProbeOrder, RunId, Wire};
+use tokio::net::TcpSocket;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_millis(300);
@@ -32,6 +33,14 @@ fn mute() -> (TcpListener, Address) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = Address::from(listener.local_addr().unwrap());
     (listener, address)
+}
+
+/// Returns a bound socket that does not listen. It refuses connections and keeps other tests off the port.
+fn closed_port() -> (TcpSocket, Address) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = Address::from(socket.local_addr().unwrap());
+    (socket, address)
 }
 
 /// Probes a mute listener until the finding is `Silent` and `is_expected` accepts the number of connections.
@@ -76,10 +85,7 @@ async fn probe_stops_at_three_silent_connections() {
 
 #[tokio::test]
 async fn closed_port_is_found_refused() {
-    // A bound socket that does not listen refuses connections and keeps other tests off the port.
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = Address::from(socket.local_addr().unwrap());
+    let (_reservation, address) = closed_port();
     let order = ProbeOrder { timeout: DEADLINE, connect_timeout: DEADLINE, ..order(address) };
     assert_eq!(prober(address).probe(order).await.0, Finding::Refused);
 }
@@ -95,4 +101,32 @@ async fn stalled_prober_abstains() {
     let prober = prober(address);
     let ((finding, _), ()) = tokio::join!(prober.probe(order(address)), stall);
     assert_eq!(finding, Finding::CannotProbe);
+}
+
+/// A process that is killed on a busy host may close its listener long after its links.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn listener_that_closes_after_the_last_connection_is_found_refused() {
+    let (reservation, address) = closed_port();
+    reservation.set_reuseaddr(true).unwrap();
+    let listener = TcpListener::bind(address.socket()).unwrap();
+    let close = async {
+        tokio::time::sleep(TIMEOUT * 2).await;
+        drop(listener);
+    };
+    let prober = prober(address);
+    let order = ProbeOrder { timeout: DEADLINE, ..order(address) };
+    let ((finding, _), ()) = tokio::join!(prober.probe(order), close);
+    assert_eq!(finding, Finding::Refused);
+}
+
+/// The stall ends just after the connect timeout, so that timer is on time although no connection has started.
+#[tokio::test]
+async fn stall_before_the_first_connection_is_not_silence() {
+    let (_reservation, address) = closed_port();
+    let stall = async { std::thread::park_timeout(TIMEOUT + Duration::from_millis(10)) };
+    let prober = prober(address);
+    let order = ProbeOrder { timeout: DEADLINE, ..order(address) };
+    let ((finding, _), ()) = tokio::join!(biased; prober.probe(order), stall);
+    assert_eq!(finding, Finding::Refused);
 }

@@ -26,7 +26,7 @@ use super::tcp::connect;
 use crate::clock::Clock;
 use crate::codec::{self, Decoded};
 use crate::frame::Frames;
-use crate::{Address, Finding, HostEvidence, Instant, Message, ProbeOrder, RunId};
+use crate::{Address, Effort, Finding, HostEvidence, Instant, Message, ProbeOrder, RunId};
 
 /// The delay before the ICMP ping. A refusal within this time already shows that the host is up.
 const ICMP_AFTER: Duration = Duration::from_millis(5);
@@ -71,11 +71,12 @@ impl Prober {
             self.icmp.ping(order.address.ip(), icmp_timeout).await
         };
         let shortages = AtomicU32::new(0);
+        let is_delayed = AtomicBool::new(false);
         let opened = Arc::new(OpenConnections::default());
         let silence = async {
             // If the timer fired late, this node may not have processed the events that arrived meanwhile.
             let in_time = sleep_on_time(order.connect_timeout).await;
-            if in_time && !opened.ever.load(Ordering::Relaxed) {
+            if in_time && !is_delayed.load(Ordering::Relaxed) && !opened.ever.load(Ordering::Relaxed) {
                 return Finding::Silent;
             }
             let rest = order.timeout.saturating_sub(order.connect_timeout);
@@ -86,7 +87,7 @@ impl Prober {
         let probe = async {
             tokio::select! {
                 biased;
-                finding = self.attempts(order, &shortages, &opened) => finding,
+                finding = self.attempts(order, &shortages, &is_delayed, &opened) => finding,
                 // Silence counts only if no attempt failed for lack of local resources.
                 silence = silence => match shortages.load(Ordering::Relaxed) {
                     0 => silence,
@@ -113,17 +114,23 @@ impl Prober {
     /// timeout.
     ///
     /// `opened` tracks the connections that open. `shortages` counts those that fail for lack of local resources.
+    /// `is_delayed` is set if a stall of this process delays a connection.
     async fn attempts(
         &self,
         order: ProbeOrder,
         shortages: &AtomicU32,
+        is_delayed: &AtomicBool,
         opened: &Arc<OpenConnections>,
     ) -> Finding {
         let clock = Clock::start();
         let mut opens_at = order.connect_schedule().into_iter().peekable();
         let mut running = JoinSet::new();
         let mut begun = 0;
-        while opens_at.next().is_some() {
+        let mut may_retry = order.effort == Effort::Whole;
+        while let Some(due) = opens_at.next() {
+            if clock.now() >= Instant::START + due + STALL_THRESHOLD {
+                is_delayed.store(true, Ordering::Relaxed);
+            }
             if opened.now.load(Ordering::Relaxed) < order.open_at_once() {
                 begun += 1;
                 running.spawn(self.clone().attempt(order, Arc::clone(opened)));
@@ -150,6 +157,11 @@ impl Prober {
                         }
                     }
                     Attempt::Closed if next.is_some() => break,
+                    // The schedule has ended, but only a further connection can show that the listener has closed.
+                    Attempt::Closed if std::mem::take(&mut may_retry) => {
+                        begun += 1;
+                        running.spawn(self.clone().attempt(order, Arc::clone(opened)));
+                    }
                     Attempt::Closed | Attempt::Failed => {}
                 }
             }
