@@ -8,6 +8,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, rotate_key};
 use coterie_common::net::options::find_seed_list;
 use coterie_common::net::platform::{Readers, replace_file};
+use coterie_common::net::seed_source::read_bounded;
 use coterie_common::seed_list::set_keys;
 
 use crate::seed_client::print;
@@ -25,7 +26,7 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
     };
     let named = |reason: String| Failure::usage(format!("{}: {reason}", file.display()));
     let source = if file.exists() { &file } else { &listed };
-    let old = fs::read(source).map_err(|e| Failure::usage(format!("{}: {e}", source.display())))?;
+    let old = read_bounded(source).map_err(|e| Failure::usage(format!("{}: {e}", source.display())))?;
     let mut keys = BTreeMap::new();
     // This rejects an unsuitable list before any key file changes.
     let (_, list) = set_keys(source, &old, &keys).map_err(Failure::usage)?;

@@ -148,6 +148,13 @@ fn oversized_seed_list_is_rejected() {
     assert!(run_seed_with_list(&list(1 << 20)).1.contains("is not in the seed list"));
     let expected = "seed: LIST: is larger than 1 MiB; check the path\n".to_owned();
     assert_eq!(run_seed_with_list(&list((1 << 20) + 1)), (Some(2), expected));
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("list");
+    std::fs::write(&file, list((1 << 20) + 1)).unwrap();
+    let output = run(&["keygen", "--config", file.to_str().unwrap()]);
+    assert!(stderr(&output).contains("is larger than 1 MiB"), "{}", stderr(&output));
+    assert_eq!(directory.path().read_dir().unwrap().count(), 1, "keygen must not write a key");
 }
 
 #[test]

@@ -69,7 +69,8 @@ impl fmt::Display for SeedSource {
     }
 }
 
-fn read_bounded(file: &Path) -> io::Result<Vec<u8>> {
+/// Reads the bytes of a seed list, and fails if they exceed the size limit.
+pub fn read_bounded(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
