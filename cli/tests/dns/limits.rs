@@ -63,7 +63,8 @@ fn bad_dns_packets_disturb_nothing() {
     assert!(tcp_exchange(&kept).is_some());
     let metrics = get(http_address(&cluster, 0), "/metrics").2;
     assert!(metrics.contains("coterie_dns_bad_packets_total 7\n"), "{metrics}");
-    assert_eq!(cluster.stderr(), "");
+    // A busy machine can cause this warning, whatever the DNS server receives.
+    assert_eq!(cluster.stderr().lines().find(|line| !line.contains("the disk is slow")), None);
 }
 
 #[test]

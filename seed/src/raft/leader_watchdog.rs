@@ -49,9 +49,12 @@ pub(super) async fn run(
 }
 
 /// Logs the `problem` and transfers leadership. The target may lag by any amount, because this seed makes no progress.
+/// Does nothing if this seed is the only voter.
 async fn step_down(leadership: &Leadership, problem: &str) {
-    tracing::warn!("{problem}; transferring leadership");
-    leadership.transfer(u64::MAX).await;
+    if leadership.transfer_target(u64::MAX).is_some() {
+        tracing::warn!("{problem}; transferring leadership");
+        leadership.transfer(u64::MAX).await;
+    }
 }
 
 // ---- the disk ----

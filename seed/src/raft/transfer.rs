@@ -77,7 +77,7 @@ impl Leadership {
     /// Picks the voter with the longest log, because it is most likely alive. A transfer to a dead seed would leave the
     /// cluster without a leader for longer than an ordinary failover. A learner cannot be elected, and a seed that is
     /// losing its vote would have to step down again.
-    fn transfer_target(&self, lag_max: u64) -> Option<u64> {
+    pub(super) fn transfer_target(&self, lag_max: u64) -> Option<u64> {
         if !self.leads() {
             return None;
         }
