@@ -99,7 +99,8 @@ fn nodes_start_without_a_quorum_and_report_their_state() {
     let waiting = ["STATUS=not ready; `coterie status` shows the cause", "STATUS=joining"];
     let mut services = [(0, waiting[0]), (2, waiting[1])].map(|(index, status)| {
         let manager = Manager::new();
-        let process = spawn(&mut manager.node(&cluster, index));
+        // Heartbeats would fill the socket, and an exiting node waits only briefly for room.
+        let process = spawn(manager.node(&cluster, index).env_remove("WATCHDOG_USEC"));
         let lines = manager.wait_for("READY=1", 1);
         assert!(has(&lines, status), "{lines:?}");
         TcpStream::connect(cluster.socket(index)).expect("the port listens");

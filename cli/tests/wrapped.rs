@@ -261,8 +261,14 @@ fn stop_is_bounded_without_a_quorum() {
 #[test]
 fn failed_join_stops_the_command() {
     let cluster = TestCluster::prepare(1, 0, &[], &[]);
-    let mut peer = Peer::start(&cluster, &["--join-timeout", "2s"], "trap 'echo got TERM; exit' TERM");
-    peer.assert_exits_with(1);
+    let fail_to_join = |limit| {
+        let mut peer = Peer::start(&cluster, &["--join-timeout", limit], "trap 'echo got TERM; exit' TERM");
+        peer.assert_exits_with(1);
+        peer
+    };
+    // On a busy machine, the limit can pass before the shell has set its trap.
+    let has_run = |peer: &Peer| peer.read("stdout").lines().any(|line| line.starts_with("run "));
+    let peer = ["2s", "6s", "18s"].into_iter().map(fail_to_join).find(has_run).expect("the command ran");
     assert!(peer.is_group_dead() && peer.read("stdout").contains("got TERM"));
 }
 
@@ -326,9 +332,10 @@ fn start_with_files(cluster: &TestCluster, words: &str) -> Peer {
     write("list.csv", &list, 0o644);
     write("true", &list, 0o755);
     write("invalid.csv", "ip,port\nx,y\n", 0o644);
-    write("script", "#!/bin/sh\nexit 42\n", 0o755);
     write("unmarked", "#!/bin/sh\n", 0o644);
-    write("broken", "#!/no/such/interpreter\n", 0o755);
+    // Another thread's child could inherit a file that this process is writing, which would prevent its execution.
+    let scripts = r"printf '#!/bin/sh\nexit 42\n' >script; printf '#!/no/such/interpreter\n' >broken; chmod 755 script broken";
+    assert!(Command::new("sh").args(["-ec", scripts]).current_dir(files.path()).status().unwrap().success());
     let address = free_address(cluster);
     let words = words.replace("IP", &address.ip().to_string()).replace("PORT", &address.port().to_string());
     let mut peer = command();

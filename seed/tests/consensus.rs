@@ -311,16 +311,21 @@ async fn leader_with_stalled_core_is_replaced() {
     seeds.wait(leader, "the missed entries", |registry, _| registry.members().len() == 1).await;
 }
 
-/// Raft runs on its own thread. The core's thread is blocked for 100 ms at a time, during five election timeouts.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_busy_core_keeps_leading() {
+/// Blocks the thread of the leader's core for 100 ms at a time, during five election timeouts. If the leader changes,
+/// returns the longest time that one poll of the followers took.
+async fn keep_leader_busy() -> Result<(), Duration> {
     let seeds = Seeds::start(5_000);
-    let leader = seeds.leader(0).await;
-    let other = (leader + 1) % 3;
-    let third = (leader + 2) % 3;
-    let (_, leader_id) = seeds.registry(leader).await;
-    seeds.wait(other, "the leader", |_, leader| leader == leader_id).await;
-    seeds.wait(third, "the leader", |_, leader| leader == leader_id).await;
+    let agreement = async {
+        loop {
+            let leader = seeds.leader(0).await;
+            let (_, id) = seeds.registry(leader).await;
+            if id.is_some() && [seeds.leader(1).await, seeds.leader(2).await] == [leader; 2] {
+                return (leader, id);
+            }
+        }
+    };
+    let (leader, leader_id) = tokio::time::timeout(DEADLINE, agreement).await.expect("one leader");
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
     let (release, released) = std::sync::mpsc::channel::<()>();
     let runtime = &seeds.running[leader].as_ref().unwrap().runtime;
     runtime.spawn(async move {
@@ -329,15 +334,29 @@ async fn leader_with_busy_core_keeps_leading() {
         }
     });
     let clock = Clock::start();
-    let until = clock.now() + raft::Options::default().election.1 * 5;
-    while clock.now() < until {
-        assert_eq!(seeds.registry(other).await.1, leader_id);
-        assert_eq!(seeds.registry(third).await.1, leader_id);
+    let (mut polled_at, mut longest_poll) = (Instant::START, Duration::ZERO);
+    while polled_at < Instant::START + raft::Options::default().election.1 * 5 {
         tokio::time::sleep(POLL_INTERVAL).await;
+        let leaders = [seeds.registry(followers[0]).await.1, seeds.registry(followers[1]).await.1];
+        longest_poll = longest_poll.max(clock.now().since(polled_at));
+        polled_at = clock.now();
+        if leaders != [leader_id; 2] {
+            return Err(longest_poll);
+        }
     }
     drop(release);
-    seeds.register(other, 1, 1).await;
-    assert_eq!(seeds.registry(leader).await.1, leader_id);
+    seeds.register(followers[0], 1, 1).await;
+    if seeds.registry(leader).await.1 == leader_id { Ok(()) } else { Err(clock.now().since(polled_at)) }
+}
+
+/// Raft runs on its own thread. An election counts against that only if the machine did not stall meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_with_busy_core_keeps_leading() {
+    let clock = Clock::start();
+    while let Err(stall) = keep_leader_busy().await {
+        assert!(stall >= raft::Options::default().heartbeat / 2, "the leader changed without a stall");
+        assert!(clock.now() < Instant::START + DEADLINE, "the leader changed in every attempt");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

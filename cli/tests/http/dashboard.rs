@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use super::client::{cluster, get, http_address, json, member_count};
+use super::client::{cluster, get, http_address, http_request, member_count};
 use crate::common::wait_until;
 
 /// A Prometheus process.
@@ -51,10 +51,17 @@ impl Prometheus {
         Some(prometheus)
     }
 
+    /// Requests a path of the API. HTTP/1.0 keeps Prometheus from sending a long body in chunks.
+    pub(super) fn query(&self, path: &str) -> Value {
+        let (status, _, body) = http_request(self.at, &format!("GET {path} HTTP/1.0"), "");
+        assert_eq!(status, 200, "{path}: {body}");
+        serde_json::from_str(&body).unwrap()
+    }
+
     /// Returns whether a query yields a number. A histogram without its `+Inf` bucket has only NaN quantiles.
     pub(super) fn has_result(&self, query: &str) -> bool {
         let query: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let answer = json(self.at, &format!("/api/v1/query?query={query}"));
+        let answer = self.query(&format!("/api/v1/query?query={query}"));
         assert_eq!(answer["status"], "success", "{answer}");
         answer["data"]["result"]
             .as_array()

@@ -36,7 +36,14 @@ fn health_checks_accept_head_and_options() {
     wait_until("the node to be ready", || get(at, "/ready").0 == 200);
     for method in ["HEAD", "OPTIONS"] {
         for path in ["/", "/health", "/ready"] {
-            assert_eq!(http_request(at, &format!("{method} {path} HTTP/1.0"), "").0, 200, "{method} {path}");
+            let request = format!("{method} {path} HTTP/1.0");
+            let mut status = 0;
+            // `/ready` gives the node less than a second to answer.
+            wait_until(&request, || {
+                status = http_request(at, &request, "").0;
+                path != "/ready" || status != 503
+            });
+            assert_eq!(status, 200, "{request}");
         }
     }
     // A browser must not get permission for a cross-origin write.

@@ -149,6 +149,8 @@ fn service_poll_ends_only_when_its_instances_change() {
         let mut response = String::new();
         waiting.read_to_string(&mut response).unwrap();
         assert!(response.starts_with("HTTP/1.1 200") && response.contains(r#""instances":[]"#), "{response}");
+        // Otherwise the next round could start from a node's older state.
+        nodes.iter().for_each(|at| wait_for_web(*at, "available=true", &[]));
     }
 }
 
@@ -171,6 +173,11 @@ fn events_and_hook_input_carry_services() {
         let view = events.next().unwrap();
         assert!(view["members"].as_array().unwrap().iter().any(|it| it["services"] == expected), "{view}");
         events
+    });
+    // Otherwise the hook's first view may already contain the drain.
+    let port = format!("\"port\":{}", backend.at.port());
+    wait_until("the service in the hook's input", || {
+        std::fs::read_to_string(&input).is_ok_and(|text| text.contains(&port))
     });
     block_on(backend.member.set_draining(true));
     let is_drain = |event: &Value| {
@@ -224,7 +231,7 @@ fn prometheus_discovers_scrapes_and_drops_an_instance() {
         wait_until(&query, || prometheus.has_result(&query));
     }
     let labels = || -> Vec<Value> {
-        let targets = json(prometheus.at, "/api/v1/targets")["data"]["activeTargets"].clone();
+        let targets = prometheus.query("/api/v1/targets")["data"]["activeTargets"].clone();
         targets.as_array().unwrap().iter().map(|target| target["discoveredLabels"].clone()).collect()
     };
     assert!(

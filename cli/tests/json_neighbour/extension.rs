@@ -42,6 +42,22 @@ fn expect(stream: &TcpStream, kind: &str) -> Value {
     }
 }
 
+/// Reads until the admission arrives. Repeats `request` after a rejection, which a stall during the seed's probe causes.
+fn expect_admission(stream: &TcpStream, request: &Value) -> Value {
+    let mut rejections = 0;
+    loop {
+        let message = read_message(stream).unwrap_or_else(|error| panic!("no admission: {error}"));
+        if message["type"] == "COTERIE_ADMITTED" {
+            return message;
+        }
+        if message["type"] == "REGISTER_RESPONSE" {
+            rejections += 1;
+            assert!(rejections < 5 && message["retry"] == true, "{message}");
+            write_frame(stream, request).unwrap();
+        }
+    }
+}
+
 fn announce(stream: &TcpStream) {
     for (_, message) in conversations(PAGE)[0].1.iter().filter(|(is_sent, _)| *is_sent) {
         write_frame(stream, message).unwrap();
@@ -53,10 +69,13 @@ fn documented_conversations_match_a_real_seed() {
     let cluster = native_cluster(1, 1);
     let port = listen(&cluster, |_| 5_820);
     let stream = connect(cluster.socket(0));
-    let mut last = Value::Null;
+    let (mut last, mut sent) = (Value::Null, Value::Null);
     for (is_sent, mut message) in conversations(PAGE).into_iter().flat_map(|(_, lines)| lines) {
         if !is_sent {
-            last = expect(&stream, message["type"].as_str().unwrap());
+            last = match message["type"].as_str().unwrap() {
+                "COTERIE_ADMITTED" => expect_admission(&stream, &sent),
+                kind => expect(&stream, kind),
+            };
             assert_eq!(fields(&last), fields(&message), "{last} is documented as {message}");
             if let Some(first) = message["members"].get(0) {
                 assert_eq!(fields(&last["members"][0]), fields(first), "{last}");
@@ -67,6 +86,7 @@ fn documented_conversations_match_a_real_seed() {
             (message["ip"], message["port"]) = (cluster.ip.to_string().into(), port.into());
         }
         write_frame(&stream, &message).unwrap();
+        sent = message;
     }
     let own = last["members"].as_array().unwrap().iter().find(|member| member["port"] == port).unwrap();
     assert_eq!((&own["tags"], &own["incarnation"]), (&json!({"role": "worker"}), &last["incarnation"]));
@@ -93,8 +113,9 @@ fn member_holds_a_lease_changes_its_state_and_leaves() {
     let stream = connect(cluster.socket(0));
     announce(&stream);
     let send = |message: Value| write_frame(&stream, &message).unwrap();
-    send(json!({"type": "COTERIE_REGISTER", "ip": ip.to_string(), "port": port, "life": life(port)}));
-    let incarnation = expect(&stream, "COTERIE_ADMITTED")["incarnation"].as_u64().unwrap();
+    let request = json!({"type": "COTERIE_REGISTER", "ip": ip.to_string(), "port": port, "life": life(port)});
+    send(request.clone());
+    let incarnation = expect_admission(&stream, &request)["incarnation"].as_u64().unwrap();
 
     send(json!({"type": "PING", "from_ip": ip.to_string(), "from_port": port, "nonce": 77}));
     let lease = expect(&stream, "COTERIE_LEASE");

@@ -7,6 +7,7 @@ SCREENSHOTS=DIR it leaves pictures there.
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import json
 import os
@@ -15,6 +16,7 @@ import signal
 import subprocess
 import tempfile
 import unittest
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -24,6 +26,9 @@ from selenium.webdriver.common.keys import Keys
 from browser import Browser, reserve_port, wait
 
 PROGRAM = Path(__file__).parents[3] / "target/debug/coterie"
+
+# With the default, a short stall causes an election or a false death. A kill is detected without a timeout.
+ENVIRONMENT = {**os.environ, "COTERIE_FAILURE_TIMEOUT": "10s"}
 
 AXE = Path(importlib.util.find_spec("axe_playwright_python").submodule_search_locations[0]) / "axe.min.js"
 
@@ -59,19 +64,25 @@ class PageTest(unittest.TestCase):
     def setUp(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         command = [PROGRAM, "up", "--dir", self.directory]
-        self.up = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+        self.up = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.addCleanup(self.up.stdout.close)
         self.addCleanup(self.up.wait)
         self.addCleanup(self.up.terminate)
         begin = "web page: "
         self.address = next(line for line in self.up.stdout if line.startswith(begin)).removeprefix(begin).strip()
         self.browser = self.enterContext(Browser())
+        # A request that the page sends too early leaves an error in the console.
+        wait("six members with links", self.are_all_linked)
         self.browser.get(self.address)
         wait("six have joined", lambda: len(self.browser.all("#panel li.joined")) == 6)
 
     def ask(self, path):
         with urllib.request.urlopen(self.address + path) as answer:
             return json.load(answer)
+
+    def are_all_linked(self):
+        with contextlib.suppress(urllib.error.URLError):
+            return sum(map(bool, self.ask("v1/overlay").values())) == len(self.ask("v1/members")) == 6
 
     def records(self):
         """All nodes of `up`."""
@@ -88,7 +99,7 @@ class PageTest(unittest.TestCase):
         address = f"127.0.0.1:{reserve_port(self)}"
         command = [PROGRAM, "peer", address, "--config", self.directory / "config.csv", "--log-file", "none"]
         command.extend(arguments)
-        peer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+        peer = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.addCleanup(peer.stdout.close)
         self.addCleanup(peer.wait)
         self.addCleanup(peer.kill)
@@ -106,10 +117,19 @@ class PageTest(unittest.TestCase):
         wait("it is of the last hour", lambda: "1 died" in browser.text("#counters"))
         wait("when it was", lambda: re.fullmatch(r"\d\d:\d\d:\d\d", browser.text("#panel li.died time")))
         evidence = f"v1/deaths/{self.ask('v1/deaths')[0]['incarnation']}"
-        wait("all other nodes have confirmed it", lambda: len(self.ask(evidence)["confirmed"]) == 8)
-        browser.find_element(By.TAG_NAME, "body").send_keys("d")
-        wait("how it was found", lambda: browser.all(".death"))
-        death = self.ask(evidence)
+
+        # Each request for the evidence queries all nodes again, and omits those that do not answer within 900 ms.
+        def complete_evidence():
+            answer = self.ask(evidence)
+            return answer if len(answer["confirmed"]) == 8 else None
+
+        def complete_explanation():
+            browser.find_element(By.TAG_NAME, "body").send_keys("d")
+            wait("how it was found", lambda: browser.all(".death"))
+            return "8 nodes learned of it" in browser.text("#panel")
+
+        death = wait("all other nodes have confirmed it", complete_evidence)
+        wait("the page lists all other nodes", complete_explanation)
         told = browser.text("#panel")
         self.assertEqual(death["address"], address)
         self.assertIn(f"p3 died at epoch {death['epoch']}: its connection broke", told)

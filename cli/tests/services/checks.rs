@@ -82,6 +82,20 @@ fn flapping_command_is_held_unhealthy() {
     assert!(failures[0].1.line.contains("the command failed (exit status: 3): down, again"), "{failures:?}");
 }
 
+/// Returns whether a process has exited. A zombie has no command line.
+fn has_ended(id: &str) -> bool {
+    std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty()
+}
+
+/// Returns the number of processes in a process group.
+fn group_size(group: &str) -> usize {
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let stats = processes.filter_map(|process| std::fs::read_to_string(process.path().join("stat")).ok());
+    stats
+        .filter(|stat| stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(2)) == Some(group))
+        .count()
+}
+
 #[test]
 fn hung_command_is_killed_with_its_children() {
     let mut cluster = seeds(1, &[]);
@@ -91,12 +105,25 @@ fn hung_command_is_killed_with_its_children() {
     let peer = add_peer(&mut cluster, &args);
     wait_for_reason(&mut cluster, peer, "CHECK_FAILED", "the command was killed after 300ms");
     let children = || std::fs::read_to_string(&file).unwrap_or_default();
-    // A zombie has no command line.
-    let has_ended = |id: &str| std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty();
     wait_until("the end of the first child", || children().lines().next().is_some_and(has_ended));
     wait_for_health(&cluster, "web", false);
+    cluster.stop(peer);
+}
+
+#[test]
+fn running_command_ends_when_its_peer_is_killed() {
+    let mut cluster = seeds(1, &[]);
+    let file = cluster.path().join("processes");
+    let check = format!("cmd:sleep 600 & echo $$ $! > {}; wait", file.display());
+    let args = ["--service", "web:9", "--health-check", &check, "--health-timeout", "1h"];
+    let peer = add_peer(&mut cluster, &args);
+    let read_ids = || std::fs::read_to_string(&file).unwrap_or_default();
+    wait_until("the check", || read_ids().ends_with('\n'));
+    let ids = read_ids();
+    let shell = ids.split(' ').next().unwrap();
+    wait_until("the shell, its child and the guard", || group_size(shell) >= 3);
     cluster.kill(peer);
-    wait_until("the end of all children", || children().lines().all(has_ended));
+    wait_until("the end of the shell and its child", || ids.split_whitespace().all(has_ended));
 }
 
 #[test]
