@@ -4,7 +4,6 @@
 //! has persisted, and once when it has cleared. In between, the node's status lists it. No protocol decision depends on
 //! a warning.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::Instant;
@@ -17,7 +16,8 @@ pub const WARN_AFTER: Knob<Duration> = Knob::new("TOLD_AFTER", Duration::from_se
 /// A node's health warnings, by subject.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
-    all: BTreeMap<String, Warning>,
+    /// Sorted by subject. Each step of a core clears several absent warnings, and a scan finds that faster than a map.
+    all: Vec<(String, Warning)>,
 }
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ impl Warnings {
     /// Raises or updates the warning about `subject`, or clears it if `reason` is `None`. The latest reason applies.
     pub fn set(&mut self, now: Instant, subject: &str, reason: Option<String>) {
         let has_capacity = self.all.len() < WARNINGS_MAX;
-        match (self.all.get_mut(subject), reason) {
+        match (self.get_mut(subject), reason) {
             (Some(warning), Some(reason)) => {
                 warning.reason = reason;
                 warning.cleared_at = None;
@@ -45,7 +45,8 @@ impl Warnings {
             (None, Some(reason)) if has_capacity => {
                 let warning =
                     Warning { reason, since: now, is_urgent: false, logged: None, cleared_at: None };
-                self.all.insert(subject.to_owned(), warning);
+                let index = self.all.partition_point(|(other, _)| other.as_str() < subject);
+                self.all.insert(index, (subject.to_owned(), warning));
             }
             (None, _) => {}
         }
@@ -54,9 +55,13 @@ impl Warnings {
     /// Like `set`, for a problem that has already lasted. It is logged without delay, and only once while it lasts.
     pub fn set_urgent(&mut self, now: Instant, subject: &str, reason: Option<String>) {
         self.set(now, subject, reason);
-        if let Some(warning) = self.all.get_mut(subject) {
+        if let Some(warning) = self.get_mut(subject) {
             warning.is_urgent = true;
         }
+    }
+
+    fn get_mut(&mut self, subject: &str) -> Option<&mut Warning> {
+        self.all.iter_mut().find(|(other, _)| other == subject).map(|(_, warning)| warning)
     }
 
     /// Returns the messages to log now, for warnings that have persisted or have cleared.
@@ -84,7 +89,7 @@ impl Warnings {
                 }
             }
         }
-        self.all.retain(|_, warning| {
+        self.all.retain(|(_, warning)| {
             warning.cleared_at.is_none_or(|cleared_at| now < cleared_at + CLEAR_AFTER.get())
         });
         messages
@@ -101,7 +106,7 @@ impl Warnings {
 
     /// Returns when `poll_messages` next has work to do.
     pub fn deadline(&self) -> Instant {
-        self.all.values().map(Warning::due).min().unwrap_or(Instant::NEVER)
+        self.all.iter().map(|(_, warning)| warning.due()).min().unwrap_or(Instant::NEVER)
     }
 }
 
