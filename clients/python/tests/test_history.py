@@ -130,6 +130,8 @@ class EvidenceTest(FaultTest):
         super().setUp()
         self.set("history.CATCH_UP_TIME", 0)
         self.set("aio.VIEW_EVERY", 0.01)
+        # After a stall, the member would close the session of the seed that confirms its view.
+        self.set("session.LIST_TIMEOUT", 600.0)
 
     async def join_three(self, *epochs):
         seeds = [await self.start(ScriptedSeed(epoch, {OTHER: 1})) for epoch in epochs]

@@ -7,7 +7,7 @@ import socket
 import warnings
 from unittest import mock
 
-from support import FaultTest, ScriptedSeed, within_deadline
+from support import FaultTest, ScriptedSeed, until, within_deadline
 from test_member import DEADLINE
 
 import coterie.aio
@@ -59,6 +59,8 @@ class ListenerTest(FaultTest):
         client = await self.connect(member, len(STAGES))
         await member.leave()
         self.assert_all_closed(client)
+        # If only the socket were closed, asyncio would keep waiting for the handshake.
+        await until(lambda: len(asyncio.all_tasks()) == 1, "the task that accepts the connection to end")
 
     async def test_end_of_asyncio_run_closes_connection_that_is_being_accepted(self):
         seed = await self.start(ScriptedSeed())

@@ -16,6 +16,8 @@ from typing import Any, Iterator
 
 import sys
 
+import stalls
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "clients/python"))
 
@@ -58,7 +60,7 @@ class Nodes:
         """Makes keys, and a token that lets in anybody who has it."""
         self._ask("keygen", "--config", str(self.config))
         self.seeds = self.config.read_text().splitlines()
-        self.token = self._ask("token", "--key-file", f"seed_127.0.0.1_{port}.key", "--uses", "9")
+        self.token = self._ask("token", "--key-file", f"seed_127.0.0.1_{port}.key", "--uses", "99")
         (pathlib.Path(self.directory.name) / "join.token").write_text(self.token)
         self.of_peers = ["--token-file", "join.token"]
 
@@ -103,6 +105,7 @@ def first(items: Iterator[Any], **wanted: Any) -> Any:
 
 class MemberTest(unittest.TestCase):
     def setUp(self) -> None:
+        stalls.tolerate(self)
         self.nodes = Nodes(seeds=3)
         self.addCleanup(self.nodes.stop)
 
@@ -163,6 +166,7 @@ class MemberTest(unittest.TestCase):
 
 class ClosedTest(unittest.TestCase):
     def setUp(self) -> None:
+        stalls.tolerate(self)
         self.nodes = Nodes(seeds=3, is_closed=True)
         self.addCleanup(self.nodes.stop)
 
@@ -204,8 +208,8 @@ class ClosedTest(unittest.TestCase):
             forged = [{**genuine, "content": "other"}, {**genuine, "proof": "00" * 96}, {**genuine, "via": 5}]
             for gossip in forged:
                 with contextlib.suppress(ValueError):
-                    other._member._on_gossip(gossip, None)
-            other._member._on_gossip(genuine, None)
+                    other._call(lambda: other._member._on_gossip(gossip, None))
+            other._call(lambda: other._member._on_gossip(genuine, None))
             self.assertEqual(next(heard).content, "hello")
 
     def test_who_was_removed_comes_back_with_another_key(self) -> None:

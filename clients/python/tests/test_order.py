@@ -7,6 +7,7 @@ import gc
 import pathlib
 import sys
 import unittest
+import unittest.mock
 import weakref
 from typing import Any
 
@@ -23,6 +24,10 @@ DEADLINE = 10.0
 
 class OrderTest(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
+        # This seed answers no ping, so the member would close the session after a stall.
+        patch = unittest.mock.patch("coterie.session.LIST_TIMEOUT", 600.0)
+        patch.start()
+        self.addCleanup(patch.stop)
         self.epoch = 0
         server = await asyncio.start_server(self.admit, "127.0.0.1", 0)
         self.addCleanup(server.close)

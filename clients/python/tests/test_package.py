@@ -15,6 +15,13 @@ from test_member import DEADLINE, ROOT
 
 PACKAGE = ROOT / "clients/python"
 
+# The test may have been started with SIGINT ignored, which a child inherits.
+PRELUDE = f"""
+import runpy, signal
+signal.signal(signal.SIGINT, signal.default_int_handler)
+runpy.run_path({str(PACKAGE / "tests/long_leave.py")!r})["allow"]()
+"""
+
 
 def pip(*arguments):
     command = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *arguments]
@@ -53,10 +60,9 @@ class PackageTest(ClusterTest):
 
     def run_program(self, python, program, place):
         output = place / "output.txt"
-        # The test may have been started with SIGINT ignored, which a child inherits.
-        program = f"import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n{program}"
         with output.open("w") as file:
-            process = subprocess.Popen([python, "-I", "-u", "-c", program], cwd=place, stdout=file, stderr=file)
+            command = [python, "-I", "-u", "-c", PRELUDE + program]
+            process = subprocess.Popen(command, cwd=place, stdout=file, stderr=file)
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         wait_until(lambda: "\n" in output.read_text(), "the first line")
@@ -65,6 +71,8 @@ class PackageTest(ClusterTest):
             wait_until(lambda: f"{other.address} joined" in output.read_text(), f"a join after {first_line}")
             (member,) = other.view().with_tags({"role": "worker"})
         self.assertIn(str(member), first_line)
+        # Python can miss a signal that arrives just before a blocking call, so the program must be idle.
+        wait_until(lambda: f"{other.address} left" in output.read_text(), "the leave")
         process.send_signal(signal.SIGINT)
         process.wait(DEADLINE)
         self.assertEqual(self.end_of(member).what, "left")

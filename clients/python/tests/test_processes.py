@@ -21,9 +21,10 @@ class ProcessTest(ClusterTest):
             ("asyncio_handles_sigterm", signal.SIGTERM, 0, ""),
         ]
         workers = [self.scenario(name) for name, *_ in cases]
-        for worker, (name, number, status, last_error) in zip(workers, cases, strict=True):
+        # Python can miss a signal that arrives just before a blocking call, so none directly follows a report.
+        members = [worker.read()["id"] for worker in workers]
+        for worker, member, (name, number, status, last_error) in zip(workers, members, cases, strict=True):
             with self.subTest(name):
-                member = worker.read()["id"]
                 if number is not None:
                     worker.process.send_signal(number)
                     worker.process.wait(DEADLINE)
@@ -110,7 +111,9 @@ class ProcessTest(ClusterTest):
         self.assert_all_leave(server, members)
 
     def test_uvicorn_workers_join_and_leave_in_lifespan(self):
-        server, _, members = self.serve(2, "uvicorn", "--workers=2", "--fd={fd}", "--lifespan=on", "web_app:asgi")
+        # By default, uvicorn kills a worker that does not answer for 5 seconds, even while the worker starts.
+        options = ["--workers=2", "--fd={fd}", "--lifespan=on", f"--timeout-worker-healthcheck={DEADLINE:.0f}"]
+        server, _, members = self.serve(2, "uvicorn", *options, "web_app:asgi")
         self.assert_all_leave(server, members)
 
     def test_without_cryptography_it_is_a_basic_member(self):

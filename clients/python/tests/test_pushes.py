@@ -41,6 +41,11 @@ class PushingSeed(Server):
 
 
 class PushTest(FaultTest):
+    def setUp(self):
+        super().setUp()
+        # After a stall, the member would close the session on which the test pushes.
+        self.set("session.LIST_TIMEOUT", 600.0)
+
     async def test_client_asks_for_no_lease_and_no_short_timeouts_by_default(self):
         for options in ({}, {"leases": True}, {"fast_detection": True}):
             seed = await self.start(PushingSeed())

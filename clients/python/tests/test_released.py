@@ -11,6 +11,7 @@ from pathlib import Path
 from test_member import ROOT, Nodes
 
 RELEASED = ROOT / "released/ca2e877"
+RUNNER = Path(__file__).with_name("run_released.py")
 DEADLINE_SECONDS = 120
 
 
@@ -25,7 +26,7 @@ class ReleasedTest(unittest.TestCase):
                 seed_list.write_text("\n".join(nodes.seeds))
                 token = [Path(nodes.directory.name) / "join.token"] if is_secure else []
                 result = subprocess.run(
-                    [sys.executable, RELEASED / "python_program.py", seed_list, *token],
+                    [sys.executable, RUNNER, RELEASED / "python_program.py", seed_list, *token],
                     env={**os.environ, "PYTHONPATH": str(client)},
                     capture_output=True,
                     text=True,
