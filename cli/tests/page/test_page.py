@@ -28,7 +28,7 @@ from browser import Browser, reserve_port, wait
 PROGRAM = Path(__file__).parents[3] / "target/debug/coterie"
 
 # With the default, a short stall causes an election or a false death. A kill is detected without a timeout.
-ENVIRONMENT = {**os.environ, "COTERIE_FAILURE_TIMEOUT": "10s"}
+LONG_TIMEOUTS = ("--network", "wan")
 
 AXE = Path(importlib.util.find_spec("axe_playwright_python").submodule_search_locations[0]) / "axe.min.js"
 
@@ -63,8 +63,8 @@ import('/page/drawing.js').then(({ Drawing }) => {
 class PageTest(unittest.TestCase):
     def setUp(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        command = [PROGRAM, "up", "--dir", self.directory]
-        self.up = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+        command = [PROGRAM, "up", "--dir", self.directory, *LONG_TIMEOUTS]
+        self.up = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.addCleanup(self.up.stdout.close)
         self.addCleanup(self.up.wait)
         self.addCleanup(self.up.terminate)
@@ -73,6 +73,7 @@ class PageTest(unittest.TestCase):
         self.browser = self.enterContext(Browser())
         # A request that the page sends too early leaves an error in the console.
         wait("six members with links", self.are_all_linked)
+        self.first_term = self.term()
         self.browser.get(self.address)
         wait("six have joined", lambda: len(self.browser.all("#panel li.joined")) == 6)
 
@@ -83,6 +84,19 @@ class PageTest(unittest.TestCase):
     def are_all_linked(self):
         with contextlib.suppress(urllib.error.URLError):
             return sum(map(bool, self.ask("v1/overlay").values())) == len(self.ask("v1/members")) == 6
+
+    def term(self):
+        """Returns the term of the latest leader that a seed has logged."""
+        logs = "".join(log.read_text() for log in self.directory.glob("outputfile_seed_*.txt"))
+        return max(map(int, re.findall(r" LEADER .*term=(\d+)", logs)), default=0)
+
+    def console(self):
+        """Returns the console's entries, except the 503 that `/v1/overlay` must answer during a change of leader."""
+        entries = self.browser.get_log("browser")
+        others = [entry for entry in entries if not re.search(r"/v1/overlay - .* status of 503 ", entry["message"])]
+        if others != entries:
+            wait(f"a change of leader that explains {entries}", lambda: self.term() > self.first_term)
+        return others
 
     def records(self):
         """All nodes of `up`."""
@@ -98,8 +112,8 @@ class PageTest(unittest.TestCase):
         """One that `up` does not know; returns its first line."""
         address = f"127.0.0.1:{reserve_port(self)}"
         command = [PROGRAM, "peer", address, "--config", self.directory / "config.csv", "--log-file", "none"]
-        command.extend(arguments)
-        peer = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+        command.extend([*LONG_TIMEOUTS, *arguments])
+        peer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.addCleanup(peer.stdout.close)
         self.addCleanup(peer.wait)
         self.addCleanup(peer.kill)
@@ -156,7 +170,7 @@ class PageTest(unittest.TestCase):
             wait("the same epoch", lambda: colleague.text("#epoch") == f"epoch {before}")
             wait("as it was", lambda: len(colleague.all("#panel li.joined")) == 6)
             colleague.picture("past")
-        self.assertEqual(browser.get_log("browser"), [], "the console is empty")
+        self.assertEqual(self.console(), [], "the console is empty")
         self.assertEqual([url for url in browser.asked() if not url.startswith(self.address)], [])
 
     def test_orders_are_given_and_the_page_goes_on_when_its_seed_is_back(self):
