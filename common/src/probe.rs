@@ -32,8 +32,8 @@ pub struct ProbeOrder {
 pub enum Effort {
     /// One connection. It can prove that the target is dead or alive, but its silence may be packet loss.
     FirstOnly,
-    /// Up to [`PROBE_CONNECTIONS`] connections, started at the times in [`ProbeOrder::connect_schedule`]. Only such a
-    /// *full* probe can count silence as evidence of a death.
+    /// Up to [`PROBE_CONNECTIONS`] connections at the times in [`ProbeOrder::connect_schedule`], and one retry. Only
+    /// such a *full* probe can count silence as evidence of a death.
     Whole,
 }
 

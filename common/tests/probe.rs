@@ -124,9 +124,14 @@ async fn listener_that_closes_after_the_last_connection_is_found_refused() {
 #[tokio::test]
 async fn stall_before_the_first_connection_is_not_silence() {
     let (_reservation, address) = closed_port();
-    let stall = async { std::thread::park_timeout(TIMEOUT + Duration::from_millis(10)) };
     let prober = prober(address);
-    let order = ProbeOrder { timeout: DEADLINE, ..order(address) };
-    let ((finding, _), ()) = tokio::join!(biased; prober.probe(order), stall);
-    assert_eq!(finding, Finding::Refused);
+    let probe = async |timeout| {
+        let stall = async { std::thread::park_timeout(TIMEOUT + Duration::from_millis(10)) };
+        let ((finding, _), ()) =
+            tokio::join!(biased; prober.probe(ProbeOrder { timeout, ..order(address) }), stall);
+        finding
+    };
+    assert_eq!(probe(DEADLINE).await, Finding::Refused);
+    let without_more_time = probe(TIMEOUT).await;
+    assert!(matches!(without_more_time, Finding::CannotProbe | Finding::Refused), "{without_more_time}");
 }

@@ -76,7 +76,9 @@ impl Prober {
         let silence = async {
             // If the timer fired late, this node may not have processed the events that arrived meanwhile.
             let in_time = sleep_on_time(order.connect_timeout).await;
-            if in_time && !is_delayed.load(Ordering::Relaxed) && !opened.ever.load(Ordering::Relaxed) {
+            let has_opened = opened.ever.load(Ordering::Relaxed);
+            let in_time = in_time && (has_opened || !is_delayed.load(Ordering::Relaxed));
+            if in_time && !has_opened {
                 return Finding::Silent;
             }
             let rest = order.timeout.saturating_sub(order.connect_timeout);
@@ -114,7 +116,7 @@ impl Prober {
     /// timeout.
     ///
     /// `opened` tracks the connections that open. `shortages` counts those that fail for lack of local resources.
-    /// `is_delayed` is set if a stall of this process delays a connection.
+    /// `is_delayed` is set if a stall of this process delays a connection by half the connect timeout.
     async fn attempts(
         &self,
         order: ProbeOrder,
@@ -128,7 +130,7 @@ impl Prober {
         let mut begun = 0;
         let mut may_retry = order.effort == Effort::Whole;
         while let Some(due) = opens_at.next() {
-            if clock.now() >= Instant::START + due + STALL_THRESHOLD {
+            if clock.now() >= Instant::START + due + order.connect_timeout / 2 {
                 is_delayed.store(true, Ordering::Relaxed);
             }
             if opened.now.load(Ordering::Relaxed) < order.open_at_once() {
