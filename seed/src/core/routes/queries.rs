@@ -87,7 +87,7 @@ impl Seed {
             let detail = format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} messages per second");
             return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
         }
-        let result = match self.sessions.any_peer(&mut self.cx, &self.registry) {
+        let result = match self.sessions.next_broadcaster(&self.registry) {
             // The reply names the peer that got the message. It does not confirm delivery.
             Some((peer, address)) => {
                 self.sessions.send(&mut self.cx, peer, SessionMessage::Broadcast { content, via });

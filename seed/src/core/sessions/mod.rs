@@ -28,7 +28,6 @@ use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
 use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
 use coterie_common::{Address, Instant, Leaders, LocalHealth, MemberId, Message, Wire};
-use rand::RngExt;
 
 use member_index::MemberIndex;
 use rate::RateLimiter;
@@ -84,6 +83,8 @@ pub(crate) struct Sessions {
     voters_sent_at: u64,
     /// The leaders of the elections, as last pushed.
     leaders: Arc<Leaders>,
+    /// The session that was last given an observer's broadcast.
+    last_broadcaster: SessionId,
 }
 
 impl Sessions {
@@ -99,6 +100,7 @@ impl Sessions {
             non_member_views: RateLimiter::default(),
             voters_sent_at: 0,
             leaders: Arc::new(registry.leaders()),
+            last_broadcaster: SessionId(0),
         }
     }
 
@@ -155,17 +157,16 @@ impl Sessions {
         present.filter_map(|session| session.member).filter(|m| registry.member(*m).is_some()).collect()
     }
 
-    /// Picks a native peer and its session at random, so that observers' broadcasts do not burden one peer. It takes
-    /// the first match after a random session ID, which avoids a full scan.
-    pub(crate) fn any_peer(&self, cx: &mut Context, registry: &Registry) -> Option<(SessionId, Address)> {
-        let first = self.all.keys().next()?;
-        let last = self.all.keys().next_back()?;
-        let from = SessionId(cx.rng.random_range(first.0..=last.0));
+    /// Picks each native peer and its session in turn, so that observers' broadcasts do not burden one peer.
+    pub(crate) fn next_broadcaster(&mut self, registry: &Registry) -> Option<(SessionId, Address)> {
+        let from = SessionId(self.last_broadcaster.0.wrapping_add(1));
         let alive = |(id, session): (&SessionId, &Session)| {
             let member = session.member.filter(|member| registry.member(*member).is_some())?;
             (session.wire == Wire::Native).then_some((*id, member.address))
         };
-        self.all.range(from..).chain(self.all.range(..from)).find_map(alive)
+        let (id, address) = self.all.range(from..).chain(self.all.range(..from)).find_map(alive)?;
+        self.last_broadcaster = id;
+        Some((id, address))
     }
 
     /// Binds a session to `member`, releasing any earlier binding.
