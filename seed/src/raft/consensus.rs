@@ -147,17 +147,16 @@ impl Consensus {
     /// Changes the voters by joint consensus. New seeds first catch up as learners. A repeated call resumes where the
     /// last attempt stopped, even in a joint configuration.
     pub async fn change_voters(&self, voters: BTreeSet<SeedId>) -> Result<(), String> {
-        let text = |error: RaftError<Types, ClientWriteError<Types>>| error.to_string();
         let membership = self.metrics().membership_config.membership().clone();
         let voters: BTreeSet<u64> = voters.iter().map(|id| id.0).collect();
         let current_voters: BTreeSet<u64> = membership.voter_ids().collect();
         for new in voters.difference(&current_voters) {
             if membership.get_node(new).is_none() {
-                self.raft.add_learner(*new, (), false).await.map_err(text)?;
+                self.raft.add_learner(*new, (), false).await.map_err(describe_change_error)?;
             }
             self.wait_for_catch_up(*new).await?;
         }
-        self.raft.change_membership(voters, false).await.map(drop).map_err(text)
+        self.raft.change_membership(voters, false).await.map(drop).map_err(describe_change_error)
     }
 
     /// Returns the learners that `is_seed` rejects, if this seed leads and no change of voters is in progress. A seed
@@ -178,7 +177,7 @@ impl Consensus {
     /// Removes `learners` from Raft's membership, which stops replication to them.
     pub async fn remove_learners(&self, learners: BTreeSet<SeedId>) -> Result<(), String> {
         let change = ChangeMembers::RemoveNodes(learners.iter().map(|learner| learner.0).collect());
-        self.raft.change_membership(change, false).await.map(drop).map_err(|error| error.to_string())
+        self.raft.change_membership(change, false).await.map(drop).map_err(describe_change_error)
     }
 
     /// Waits until a learner lags by at most `LAG_MAX` entries. While the log is short, openraft would promote a
@@ -351,6 +350,18 @@ async fn notify_failed(to_notice: fn(Entry) -> Notice, entries: Vec<Entry>, noti
 
 fn is_retryable(error: &ClientWriteError<Types>) -> bool {
     matches!(error, ClientWriteError::ForwardToLeader(to) if to.reason == ForwardReason::LeaseExpired)
+}
+
+/// Describes why Raft rejected a change of its membership.
+fn describe_change_error(error: RaftError<Types, ClientWriteError<Types>>) -> String {
+    match error {
+        RaftError::APIError(error) if is_retryable(&error) => {
+            "a majority of the voters has not answered the latest heartbeats in time".to_owned()
+        }
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => "the leader is changing".to_owned(),
+        RaftError::APIError(error) => error.to_string(),
+        RaftError::Fatal(error) => error.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -40,7 +40,9 @@ impl Seed {
         let is_unable = self.voter.cannot_probe(self.cx.now);
         self.cx.set_warning(
             CANNOT_PROBE,
-            is_unable.then(|| "it is out of file descriptors or ports, or has no route".to_owned()),
+            is_unable.then(|| {
+                "it is out of file descriptors or ports, has no route, or keeps stalling".to_owned()
+            }),
         );
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);

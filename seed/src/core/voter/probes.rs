@@ -7,8 +7,8 @@
 //! Probes of suspects share a budget. A quarter of it is reserved for ballots, which take priority over hints. Probes
 //! of joiners have a separate limit and queue.
 //!
-//! A probe fails if this seed lacks a file descriptor, a port or a route. A single failure only causes a ballot to be
-//! retried. A seed whose probes keep failing cannot vote, so it reports that it is not ready.
+//! A probe fails if this seed stalls, or lacks a file descriptor, a port or a route. A single failure only causes a
+//! ballot to be retried. A seed whose probes keep failing cannot vote, so it reports that it is not ready.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -87,3 +87,13 @@ async fn stale_learner_is_removed() {
     log.remove_learners(stale).await.unwrap();
     has_learners(&[8]).await;
 }
+
+#[test]
+fn rejected_voter_change_names_its_cause() {
+    let describe = |reason| {
+        let to = openraft::errors::ForwardToLeader::empty().with_reason(reason);
+        describe_change_error(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
+    };
+    assert!(describe(ForwardReason::LeaseExpired).contains("has not answered the latest heartbeats"));
+    assert_eq!(describe(ForwardReason::NotLeader), "the leader is changing");
+}
