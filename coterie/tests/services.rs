@@ -120,18 +120,7 @@ async fn member_keeps_its_catalog_without_a_quorum() {
     let mut cluster = TestCluster::start(1).await.unwrap();
     let member = join(&cluster).await;
     member.advertise("web", 81).await.unwrap();
-    let seed = cluster.seeds.remove(0);
-    let address = seed.address().socket();
-    seed.stop().await;
-    // Otherwise another test's seed could take the port and admit the member.
-    let _port = with_deadline("the seed's port", async {
-        loop {
-            if let Ok(port) = coterie_common::net::tcp::bind_with_retry(address).await {
-                return port;
-            }
-        }
-    })
-    .await;
+    cluster.seeds.remove(0).stop().await;
     assert!(matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_))));
     assert_eq!(ports(&member.catalog()), [81]);
 }

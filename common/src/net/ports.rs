@@ -4,8 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Range, RangeInclusive};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rand::RngExt;
+use rand::seq::SliceRandom;
 
 use super::tcp;
 use crate::clock::entropy;
@@ -15,10 +17,23 @@ use crate::{Address, SeededRng};
 /// before the node listens.
 pub const LISTENING: Range<u16> = 10_000..32_000;
 
+/// Returns the next port of a random order that the whole process shares. A port recurs only after all others.
+fn next_candidate() -> u16 {
+    static ORDER: LazyLock<Vec<u16>> = LazyLock::new(|| {
+        let mut ports: Vec<u16> = LISTENING.collect();
+        ports.shuffle(&mut SeededRng::new(entropy()));
+        ports
+    });
+    static TAKEN: AtomicUsize = AtomicUsize::new(0);
+    ORDER[TAKEN.fetch_add(1, Ordering::Relaxed) % ORDER.len()]
+}
+
 /// Returns `count` addresses on `ip` whose ports are free now. It binds all of them at once, so they are distinct.
+///
+/// Later calls return other ports until the range is used up. One test therefore cannot get the port of a node that
+/// another test of the same process has stopped.
 pub fn free(ip: IpAddr, count: usize) -> io::Result<Vec<Address>> {
-    let mut rng = SeededRng::new(entropy());
-    let tries = (0..count * 4 + 100).map(|_| Address::new(ip, rng.random_range(LISTENING)));
+    let tries = (0..count * 4 + 100).map(|_| Address::new(ip, next_candidate()));
     let held =
         tries.filter_map(|address| tcp::bind(address.socket()).ok().map(|listener| (address, listener)));
     let held: Vec<_> = held.take(count).collect();
@@ -98,6 +113,13 @@ pub fn bind_advice(address: SocketAddr, error: &io::Error) -> String {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    /// Among 1,000 independent random ports, about 23 would repeat.
+    #[test]
+    fn free_ports_do_not_repeat() {
+        let ports = (0..1_000).map(|_| free([127, 0, 0, 1].into(), 1).unwrap()[0].port());
+        assert_eq!(ports.collect::<std::collections::BTreeSet<_>>().len(), 1_000);
+    }
 
     #[tokio::test]
     async fn node_can_listen_on_a_reserved_port() {
