@@ -4,7 +4,6 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -307,11 +306,10 @@ fn renewals_keep_the_command_alive_until_the_seeds_fail() {
 
 #[test]
 fn removed_wrapper_kills_the_group_and_campaigns_again() {
-    let options = ["--network", "lan"];
-    let cluster = form(&options);
-    let first = Wrapper::serve(&cluster, &options, "");
+    let cluster = form(&[]);
+    let first = Wrapper::serve(&cluster, &[], "");
     let run = first.wait_for_run(0);
-    let mut second = Wrapper::serve(&cluster, &options, "");
+    let mut second = Wrapper::serve(&cluster, &[], "");
     first.signal(Signal::STOP);
     second.wait_for_run(0);
     assert!(!run.is_dead(), "without leases, the commands overlap");
@@ -375,8 +373,9 @@ fn lead_reports_why_it_cannot_run() {
 
     let cluster = form(&[]);
     let script = cluster.path().join("script");
-    std::fs::write(&script, "#!/no/such/interpreter\n").unwrap();
-    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+    // Another thread's child could inherit a file that this process is writing, which would prevent its execution.
+    let write = r#"printf '#!/no/such/interpreter\n' >"$0"; chmod 755 "$0""#;
+    assert!(Command::new("sh").args(["-ec", write]).arg(&script).status().unwrap().success());
     fails(&cluster, &[], script.to_str().unwrap(), 127, "cannot run");
 }
 

@@ -93,7 +93,9 @@ async fn forced_recovery_ends_campaigns_and_tokens_rise() {
     let former = first.view().cluster().unwrap().to_string();
     // The surviving seed must have both members, so the test keeps the Raft leader.
     let survivor = cluster.leader();
-    cluster.seeds().into_iter().for_each(|seed| cluster.kill(seed));
+    cluster.seeds().into_iter().filter(|seed| *seed != survivor).for_each(|seed| cluster.kill(seed));
+    // The followers can commit an entry before the leader has written it, so a kill could lose a member.
+    assert_eq!(cluster.stop(survivor), Some(0));
     cluster.cluster.layout.seed_args = vec!["--force-new-cluster".to_owned(), former];
     cluster.start(survivor);
     assert_eq!(with_deadline(leadership.lost()).await, LossReason::ClusterChanged);

@@ -291,7 +291,8 @@ fn peer_reports_each_seed_connection_error() {
     let ip = unique_ip();
     let listeners = [(); 2].map(|()| TcpListener::bind((ip, 0)).unwrap());
     let [web, silent] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
-    let closed = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap();
+    let [closed, own] =
+        [(); 2].map(|()| TcpListener::bind((ip, 0)).unwrap()).map(|held| held.local_addr().unwrap());
     let [web_listener, _silent_listener] = listeners;
     std::thread::spawn(move || {
         for stream in web_listener.incoming() {
@@ -302,9 +303,8 @@ fn peer_reports_each_seed_connection_error() {
     let directory = tempfile::tempdir().unwrap();
     let list = [web, silent, closed].map(|seed| format!("{},{}\n", seed.ip(), seed.port())).concat();
     std::fs::write(directory.path().join("config.csv"), list).unwrap();
-    let own = TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap().port();
     let mut peer = command()
-        .args(["peer", &ip.to_string(), &own.to_string()])
+        .args(["peer", &ip.to_string(), &own.port().to_string()])
         .current_dir(directory.path())
         .stdin(Stdio::null())
         .stdout(Stdio::null())

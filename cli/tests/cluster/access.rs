@@ -19,7 +19,7 @@ fn loopback_and_join_token_do_not_allow_changes() {
     std::fs::copy(cluster.path().join("config.csv"), client_dir.path().join("config.csv")).unwrap();
     let run = |args: &[&str]| coterie(client_dir.path(), args);
     let [first, last, peer] = [0, 2, 3].map(|node| cluster.address(node).to_string());
-    assert!(run(&["seed", "--check", &first]).0);
+    wait_until("the check without a credential", || run(&["seed", "--check", &first]).0);
     for read in [&["members"][..], &["status"], &["send", "hello"], &["watch", "--for", "1s"]] {
         let (succeeded, printed) = run(read);
         assert!(

@@ -9,8 +9,11 @@ use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_until}
 
 #[test]
 fn members_survive_kill_9_of_all_seeds_at_once() {
-    let mut cluster = TestCluster::form(3, 4, &["--messages", "0"]);
+    let mut cluster = TestCluster::form(3, 5, &["--messages", "0"]);
     let seeds = cluster.seeds();
+    // A seed stores its commit position only with the next entry, so the last entry must not be a registration.
+    assert_eq!(cluster.stop(7), Some(0));
+    cluster.wait_for_all("LEFT", &seeds);
     for &seed in &seeds {
         cluster.kill(seed);
     }

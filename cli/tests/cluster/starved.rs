@@ -8,40 +8,33 @@ use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster};
 
-/// Returns the leader of the highest term. A seed that was paused may log an earlier term last.
-fn latest_leader(cluster: &mut TestCluster) -> usize {
+/// Returns the highest term and its leader. A seed that was paused may log an earlier term last.
+fn latest_election(cluster: &mut TestCluster) -> (Option<u64>, usize) {
     cluster.poll_logs();
     let elections = cluster.seen.iter().filter(|(_, event)| event.event == "LEADER");
     let (_, latest) = elections.max_by_key(|(_, event)| event.number("term")).unwrap();
-    cluster.cluster.find(latest.get("leader")).unwrap()
+    (latest.number("term"), cluster.cluster.find(latest.get("leader")).unwrap())
 }
 
-/// Imitates a CPU quota: the seed runs briefly between stalls that are each too short to trigger an election. If the
-/// seed announces a transfer, stops and returns a mark from just before the announcement.
-fn starve(cluster: &mut TestCluster, seed: usize) -> Option<usize> {
+/// Imitates a CPU quota: the seed runs briefly between stalls that are each too short to trigger an election. Returns
+/// whether the seed has announced a transfer.
+fn starve(cluster: &mut TestCluster, seed: usize) -> bool {
     const STALL_TIME: Duration = Duration::from_millis(100);
     const RUN_TIME: Duration = Duration::from_millis(5);
     let stderr = stderr_path(&cluster.cluster.nodes[seed].record);
     let transfers = || std::fs::read_to_string(&stderr).unwrap().matches("is starved of CPU").count();
-    let mut mark = cluster.mark();
     let earlier = transfers();
     // Give the leader work.
     let peer = cluster.peers()[0];
     cluster.kill(peer);
     cluster.start(peer);
-    for _ in 0..20 {
+    (0..20).any(|_| {
         cluster.pause(seed);
         std::thread::park_timeout(STALL_TIME);
         cluster.resume(seed);
         std::thread::park_timeout(RUN_TIME);
-        let before_reading = cluster.mark();
-        if transfers() > earlier {
-            return Some(mark);
-        }
-        // Ignore the elections so far, because no transfer caused them.
-        mark = before_reading;
-    }
-    None
+        transfers() > earlier
+    })
 }
 
 #[test]
@@ -55,11 +48,13 @@ fn starved_leader_transfers_leadership() {
             "no leader transferred leadership: {}",
             cluster.stderr()
         );
-        let starved = latest_leader(&mut cluster);
-        if let Some(mark) = starve(&mut cluster, starved) {
-            // The leader no longer stalls, so only a transfer can start an election.
-            cluster.wait_for("an election", mark, &cluster.seeds(), |_, event| event.event == "LEADER");
-            if latest_leader(&mut cluster) != starved {
+        let (term, starved) = latest_election(&mut cluster);
+        if starve(&mut cluster, starved) {
+            // The seed led when it announced the transfer and no longer stalls, so only the transfer can replace it.
+            cluster.wait_for("an election", 0, &cluster.seeds(), |_, event| {
+                event.event == "LEADER" && event.number("term") > term
+            });
+            if latest_election(&mut cluster).1 != starved {
                 return;
             }
         }

@@ -64,7 +64,10 @@ fn event_stream_delivers_death_and_resumes() {
         BufReader::new(stream).lines().map_while(Result::ok)
     };
     let mut readers = [0, one].map(|node| listen(node, &cluster, ""));
-    let before = readers[1].find_map(|line| Some(line.strip_prefix("id: ")?.to_owned())).unwrap();
+    // A stream that starts after the death would begin with a view and have no event for it.
+    let [_, before] = readers
+        .each_mut()
+        .map(|lines| lines.find_map(|line| Some(line.strip_prefix("id: ")?.to_owned())).unwrap());
     let died = format!("\"address\":\"{}\"", cluster.address(three));
     let mut epochs = Vec::new();
     cluster.kill(three);
@@ -253,6 +256,7 @@ fn http_view_follows_new_cluster() {
     let mut cluster = cluster(1, 3);
     let peers = cluster.peers();
     let at = http_address(&cluster, peers[0]);
+    wait_until("all members", || member_count(at) == 3);
     peers[1..].iter().for_each(|peer| cluster.kill(*peer));
     wait_until("both deaths", || member_count(at) == 1);
     let before = json(at, "/v1/view")["epoch"].as_u64().unwrap();

@@ -186,6 +186,8 @@ fn gossip_crosses_wire_formats_once() {
     let receivers = &peers[..3];
     wait_for_gossip(&mut cluster, mark, "after twice", receivers);
     for peer in receivers {
+        // JSON peers drop repeated content, so the last message can overtake the second.
+        wait_until("both messages", || gossip_lines(&cluster, *peer, "twice").len() >= 2);
         let lines = gossip_lines(&cluster, *peer, "twice");
         assert_eq!(lines.len(), 2, "expected two messages with equal content at {peer}: {lines:?}");
         assert!(lines.iter().all(|e| e.get("origin") == cluster.address(peers[3]).to_string()), "{lines:?}");

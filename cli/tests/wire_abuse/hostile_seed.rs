@@ -17,7 +17,7 @@ use coterie_common::{
 
 use super::baseline::Baseline;
 use super::shared::{parse_counter, wait_for_links};
-use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run};
+use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run, wait_until};
 
 /// The number of repetitions of each message.
 const TIMES: u64 = 30;
@@ -159,12 +159,13 @@ fn hostile_seed_cannot_remove_members() {
         event.event == "DEAD_VOTE" && event.get("reason") == "alive"
     });
     let list = cluster.path().join("config.csv");
-    let of_others = honest.map(|seed| {
-        let address = cluster.address(seed).to_string();
-        let honest_hello = run(&["status", "--seed", &address, "--config", list.to_str().unwrap()]);
-        parse_counter(&String::from_utf8(honest_hello.stdout).unwrap(), "votes_of_others")
-    });
-    assert!(of_others.iter().all(|count| *count >= TIMES * 4), "{of_others:?}");
+    for address in honest.map(|seed| cluster.address(seed).to_string()) {
+        wait_until("the forged votes to be counted", || {
+            let status = run(&["status", "--seed", &address, "--config", list.to_str().unwrap()]);
+            parse_counter(&String::from_utf8(status.stdout).unwrap(), "votes_of_others") >= TIMES * 4
+        });
+    }
+    cluster.poll_logs();
     let revoked = cluster.seen[mark..].iter().filter(|(_, event)| event.event == "REVOKE").count();
     assert!(
         revoked <= honest.len() * members.len(),

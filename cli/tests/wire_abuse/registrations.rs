@@ -35,12 +35,12 @@ fn invalid_registrations_are_rejected_with_reason() {
     let mark = cluster.mark();
     // A listener that accepts connections and never answers.
     let mute = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
-    // A closed port.
+    let living = StubMember::start(&cluster);
+    // A closed port. It is chosen last, so that no listener of this test gets it.
     let unknown = {
         let gone = TcpListener::bind((cluster.ip, 0)).expect("a port is free");
         gone.local_addr().expect("the listener is bound")
     };
-    let living = StubMember::start(&cluster);
     assert_eq!(round_trip(cluster.socket(0), &living.request())["status"], "ok");
     let a_seed = cluster.socket(1);
     let a_peer = cluster.socket(cluster.peers()[0]);
