@@ -11,9 +11,11 @@ import subprocess
 import sys
 import time
 import unittest
+import urllib.error
 import urllib.request
 from unittest import mock
 
+import stalls
 from test_member import DEADLINE, ROOT, Nodes, first
 
 import coterie.aio
@@ -200,6 +202,7 @@ class ClusterTest(unittest.TestCase):
     """The tests of one class share three seeds, a Rust peer with the HTTP API, and a Python member that watches."""
 
     seed_options = ()
+    peer_options = ()
     is_secure = False
 
     @classmethod
@@ -208,12 +211,19 @@ class ClusterTest(unittest.TestCase):
         cls.addClassCleanup(cls.nodes.stop)
         cls.token = cls.nodes.token if cls.is_secure else None
         cls.http = f"127.0.0.1:{cls.nodes._reserve_port()}"
-        cls.nodes.peer("--http", cls.http, "--tag", "name=rust", "--campaign", "held")
+        cls.nodes.peer("--http", cls.http, "--tag", "name=rust", "--campaign", "held", *cls.peer_options)
         cls.watcher = coterie.join(seeds=cls.nodes.seeds, token=cls.token, timeout=DEADLINE)
         cls.addClassCleanup(cls.watcher.leave)
         wait_until(lambda: len(cls.watcher.view()) == 2, "the Rust peer to join")
+        wait_until(cls.has_view, "the Rust peer's view")
+
+    @classmethod
+    def has_view(cls):
+        with contextlib.suppress(urllib.error.URLError):
+            return cls.get("/v1/members")
 
     def setUp(self):
+        stalls.tolerate(self)
         self.changes = self.watcher.changes(updates=True)
         self.seen = []
 
@@ -234,17 +244,22 @@ class ClusterTest(unittest.TestCase):
     def end_of(self, member):
         """Returns the change that removed a member, which may be given as text."""
 
-        def ends():
-            for change in itertools.chain(list(self.seen), self.changes):
+        def unseen():
+            for change in self.changes:
                 self.seen.append(change)
+                yield change
+
+        def ends():
+            for change in itertools.chain(list(self.seen), unseen()):
                 if str(change.member) == str(member) and change.what in ("left", "died"):
                     yield change
 
         return first(ends())
 
-    def get(self, path):
+    @classmethod
+    def get(cls, path):
         """Returns the Rust peer's answer."""
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            f"http://{self.http}{path}", timeout=DEADLINE
+            f"http://{cls.http}{path}", timeout=DEADLINE
         ) as response:
             return json.load(response)

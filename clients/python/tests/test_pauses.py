@@ -1,22 +1,45 @@
 """What happens while a C function holds the GIL, so that the member's thread cannot run."""
 
+import time
+
 from support import ClusterTest, wait_until
 
 
 class PauseTest(ClusterTest):
+    # Each missed ping takes a second unless the member has asked for short timeouts, whose sum is limited.
+    peer_options = ("--ping-misses", "30")
+
     def test_only_member_with_fast_detection_is_removed_for_short_pause(self):
-        workers = fast, patient = self.scenario("pauses_with_fast_detection"), self.scenario("pauses")
-        fast_id, patient_id = (worker.read()["id"] for worker in workers)
-        for worker in workers:
+        # This worker joins first. Otherwise its only link could be to the other one, which cannot suspect it.
+        fast = self.scenario("pauses_with_fast_detection")
+        fast_id = fast.read()["id"]
+        default = self.scenario("pauses")
+        default_id = default.read()["id"]
+        for worker in (default, fast):
             worker.proceed()
             worker.read()
         self.assertEqual(self.end_of(fast_id).certainty, "silent")
-        for worker in workers:
+        for worker in (default, fast):
             worker.proceed()
-        self.assertEqual(patient.read()["id"], patient_id)
+        self.assertEqual(default.read()["id"], default_id)
         rejoined = fast.read()["id"]
+        address, _, incarnation = fast_id.partition("#")
         self.assertNotEqual(rejoined, fast_id)
-        self.assertEqual(rejoined.partition("#")[0], fast_id.partition("#")[0])
+        self.assertEqual(rejoined.partition("#")[0], address)
+        wait_until(lambda: self.get("/v1/deaths"), "the Rust peer to know of the death")
+        self.assertEqual(self.get(f"/v1/deaths/{incarnation}")["cause"], "pings_missed")
+
+
+class DefaultPauseTest(ClusterTest):
+    def test_member_survives_three_seconds_by_default(self):
+        # A busy machine can only lengthen the measured time.
+        started_at = time.monotonic()
+        worker = self.scenario("pauses")
+        member = worker.read()["id"]
+        worker.proceed()
+        worker.read()
+        self.assertEqual(self.end_of(member).certainty, "silent")
+        self.assertGreater(time.monotonic() - started_at, 3)
 
 
 class LeasedPauseTest(ClusterTest):
