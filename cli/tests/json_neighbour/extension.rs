@@ -11,17 +11,17 @@ use crate::common::{ClusterLogs, TestCluster};
 
 const PAGE: &str = include_str!("../../../docs/reference/wire-extension.md");
 
-/// Listens beside the cluster, and answers every ping with the run ID `life`. Returns the port.
-fn listen(cluster: &TestCluster, life: impl FnOnce(u16) -> u64) -> u16 {
+/// Listens beside the cluster, and answers every ping with the run ID for its port. Returns the port.
+fn listen(cluster: &TestCluster, run_id: impl FnOnce(u16) -> u64) -> u16 {
     let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
     let own = listener.local_addr().unwrap();
-    let life = life(own.port());
+    let run_id = run_id(own.port());
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             std::thread::spawn(move || {
                 while let Ok(message) = read_message(&stream) {
                     let pong = json!({"type": "PONG", "from_ip": own.ip().to_string(), "from_port": own.port(),
-                        "nonce": message["nonce"], "life": life});
+                        "nonce": message["nonce"], "life": run_id});
                     if message["type"] == "PING" && write_frame(&stream, &pong).is_err() {
                         return;
                     }
@@ -108,12 +108,13 @@ fn member_holds_a_lease_changes_its_state_and_leaves() {
     cluster.start_all();
     let key = coterie_common::SecretKey::from_bytes([7; 32]);
     let ip = cluster.ip;
-    let life = |port| key.public().run_id(coterie_common::Address::new(ip, port)).0;
-    let port = listen(&cluster, life);
+    let run_id = |port| key.public().run_id(coterie_common::Address::new(ip, port)).0;
+    let port = listen(&cluster, run_id);
     let stream = connect(cluster.socket(0));
     announce(&stream);
     let send = |message: Value| write_frame(&stream, &message).unwrap();
-    let request = json!({"type": "COTERIE_REGISTER", "ip": ip.to_string(), "port": port, "life": life(port)});
+    let request =
+        json!({"type": "COTERIE_REGISTER", "ip": ip.to_string(), "port": port, "life": run_id(port)});
     send(request.clone());
     let incarnation = expect_admission(&stream, &request)["incarnation"].as_u64().unwrap();
 
