@@ -129,6 +129,8 @@ fn leader_of(leaders: &Leaders, name: &str) -> Option<Leader> {
 /// This member's leadership of an election, returned by [`Election::campaign`].
 ///
 /// Dropping it resigns without waiting for the seeds. A lost leadership never returns; campaign again for a new one.
+/// With leases, no successor starts before a deadline from [`LocalMember::active_until`] unless you drop it, resign or
+/// leave. That holds even if the leadership is lost earlier.
 /// The handle keeps the member running, as a clone of the [`LocalMember`] does.
 #[derive(Debug)]
 #[must_use = "dropping a `Leadership` resigns"]

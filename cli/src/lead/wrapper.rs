@@ -90,6 +90,7 @@ enum Ending {
 struct Term<'a> {
     campaign: &'a CampaignHandle,
     member: MemberId,
+    needs_lease: bool,
     group: Group,
     supervisor: Supervisor,
     /// Whether a signal has asked the wrapper to exit.
@@ -128,7 +129,7 @@ impl Wrapper {
     ) -> Result<Option<u8>, Failure> {
         let election = self.args.election.clone();
         let elected = wait_for_outcome(campaign, &mut supervisor);
-        let (member, token) = match self.signals.unless_stopped(elected).await.transpose()? {
+        let (member, token, needs_lease) = match self.signals.unless_stopped(elected).await.transpose()? {
             None => return Ok(Some(0)),
             Some(CampaignState::Leading { member, token, needs_lease }) => {
                 if !needs_lease && !std::mem::replace(&mut self.has_warned_of_overlap, true) {
@@ -137,7 +138,7 @@ impl Wrapper {
                          start the seeds with --lease, or fence with the token",
                     );
                 }
-                (member, token)
+                (member, token, needs_lease)
             }
             Some(CampaignState::Rejected(rejection)) => {
                 return Err(Failure::running(format!(
@@ -153,13 +154,14 @@ impl Wrapper {
         inform(&format!("leading {election} with token {token}"));
         let group = self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, Reaping::All));
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
-        let mut term = Term { campaign, member, group, supervisor, is_stopping: false };
+        let mut term = Term { campaign, member, needs_lease, group, supervisor, is_stopping: false };
         let ending = self.run_command(&mut term).await;
         let status = term.group.kill().await;
         term.supervisor.release();
+        // After a loss, too, the successor waits for this or for the end of the lease.
+        campaign.resign();
         match ending {
             Ending::Finished => {
-                campaign.resign();
                 let _ = timeout(RESIGN_TIME_MAX, campaign.finished()).await;
                 Ok(Some(status))
             }
@@ -193,7 +195,8 @@ impl Wrapper {
         }
         let lease = self.peer.active_until();
         let mut lease_end = Duration::MAX;
-        let mut deadline = Duration::MAX;
+        // A command that needs a lease never runs without a deadline.
+        let mut deadline = if term.needs_lease { Duration::ZERO } else { Duration::MAX };
         let mut is_paused = true;
         let mut grace = std::pin::pin!(sleep(Duration::MAX));
         loop {
@@ -205,7 +208,6 @@ impl Wrapper {
                 lease_end = until;
                 deadline = kill_time(time_including_suspend(), until);
             }
-            // The state is read after the lease, so a campaign that needs a lease never runs without a deadline.
             if let CampaignState::Lost(reason) = term.campaign.state() {
                 return Ending::Lost(reason);
             }

@@ -149,6 +149,8 @@ class Leadership:
         """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
         if self.is_leader():
             self._member._run(self._leadership.resign(timeout))
+        else:
+            self.__exit__()
 
     def __enter__(self) -> Leadership:
         return self

@@ -3,7 +3,8 @@
 The rules are those of the Rust peer, and docs/internals/design/elections.md gives their reasons. The member sends the
 complete set of its campaigns under a rising sequence number. A campaign leads once the seeds name its member ID and its
 number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
-that waits starts again under a new number.
+that waits starts again under a new number. After a loss, the member sends no update until the latest lease deadline
+that the application may have read, or until the application resigns.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from dataclasses import dataclass
 
 from . import signing, wire
 from .errors import RejectedError
-from .lease import Lease
+from .lease import Lease, now
 from .view import MemberId
 from .waiting import Resend
 
@@ -60,6 +61,10 @@ class Elections:
         """The highest sequence number that needs no more sending."""
         self.epoch = 0
         """The epoch of the leaders, which is independent of the view's."""
+        self.latest_lease_end = 0.0
+        """The latest end of a lease that the member has published. The current lease may end sooner."""
+        self._lost: dict[Campaign, float] = {}
+        """The lost leaderships that the application has not resigned, each with the time until which it may act."""
         self._sequence = 0
         self._leaders: dict[str, tuple[Leader, int]] = {}
 
@@ -74,6 +79,8 @@ class Elections:
         return self.campaigns[-1]
 
     def resign(self, campaign: Campaign) -> None:
+        if self._lost.pop(campaign, None) and self.confirmed < self._sequence:
+            self.resend.start()
         if campaign in self.campaigns:
             self._end(campaign, "resigned")
             if campaign.number is not None:
@@ -128,6 +135,14 @@ class Elections:
             campaign.number = None
             if campaign.leader is not None:
                 self._end(campaign, reason)
+                self._lost[campaign] = self.latest_lease_end
+
+    def postpone_update(self) -> None:
+        """Delays the update while a lost leadership may still act, because the update lets its successor start."""
+        time_now = now()
+        self._lost = {campaign: until for campaign, until in self._lost.items() if time_now < until}
+        if self._lost and self.confirmed < self._sequence:
+            self.resend.start(max(self._lost.values()) - time_now)
 
     def on_all_ended(self, reason: str) -> None:
         """Interrupts the campaigns after the seeds have ended them, and accepts the next leaders at any epoch."""

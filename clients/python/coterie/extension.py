@@ -261,6 +261,7 @@ class Extension:
         if self.lease.until and not self.lease.remaining():
             self.elections.interrupt("lease_lapsed")
         self.lease.update()
+        self.elections.latest_lease_end = max(self.elections.latest_lease_end, self.lease.until)
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
@@ -286,6 +287,7 @@ class Extension:
             error = UnsupportedError(f"an election with leases needs cluster version {VERSION}; {_UPGRADE}")
             self.elections.reject(list(self.elections.campaigns), error)
         self.elections.poll(own, self.needs_lease, self.lease.until > 0)
+        self.elections.postpone_update()
 
     def _poll_requests(self, own: MemberId) -> float:
         """Sends the requests that are due, and returns when the next one is. Without a session they wait for one."""

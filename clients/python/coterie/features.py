@@ -213,6 +213,7 @@ class Election:
                 extension.poll()
                 raise
             # The leadership began and ended before this call saw it, so the caller never had it.
+            extension.elections.resign(campaign)
 
     async def _wait_for_result(self, campaign: Campaign, timeout: float | None) -> None:
         self._member._extension.poll()
@@ -262,12 +263,14 @@ class Leadership:
 
     async def resign(self, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
-        if self.is_leader():
-            elections = self._member._extension.elections
-            elections.resign(self._campaign)
+        was_leader, elections = self.is_leader(), self._member._extension.elections
+        elections.resign(self._campaign)
+        if was_leader:
             await self._member._commit(
                 "the resignation", lambda: elections.confirmed >= self._campaign.omitted_from, timeout
             )
+        else:
+            self._member._extension.poll()
 
     async def __aenter__(self) -> Leadership:
         return self

@@ -175,6 +175,23 @@ class ArgumentTest(ClusterTest):
 
 
 class SeedFaultTest(FaultTest):
+    async def test_successor_of_an_early_loss_waits_for_the_resignation(self):
+        nodes = self.nodes(1, seed_options=("--lease", "60s"))
+        member, other = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds, leases=True)
+        leadership = await member.election("jobs").campaign(DEADLINE)
+        successor = asyncio.ensure_future(other.election("jobs").campaign(DEADLINE))
+        self.addCleanup(successor.cancel)
+        # A change of the seeds can end a lease in the same way.
+        member._extension.lease.clear()
+        member._extension.poll()
+        self.assertEqual(await leadership.lost(DEADLINE), "lease_lapsed")
+        # A withdrawal would commit before these.
+        for turn in "ab":
+            await member.set_tags({"turn": turn}, DEADLINE)
+        self.assertEqual(member.election("jobs").leader(), coterie.Leader(leadership.id, leadership.token))
+        await leadership.resign()
+        self.assertGreater((await successor).token, leadership.token)
+
     async def test_lease_and_leadership_need_a_majority(self):
         nodes = self.nodes(3, seed_options=("--lease", "1s"))
         member = await self.join(nodes.seeds, leases=True)

@@ -183,6 +183,9 @@ pub enum Input {
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.
     Resign(CampaignId),
+    /// The application has found the lease of a leading campaign expired, on a clock that includes suspend. It may not
+    /// have stopped acting as the leader yet.
+    LeaseExpired(CampaignId),
     /// The result of [`Effect::ReadToken`], or `None` if the file is missing or invalid.
     TokenRead(Option<Box<Token>>),
     /// Leave the cluster gracefully, then exit. Idempotent.

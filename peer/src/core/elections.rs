@@ -8,6 +8,10 @@
 //!
 //! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
 //! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
+//!
+//! A lease can end before the deadline that the application has read, and the application may work until that deadline.
+//! After a lost leadership, the peer therefore sends no update until the latest deadline that it has published, or until
+//! the application resigns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +36,10 @@ pub(crate) struct Elections {
     campaigns: BTreeMap<CampaignId, OwnCampaign>,
     /// The resigned campaigns that the seeds may still hold, each with the first update that omits it.
     resigning: BTreeMap<CampaignId, u64>,
+    /// The lost leaderships that the application has not resigned, each with the time until which it may still act.
+    lost: BTreeMap<CampaignId, Instant>,
+    /// The latest end of a lease that the shell has published. The current lease may end sooner.
+    latest_lease_end: Instant,
     /// The sequence number of the current set. A new campaign takes its number from this counter too.
     sequence: u64,
     /// The highest sequence number that needs no more sending.
@@ -59,6 +67,8 @@ impl Default for Elections {
         Elections {
             campaigns: BTreeMap::new(),
             resigning: BTreeMap::new(),
+            lost: BTreeMap::new(),
+            latest_lease_end: Instant::START,
             sequence: 0,
             confirmed: 0,
             resend_at: Instant::START,
@@ -113,6 +123,7 @@ impl Elections {
 
     /// Ends a campaign at once on this peer. The shell learns when the seeds have ended it too.
     pub(crate) fn resign(&mut self, cx: &mut Context, id: CampaignId) {
+        self.lost.remove(&id);
         let Some(campaign) = self.campaigns.remove(&id) else { return };
         log_loss(cx, &campaign, LossReason::Resigned);
         if campaign.number.is_some() {
@@ -121,6 +132,18 @@ impl Elections {
         } else {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
         }
+    }
+
+    /// Interrupts the campaigns if `id` leads, because the application has found its lease expired.
+    pub(crate) fn handle_lease_expired(&mut self, cx: &mut Context, id: CampaignId) {
+        if self.campaigns.get(&id).is_some_and(|campaign| campaign.token.is_some()) {
+            self.interrupt(cx, LossReason::LeaseLapsed);
+        }
+    }
+
+    /// Records the end of the lease that the shell publishes.
+    pub(crate) fn record_lease_end(&mut self, until: Instant) {
+        self.latest_lease_end = self.latest_lease_end.max(until);
     }
 
     /// Starts a new sequence number, and makes its update due.
@@ -201,7 +224,9 @@ impl Elections {
         for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
             log_loss(cx, &campaign, reason);
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
+            self.lost.insert(id, self.latest_lease_end);
         }
+        self.lost.retain(|_, acts_until| cx.now < *acts_until);
         self.campaigns.values_mut().for_each(|campaign| campaign.number = None);
     }
 
@@ -301,7 +326,11 @@ impl Elections {
 
     /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the current set.
     pub(crate) fn deadline(&self) -> Instant {
-        if self.confirmed == self.sequence { Instant::NEVER } else { self.resend_at }
+        if self.confirmed == self.sequence {
+            return Instant::NEVER;
+        }
+        // Every update omits the lost leaderships, so it would let their successors start.
+        self.lost.values().copied().fold(self.resend_at, Instant::max)
     }
 }
 

@@ -15,6 +15,7 @@
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
+//! lease-expired 1                    the application finds the lease of that campaign expired
 //! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
 //! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
 //! services                           shows the catalog, and whether this peer's own services are committed
@@ -426,6 +427,7 @@ impl script::Player for Player {
                 Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))
             }
             ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
+            ("lease-expired", ..) => Input::LeaseExpired(CampaignId(number(words.at(1)))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),
                 connection: ConnectionId(number(&words.at(2)[1..])),

@@ -96,6 +96,7 @@ impl Peer {
             Input::SetServices(advertisement) => self.services.set(advertisement),
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
+            Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),
             Input::Stop => {
                 self.elections.stop(&mut self.cx);

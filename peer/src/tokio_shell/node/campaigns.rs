@@ -10,10 +10,11 @@ use tokio::sync::{mpsc, watch};
 use super::activity::ActiveUntil;
 use crate::core::{CampaignId, CampaignState, Input, LossReason};
 
-/// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most two.
+/// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most three.
 #[derive(Debug)]
 enum Request {
     Start(CampaignId, String, watch::Sender<CampaignState>),
+    LeaseExpired(CampaignId),
     Resign(CampaignId),
 }
 
@@ -70,11 +71,11 @@ impl CampaignHandle {
         if let CampaignState::Leading { member, needs_lease: true, .. } = state
             && self.lease.get().is_none_or(|(incarnation, _)| incarnation != member.incarnation)
             && !self.has_resigned.load(Ordering::Acquire)
+            && !self.has_lapsed.swap(true, Ordering::AcqRel)
         {
-            self.has_lapsed.store(true, Ordering::Release);
-            self.resign();
+            // A resignation would claim that the caller has already stopped its work.
+            let _ = self.requests.send(Request::LeaseExpired(self.id));
         }
-        // `has_resigned` is read first, because `has_lapsed` is set before it.
         let has_resigned = self.has_resigned.load(Ordering::Acquire);
         match state {
             _ if self.has_lapsed.load(Ordering::Acquire) => CampaignState::Lost(LossReason::LeaseLapsed),
@@ -99,7 +100,8 @@ impl CampaignHandle {
         }
     }
 
-    /// Ends the campaign. From now on [`state`](Self::state) does not return `Leading`.
+    /// Ends the campaign. From now on [`state`](Self::state) does not return `Leading`. Stop the leader's work first,
+    /// even if the leadership is already lost.
     pub fn resign(&self) {
         if !self.has_resigned.swap(true, Ordering::AcqRel) {
             let _ = self.requests.send(Request::Resign(self.id));
@@ -154,6 +156,7 @@ impl CampaignTable {
                 self.states.insert(id, state);
                 Input::Campaign(id, election)
             }
+            Request::LeaseExpired(id) => Input::LeaseExpired(id),
             Request::Resign(id) => {
                 // Wake the tasks that wait for the loss. They read the resignation from their handle.
                 self.states.get(&id).inspect(|state| state.send_modify(|_| {}));
@@ -175,5 +178,29 @@ impl CampaignTable {
 
     pub(super) fn set_leaders(&self, leaders: Arc<Leaders>) {
         self.leaders.send_replace(leaders);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Incarnation, MemberId};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn expired_lease_is_no_resignation() {
+        let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
+        let campaign = elections.campaign("jobs".to_owned());
+        let Some(Input::Campaign(id, _)) = table.next().await else { panic!("the campaign did not start") };
+        let member =
+            MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
+        table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: true });
+        for _ in 0..2 {
+            assert_eq!(campaign.state(), CampaignState::Lost(LossReason::LeaseLapsed));
+        }
+        assert_eq!(table.next().await, Some(Input::LeaseExpired(id)));
+        assert!(table.requests.is_empty());
+        drop(campaign);
+        assert_eq!(table.next().await, Some(Input::Resign(id)));
     }
 }
