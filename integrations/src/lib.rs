@@ -21,6 +21,7 @@ mod known;
 mod node;
 mod options;
 mod runtime;
+mod shell_command;
 mod ui;
 mod versions;
 

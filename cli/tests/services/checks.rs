@@ -87,15 +87,6 @@ fn has_ended(id: &str) -> bool {
     std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty()
 }
 
-/// Returns the number of processes in a process group.
-fn group_size(group: &str) -> usize {
-    let processes = std::fs::read_dir("/proc").unwrap().flatten();
-    let stats = processes.filter_map(|process| std::fs::read_to_string(process.path().join("stat")).ok());
-    stats
-        .filter(|stat| stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(2)) == Some(group))
-        .count()
-}
-
 #[test]
 fn hung_command_is_killed_with_its_children() {
     let mut cluster = seeds(1, &[]);
@@ -120,8 +111,6 @@ fn running_command_ends_when_its_peer_is_killed() {
     let read_ids = || std::fs::read_to_string(&file).unwrap_or_default();
     wait_until("the check", || read_ids().ends_with('\n'));
     let ids = read_ids();
-    let shell = ids.split(' ').next().unwrap();
-    wait_until("the shell, its child and the guard", || group_size(shell) >= 3);
     cluster.kill(peer);
     wait_until("the end of the shell and its child", || ids.split_whitespace().all(has_ended));
 }

@@ -3,13 +3,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use coterie_common::net::notify;
 use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::probe::excerpt;
-use crate::hooks::command::{kill_group, start_guard};
+use crate::shell_command::{self, Input, kill_group};
 
 /// The number of bytes that a check keeps of each of a command's outputs.
 const OUTPUT_BYTES_MAX: u64 = 4 << 10;
@@ -20,14 +18,10 @@ const OUTPUT_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Runs `command` for at most `time_limit`, then kills its process group, so that checks leave no processes behind.
 pub(super) async fn run(command: &str, time_limit: Duration) -> Result<(), String> {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    notify::hide_from(shell.kill_on_drop(true).as_std_mut());
-    #[cfg(unix)]
-    shell.process_group(0);
-    let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
+    let mut shell = shell_command::prepare(command, Input::Nothing);
+    shell.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let (mut child, _guard) = shell_command::start(shell).await?;
     let group = child.id();
-    let guard = start_guard(group);
     let (stdout_pipe, stderr_pipe) = (child.stdout.take(), child.stderr.take());
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let exit = {
@@ -39,10 +33,8 @@ pub(super) async fn run(command: &str, time_limit: Duration) -> Result<(), Strin
             exit = &mut waiting => exit,
             () = &mut reading => waiting.await,
         };
-        // If the shell has ended and there is no guard, another process may have the group's ID by now.
-        if exit.is_err() || guard.is_some() {
-            kill_group(group);
-        }
+        // The guard is still in the group, so no other process can have the group's ID.
+        kill_group(group);
         let _ = timeout(OUTPUT_TIME_MAX, reading).await;
         exit
     };
