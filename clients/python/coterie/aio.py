@@ -95,6 +95,8 @@ async def join(
             await asyncio.wait_for(member._join(address), timeout)
         except asyncio.TimeoutError:
             cause = member._describe_seeds() if member.address else f"{address} was not resolved"
+            if member._is_answered.is_set() and member._extension.hold.is_holding:
+                cause = "the cluster was restored, and its members are still rejoining"
             raise DeadlineError(f"could not join within {timeout} s: {cause}") from None
         if member._refusal:
             raise ValueError(f"{member.address} cannot be a member: {member._refusal}")
@@ -139,7 +141,7 @@ class Member(Features):
         self._has_left = False
         # Two programs that dial each other have two connections; the newest is the last.
         self._links: dict[str, list[Connection]] = {}
-        self._dead: set[MemberId] = set()
+        self._dead: dict[MemberId, Optional[str]] = {}
         self._refusal = ""
         self._is_answered = asyncio.Event()
         self._may_speak = asyncio.Event()
@@ -148,7 +150,6 @@ class Member(Features):
         self._open: set[Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._session_tasks: dict[str, asyncio.Task[None]] = {}
-        self._added_seeds: list[str] = []
         self._fast_links: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._has_tried_link = False
         self._shard_readers = weakref.WeakSet()
@@ -214,7 +215,7 @@ class Member(Features):
         extension, deadline = self._extension, time.monotonic() + LEAVE_TIMEOUT
         try:
             extension.start_leave()
-            self._update_shards(is_complete=True)
+            self._update_shards(self._view, is_complete=True)
             while extension.has_extended_seed and extension.own is not None and time.monotonic() < deadline:
                 # `asyncio.run` cancels all tasks when it ends, including those of the sessions.
                 self._start_sessions()
@@ -281,20 +282,20 @@ class Member(Features):
         return self._extension.is_settled() and (self._has_tried_link or len(self._view) == 1)
 
     def _start_sessions(self) -> None:
-        for seed in self._seeds + self._added_seeds:
+        for seed in self._extension.sync.seeds.known():
             if seed not in self._session_tasks or self._session_tasks[seed].done():
                 self._session_tasks[seed] = self._begin(self._keep_session(seed))
 
-    def _add_seed(self, seed: str, key: Optional[str]) -> None:
-        if seed not in self._seeds + self._added_seeds and (self._guard is None or key is not None):
-            if self._guard is not None and key is not None:
+    def _on_seeds(self, keys: dict[str, str]) -> None:
+        if self._guard is not None:
+            for seed, key in keys.items():
                 self._guard.add_seed(seed, key)
-            self._added_seeds.append(seed)
-            self._start_sessions()
+        self._start_sessions()
 
     async def _join(self, address: str) -> None:
         await self._listen(address)
         await self._is_answered.wait()
+        await self._extension.signal.wait_for(lambda: self._refusal or not self._extension.hold.is_holding)
 
     async def _listen(self, address: str) -> None:
         host, port = wire.split(address)
@@ -317,18 +318,19 @@ class Member(Features):
         self._open.add(connection)
         self._begin(self._talk(connection, None))
 
-    async def _connect(self, address: str) -> Connection:
+    async def _connect(self, address: str, is_seed: bool = False) -> Connection:
         """With a seed, or with that very life of a member, as far as anybody can tell."""
         if self._guard is None:
             return await Connection.open(address, CONNECT_TIME_MAX)
-        life = None if address in self._seeds + self._added_seeds else self._life_at.get(address, 0)
+        life = None if is_seed else self._life_at.get(address, 0)
         return await self._guard.dial(address, life, CONNECT_TIME_MAX)
 
     async def _keep_session(self, seed: str) -> None:
         """Registers with a seed, and hears there who died; over and over."""
-        while seed in self._seeds or seed in self._extension.sync.voters:
+        while seed in self._extension.sync.seeds.known():
             try:
-                await self._run_session(seed)
+                if seed not in self._extension.sync.unneeded_seeds():
+                    await self._run_session(seed)
             except asyncio.TimeoutError:
                 self._note_problem(seed, f"no connection within {CONNECT_TIME_MAX:g} s")
             except OSError as error:
@@ -336,12 +338,12 @@ class Member(Features):
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 self._note_problem(seed, f"invalid address or answer: {error!r}")
             await asyncio.sleep(self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
-        self._added_seeds.remove(seed)
+        del self._session_tasks[seed]
         self._extension.lease.discard(seed)
 
     async def _run_session(self, seed: str) -> None:
         life = self._life
-        connection = await self._connect(seed)
+        connection = await self._connect(seed, is_seed=True)
         # The seeds may announce a seed of the list under another name.
         if seed not in self._seeds and any(s.connection.remote() == connection.remote() for s in self._sessions.values()):
             connection.close()
@@ -383,14 +385,19 @@ class Member(Features):
     def _on_removed(self) -> None:
         if not self._extension.is_leaving:
             _log.warning("%s was removed from the cluster; rejoining", self.address)
-        self._rejoin()
+        self._rejoin("removed")
 
-    def _rejoin(self) -> None:
-        """Starts a new life. Closing the sessions drops their unread answers, and each registers again."""
-        self._extension.on_removed()
-        self._update_shards(is_complete=False)
+    def _end_membership(self, reason: str, keep: Optional[Session] = None) -> None:
+        """Closing the sessions drops their unread answers, and each registers again."""
+        self._extension.on_removed(reason)
+        self._update_shards(self._view, is_complete=False)
         for session in self._sessions.values():
-            session.connection.close()
+            if session is not keep:
+                session.connection.close()
+
+    def _rejoin(self, reason: str) -> None:
+        """Starts a new life."""
+        self._end_membership(reason)
         if self._extension.is_leaving:
             return
         if self._guard is not None:
@@ -422,7 +429,7 @@ class Member(Features):
             # Each seed says it, some when the member is long gone from the view.
             dead = self._view.members.get(wire.at(message, "dead_"))
             if dead is not None:
-                self._dead.add(dead)
+                self._dead.setdefault(dead, None)
             self._look_now.set()
 
     def _on_roster(self, session: Session, roster: Roster, sent_at: float) -> None:
@@ -447,9 +454,11 @@ class Member(Features):
             after = replace(after, tags=tags, cluster=before.cluster)
         else:
             tags = {address: details.tags for address, details in roster.details.items() if details.tags}
-            after = replace(after, tags=tags, cluster=self._extension.sync.cluster)
-        found = changes(before, after, self._dead)
+            after = replace(after, tags=tags, cluster=self._extension.sync.clusters.own)
+        found = [replace(it, certainty=self._dead.get(it.member)) if it.what == "died" else it
+                 for it in changes(before, after, set(self._dead))]
         if after.resets != before.resets:
+            self._extension.sync.seeds.forget_history()
             _log.warning("%s: the seeds were restored or re-created, so epochs went back; replacing the view of "
                          "epoch %d with the view of epoch %d", self.address, before.epoch, after.epoch)
             # The new history may give a new life the incarnation of an old one. For the same reason the sequence
@@ -468,10 +477,10 @@ class Member(Features):
         self._extension.sync.update_catalog(view)
         self._view, roster = view, self._history.roster
         self._life_at = {address: life for address, (_, life) in roster.others.items()}
-        self._dead = {member for member in self._dead if member in view}
-        self._extension.on_view()
+        self._dead = {member: certainty for member, certainty in self._dead.items() if member in view}
+        self._extension.on_view(found)
         if roster.details is not None:
-            self._update_shards(is_complete)
+            self._update_shards(view, is_complete)
         self._settle_speech()
         for change in found:
             self._changes_and_updates.tell(change)
@@ -491,7 +500,7 @@ class Member(Features):
             self._check_deadlines()
             if reason := self._history.check(self._registered_sessions()):
                 _log.warning("%s: %s of epoch %d; rejoining", self.address, reason, self._view.epoch)
-                self._rejoin()
+                self._rejoin("cluster_changed")
             basic = [session for session in self._registered_sessions() if session not in self._extension.sync.sessions()]
             if basic and not self._extension.sync.trusted():
                 min(basic, key=Session.poll_order).poll()

@@ -78,7 +78,7 @@ class Features:
         return ShardEvents(self, self._call(lambda: self._member.shards(shards)))
 
     def catalog(self) -> Catalog:
-        """Returns the services of all members, as of the latest view."""
+        """Returns the services of all members. After a restore, it stays as it was until the members have rejoined."""
         return self._member.catalog()
 
     def catalog_changes(self) -> Iterator[Catalog]:

@@ -26,6 +26,7 @@ class Guard:
     def __init__(self, seeds: Mapping[str, str], token: Optional[str]) -> None:
         self.token = token
         self._seeds = seeds
+        self._announced: dict[str, str] = {}
         self._client, self._server = (ssl.SSLContext(side) for side in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER))
         for context in (self._client, self._server):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -58,8 +59,8 @@ class Guard:
         return self._key
 
     def add_seed(self, address: str, key: str) -> None:
-        """Accepts a seed that was added to the cluster."""
-        self._seeds = {address: key, **self._seeds}
+        """Accepts a seed that was added to the cluster. Its key in the seed list stays valid, because it may be newer."""
+        self._announced[address] = key
 
     @property
     def server(self) -> ssl.SSLContext:
@@ -71,7 +72,8 @@ class Guard:
         connection = await wire.Connection.open(address, timeout, self._client)
         key = key_in(connection.certificate())
         if key is not None:
-            if self._seeds.get(address) == key.hex() if member is None else life(key, address) == member:
+            seed_keys = (self._seeds.get(address), self._announced.get(address))
+            if key.hex() in seed_keys if member is None else life(key, address) == member:
                 return connection
         connection.close()
         await connection.end()

@@ -53,6 +53,14 @@ class Campaign:
         return self.leader is not None and self.loss is None
 
 
+def _parse_leaders(announced: wire.Json) -> dict[str, tuple[Leader, int]]:
+    """Returns each election's leader and its campaign number."""
+    return {
+        name: (Leader(signing.parse_id(leader), int(leader["token"])), int(leader["number"]))
+        for name, leader in announced["elections"].items()
+    }
+
+
 class Elections:
     def __init__(self) -> None:
         self.campaigns: list[Campaign] = []
@@ -65,6 +73,7 @@ class Elections:
         """The latest end of a lease that the member has published. The current lease may end sooner."""
         self._lost: dict[Campaign, float] = {}
         """The lost leaderships that the application has not resigned, each with the time until which it may act."""
+        self._had_lease = False
         self._sequence = 0
         self._leaders: dict[str, tuple[Leader, int]] = {}
 
@@ -97,18 +106,22 @@ class Elections:
         self._sequence += 1
         self.resend.start()
 
-    def send_again(self) -> None:
-        """Repeats the set, because restored seeds may have lost it."""
-        if self._sequence:
-            self._change_set()
-
     def adopt(self, announced: wire.Json) -> None:
         """Takes the leaders of a `LEADERS` message."""
-        self._leaders = {
-            name: (Leader(signing.parse_id(leader), int(leader["token"])), int(leader["number"]))
-            for name, leader in announced["elections"].items()
-        }
-        self.epoch = int(announced["epoch"])
+        self._leaders, self.epoch = _parse_leaders(announced), int(announced["epoch"])
+
+    def on_history_read(self, known_epoch: int, announced: wire.Json) -> None:
+        """Compares the leaders after a linearizable read, at whose start the leaders were at `known_epoch`.
+
+        A restore of all seeds can discard campaigns and resignations without changing the view.
+        """
+        epoch = announced["epoch"]
+        if epoch < known_epoch or (epoch == self.epoch > 0 and _parse_leaders(announced) != self._leaders):
+            self.interrupt("cluster_changed")
+            self.adopt(announced)
+        # The leaders do not show whether the seeds still have the campaigns that wait.
+        if self._sequence:
+            self._change_set()
 
     def on_answer(self, sequence: int, error: Exception | None) -> None:
         if error is None and sequence <= self._sequence:
@@ -150,6 +163,9 @@ class Elections:
         self._confirm(self._sequence)
         self.epoch = 0
 
+    def forget_leaders(self) -> None:
+        self._leaders = {}
+
     def stop(self) -> None:
         """Ends every campaign for good. The member's leave ends them at the seeds."""
         for campaign in list(self.campaigns):
@@ -158,6 +174,10 @@ class Elections:
 
     def poll(self, own: MemberId, needs_lease: bool, has_lease: bool) -> None:
         """Starts and ends leaderships, and submits the campaigns that may be submitted."""
+        had_lease, self._had_lease = self._had_lease, has_lease
+        if has_lease and not had_lease and any(campaign.number is not None for campaign in self.campaigns):
+            # The seeds end the campaigns of a member that has long had no lease, and announce only the leaders.
+            self._change_set()
         if any(campaign.loss for campaign in self.campaigns):
             self.interrupt("lease_lapsed")
         if any(it.leader is not None and it.leader != self._won(it, own) for it in self.campaigns):

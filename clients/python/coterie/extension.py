@@ -13,13 +13,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from . import lease, signing, wire
-from .elections import Elections
+from .catalog import Advertisement
+from .elections import Elections, Leader
 from .errors import RejectedError, UnsupportedError
 from .options import Options
 from .own_state import OwnServices, OwnTags
-from .push_session import PINGS_PER_LEASE, VERSION, PushSession, Read
+from .push_session import DEFAULT_TIMEOUT, PINGS_PER_LEASE, VERSION, PushSession
+from .rejoin import RejoinHold
 from .session import Session
-from .view import MemberId
+from .view import Change, MemberId
 from .view_sync import Host, ViewSync
 from .waiting import Resend, Signal
 
@@ -63,6 +65,7 @@ class Extension:
         self.options = options
         self.signal = Signal()
         self.sync = ViewSync(host, self)
+        self.hold = RejoinHold()
         self.lease = lease.Lease()
         self.elections = Elections()
         self.tags = OwnTags(options.tags)
@@ -105,47 +108,58 @@ class Extension:
     def has_desired_tags(self) -> bool:
         return self.own is not None and self._host._view.tags.get(self.own.address, {}) == self.tags.desired
 
+    def has_quorum(self) -> bool:
+        """Returns whether this member is in the cluster, and one of its seeds has recently shown a quorum."""
+        return self.own is not None and time.monotonic() < self.sync.clusters.quorum_until
+
+    def leader(self, election: str) -> Leader | None:
+        """Returns the known leader, unless that is an ended campaign of this member while it is not healthy."""
+        leader = self.elections.leader(election)
+        if leader is None or leader.id.address != self._host.address:
+            return leader
+        is_healthy = self.has_quorum() and (not self.needs_lease or self.lease.remaining() > 0)
+        campaigns = (it for it in list(self.elections.campaigns) if it.election == election)
+        return leader if is_healthy or any(it.is_leading(self.lease) for it in campaigns) else None
+
     # ---- membership ----
 
     def new_run_id(self, guard: Guard | None) -> int:
         """Starts a new run, and returns its ID."""
-        self.on_removed()
         if self._key_type is None:
             # It is not 0, which means none, and it is exact as a JSON double.
             return 1 + secrets.randbelow((1 << 53) - 1)
         self._key = self._key_type(None if guard is None else guard.key)
         return self._key.run_id(self._host.address)
 
-    def on_removed(self) -> None:
+    def on_removed(self, reason: str) -> None:
+        """Ends this member's incarnation. `reason` is `removed`, or `cluster_changed` if the seeds lost its history."""
+        if reason == "cluster_changed":
+            self.elections.forget_leaders()
         self.own = None
-        self.elections.on_all_ended("removed")
+        self.elections.on_all_ended(reason)
         self.lease.clear()
         self.signal.notify()
 
-    def on_view(self) -> None:
+    def on_view(self, changes: list[Change]) -> None:
+        self.hold.on_view(self._host._view, self._host._history.roster, self.sync.catalog, changes)
         own = self._host._view.members[self._host.address]
         if own != self.own:
-            self.on_removed()
+            self.on_removed("removed")
             self.own = own
             self.services.send_again()
-        if (advertisement := self.sync.catalog.advertisements.get(own)) is not None:
-            self.services.on_committed(advertisement.sequence)
+        self.services.on_catalog(self.sync.catalog.advertisements.get(own, Advertisement()).sequence)
         self.poll_soon()
 
     def on_cluster_changed(self) -> None:
         self.elections.on_all_ended("cluster_changed")
+        self.elections.forget_leaders()
         self.lease.clear()
 
     def leaders_epoch(self) -> int:
         return self.elections.epoch
 
-    def on_history_read(self, session: PushSession, read: Read) -> None:
-        """A restore of all seeds can discard campaigns and resignations without changing the view."""
-        if session.leaders["epoch"] < read.leaders_epoch:
-            self.elections.interrupt("cluster_changed")
-            self.elections.adopt(session.leaders)
-        self.elections.send_again()
-        self.services.send_again()
+    def on_history_read(self, session: PushSession, leaders_epoch: int) -> None:
+        self.elections.on_history_read(leaders_epoch, session.leaders)
 
     def start_leave(self) -> None:
         """Gives up the lease first, because the seeds commit a leave without waiting for its end."""
@@ -173,7 +187,7 @@ class Extension:
         session = PushSession(
             seed, connection, self._host.address, {**credentials, "life": run_id}, lambda: self.tags.desired
         )
-        session.announce(self.sync.cluster, self.options.fast_detection, self.wants_lease)
+        session.announce(self.sync.clusters.own, self.options.fast_detection, self.wants_lease)
         return session
 
     def reconnect_delay(self, usual: float) -> float:
@@ -196,19 +210,10 @@ class Extension:
             if not session.is_extended:
                 session.register()
         if kind == "PONG":
-            self._on_pong(session, bool(message.get("ready")))
+            self.sync.on_pong(session, bool(message.get("ready")))
         elif (whole := session.assemble(message)) is not None:
             self._on_whole_message(session, whole)
         self.poll()
-
-    def _on_pong(self, session: PushSession, is_ready: bool) -> None:
-        sent_at = session.on_pong()
-        session.is_settled = is_ready and session.trusted_at is not None and sent_at >= session.trusted_at
-        if session.is_settled:
-            self._host._history.confirm(sent_at)
-            self._host._problems.pop(session.seed, None)
-        elif session.trusted_at is not None and not is_ready:
-            self._host._note_problem(session.seed, "has no quorum")
 
     def _on_whole_message(self, session: PushSession, message: wire.Json) -> None:
         kind = message["type"].removeprefix("COTERIE_")
@@ -222,6 +227,8 @@ class Extension:
             self.lease_time = session.lease_time = max(message["ms"] / 1000, lease.LEASE_RANGE[0])
             if self.own is not None and session.trusted_at is not None and not self.is_leaving:
                 self.lease.record(session.seed, message, self.own.incarnation)
+        elif kind == "REJOINING":
+            self.hold.on_rejoining()
         elif kind == "LEADERS":
             # Invalid leaders must fail here, where that closes only this session.
             Elections().adopt(message)
@@ -254,6 +261,11 @@ class Extension:
         if self.signal.has_ended:
             return
         deadlines = [self.sync.poll()]
+        for seed in self.sync.unneeded_seeds():
+            # The grant of a removed seed names the former voters, and would cut the lease short.
+            self.lease.discard(seed)
+            if seed in self._host._sessions:
+                self._host._sessions[seed].connection.close()
         for session in self.sync.sessions():
             if time.monotonic() >= session.next_ping_at():
                 session.ping(self.wants_lease and not self.is_leaving)
@@ -267,6 +279,10 @@ class Extension:
         if (own := self.own) is not None:
             self._poll_elections(own)
             deadlines.append(self._poll_requests(own))
+        if self.has_quorum():
+            deadlines.append(self.sync.clusters.quorum_until)
+        timeout = max([DEFAULT_TIMEOUT, *(session.timeout for session in self.sync.sessions())])
+        deadlines.append(self.hold.poll(self.has_quorum(), timeout / DEFAULT_TIMEOUT))
         self._poll_at(min(deadlines))
         self.signal.notify()
 

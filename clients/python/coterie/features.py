@@ -128,21 +128,21 @@ class Features:
         self._shard_readers.add(reader)
         return reader
 
-    def _update_shards(self, is_complete: bool) -> None:
+    def _update_shards(self, view: View, is_complete: bool) -> None:
         own = None if self._extension.is_leaving else self._extension.own
         for reader in self._shard_readers:
-            reader._tracker.update(self._view, own, is_complete)
+            reader._tracker.update(view, own, is_complete)
 
     # ---- services ----
 
     def catalog(self) -> Catalog:
-        """Returns the services of all members, as of the latest view."""
-        return self._require("`catalog`").sync.catalog
+        """Returns the services of all members. After a restore, it stays as it was until the members have rejoined."""
+        return self._require("`catalog`").hold.catalog
 
     def catalog_changes(self) -> AsyncIterator[Catalog]:
         """Iterates over the current catalog and each later one. A slow reader gets only the latest."""
         extension = self._require("`catalog_changes`")
-        return Latest(extension.signal, lambda: extension.sync.catalog)
+        return Latest(extension.signal, lambda: extension.hold.catalog)
 
     async def advertise(
         self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT
@@ -229,7 +229,7 @@ class Election:
         """Returns the leader that this member last learned of. To decide whether to act, use `Leadership.is_leader`."""
         self._member._lifetime.check()
         extension = self._member._extension
-        return None if extension.signal.has_ended else extension.elections.leader(self.name)
+        return None if extension.signal.has_ended else extension.leader(self.name)
 
     def watch(self) -> AsyncIterator[Leader | None]:
         """Iterates over the current leader and each later one. It can skip a leader that led briefly."""

@@ -25,6 +25,9 @@ CATCH_UP_TIME = 5.0
 COMPLETE_LIST_MAX = 4_998
 """The longest list that is certainly complete. A random sample has 5,000 members, less the client if it is in it."""
 
+RECOVERY_GAP = 500_000
+"""The difference of two epochs from which a recovery may lie between them. A recovery skips at least twice as many."""
+
 # The program may seed the global generator with the same value in every process.
 _random = random.SystemRandom()
 
@@ -62,13 +65,21 @@ class Roster:
         return Roster(int(message["epoch"]), int(incarnation), others)
 
     def contradicts(self, other: Roster) -> bool:
-        """Returns whether no single log can have produced both lists."""
-        return self._lacks_member_of(other) or other._lacks_member_of(self)
+        """Returns whether no single log can have produced both lists, and no recovery explains that."""
+        return not self.is_far_from(other) and (self._lacks_member_of(other) or other._lacks_member_of(self))
+
+    def is_far_from(self, other: Roster) -> bool:
+        """Returns whether a recovery may lie between the lists. Its seed may lack the entries of the lost ones."""
+        return abs(self.epoch - other.epoch) >= RECOVERY_GAP
 
     def _lacks_member_of(self, later: Roster) -> bool:
         # An incarnation is the epoch of the join, and a member is in every list from its join to its removal.
-        if later.epoch < self.epoch or len(self.others) > COMPLETE_LIST_MAX:
+        if later.epoch < self.epoch or (self.details is None and len(self.others) > COMPLETE_LIST_MAX):
             return False
+        if self.details is not None and later.details is not None:
+            unchanged = ((address, it) for address, it in later.details.items() if it.updated <= self.epoch)
+            if any(self.details.get(address) != details for address, details in unchanged):
+                return True
         return any(run[0] <= self.epoch and self.others.get(address) != run for address, run in later.others.items())
 
 
@@ -84,7 +95,8 @@ class History:
         self._majority = seed_count // 2 + 1
         self._highest_epochs: dict[str, int] = {}
         self.is_joining = True
-        self._has_diverged = False
+        self.has_diverged = False
+        """Whether the seeds are known to have another history than the view."""
         self._rejoin_at: float | None = None
         self._recheck_at: float | None = None
 
@@ -93,9 +105,9 @@ class History:
         self.is_joining = True
         self._rejoin_at = self._recheck_at = None
 
-    def on_other_cluster(self) -> None:
+    def on_diverged(self) -> None:
         """Makes the next admission count as a reset, if there is a view."""
-        self._has_diverged = self.roster.epoch > 0
+        self.has_diverged = self.roster.epoch > 0
 
     def confirm(self, sent_at: float) -> None:
         """Records that a seed had nothing newer than the view for a request sent at `sent_at`."""
@@ -109,10 +121,10 @@ class History:
         has_joined = self.is_joining or roster.incarnation != held.incarnation
         has_diverged = (has_joined and roster.incarnation <= held.epoch) or roster.contradicts(held)
         if self.is_joining:
-            if has_diverged or self._has_diverged:
+            if has_diverged or self.has_diverged:
                 self.resets += 1
             self._highest_epochs.clear()
-            self.is_joining = self._has_diverged = has_diverged = False
+            self.is_joining = self.has_diverged = has_diverged = False
             self.roster = roster
         elif not has_diverged and (roster.epoch > held.epoch or (roster.epoch == held.epoch and roster.details)):
             self.roster = roster
@@ -137,7 +149,7 @@ class History:
         elif self._rejoin_at is None:
             self._rejoin_at = now + jitter(0, CATCH_UP_TIME)
         elif now >= self._rejoin_at:
-            self._has_diverged = True
+            self.has_diverged = True
             return f"the member list of seed {diverged[0].seed} at epoch {diverged[0].epoch} contradicts the view"
 
         went_back = [s for s in sessions if s.epoch < self._highest_epochs.get(s.seed, 0)]

@@ -53,7 +53,7 @@ class OwnServices:
             self._change()
 
     def send_again(self) -> None:
-        """Repeats the state, because a new incarnation has none and restored seeds may have an older one."""
+        """Repeats the state, because a new incarnation has none."""
         if self.sequence:
             self._change()
 
@@ -62,11 +62,14 @@ class OwnServices:
         self.error = None
         self.resend.start()
 
-    def on_committed(self, sequence: int) -> None:
+    def on_catalog(self, sequence: int) -> None:
+        """Records the sequence number that the catalog shows. A recovered cluster may show an older one again."""
         self.confirmed = max(self.confirmed, sequence)
         if sequence == self.sequence:
             self.error = None
             self.resend.stop()
+        elif self.resend.due_at == math.inf:
+            self.resend.start()
 
     def on_rejected(self, sequence: int, error: Exception) -> None:
         if sequence == self.sequence:

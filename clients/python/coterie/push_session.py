@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Literal
 
 from . import lease, session, wire
 from .catalog import Advertisement
+from .history import Roster
 from .view import MemberId
 
 VERSION = 4
@@ -22,14 +24,22 @@ PING_INTERVAL = 1.0
 PINGS_PER_TIMEOUT = 3
 PINGS_PER_LEASE = 4
 
+DEFAULT_TIMEOUT = PINGS_PER_TIMEOUT * PING_INTERVAL
+"""The session timeout of seeds that have the default failure timeout, in seconds."""
+
 
 @dataclass(frozen=True)
-class Read:
-    """What the member knew when it sent a linearizable read. The answer cannot be older, unless after a restore."""
+class Check:
+    """The progress of the check that a seed has the history of the view."""
 
-    sent_at: float
+    roster: Roster
+    """The members in the seed's admission."""
+    advertisements: dict[MemberId, Advertisement]
     epoch: int
+    """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
     leaders_epoch: int
+    awaits: Literal["read", "changes", "view"] = "read"
+    sent_at: float = field(default_factory=lambda: time.monotonic())
 
 
 class PushSession(session.Session):
@@ -48,6 +58,7 @@ class PushSession(session.Session):
         self._tags = tags
         self._pings_sent_at: deque[float] = deque()
         self._parts: dict[str, list[object]] = {}
+        self.opened_at = time.monotonic()
         self.pinged_at = 0.0
         self.is_extended: bool | None = None
         """Whether the seed supports the extension, or None until it has answered."""
@@ -56,11 +67,14 @@ class PushSession(session.Session):
         """Whether a registration was sent."""
         self.trusted_at: float | None = None
         """Since when the seed is known to have the history of the view. Only then do its pushes count."""
+        self.is_ready = False
+        """Whether the seed belongs to this member's cluster, and had a quorum at its latest answer to a ping."""
         self.is_settled = False
         """Whether the seed has a quorum, and has sent everything that it knew when it became trusted."""
-        self.read: Read | None = None
+        self.check: Check | None = None
+        self.seed_list: wire.Json | None = None
         self.cluster_version = 1
-        self.timeout = PINGS_PER_TIMEOUT * PING_INTERVAL
+        self.timeout = DEFAULT_TIMEOUT
         self.requested_interval = 0.0
         self.lease_time = 0.0
         """The length of the seed's leases in seconds, or 0 if it has offered none."""
@@ -114,6 +128,6 @@ class PushSession(session.Session):
         now = time.monotonic()
         if self._pings_sent_at and now - self._pings_sent_at[0] > session.LIST_TIMEOUT:
             return f"no answer to a ping within {session.LIST_TIMEOUT:g} s"
-        if self.read is not None and now - self.read.sent_at > session.REGISTER_TIMEOUT:
+        if self.check is not None and now - self.check.sent_at > session.REGISTER_TIMEOUT:
             return f"no view within {session.REGISTER_TIMEOUT:g} s"
         return super().overdue()

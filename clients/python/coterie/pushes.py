@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import NoReturn
 
 from . import wire
@@ -36,43 +38,67 @@ def parse_roster(message: wire.Json, own: MemberId) -> Roster | None:
     return Roster(int(message["epoch"]), own.incarnation, others, {at: _details(it) for at, it in members.items()})
 
 
-def parse_deaths(message: wire.Json) -> set[MemberId]:
-    """Returns the members that a `VIEW` lists as dead."""
-    return {parse_id(ended) for ended in message.get("ended", ()) if ended["what"] == "died"}
+def find_deaths(view: View, later: Roster, changes: Iterable[wire.Json]) -> dict[MemberId, str | None]:
+    """Returns the certainty for each member of `view` that `later` lacks and that did not leave.
+
+    A member that `changes` do not explain counts as dead, so that programs release its resources.
+    """
+    ended = {parse_id(change): change for change in changes if change["what"] in ("left", "died")}
+    missing = {member: ended.get(member, {}) for at, member in view.members.items() if at not in later.others}
+    return {member: end.get("certainty", "forgotten") for member, end in missing.items() if end.get("what") != "left"}
 
 
-def removes(change: wire.Json, member: MemberId) -> bool:
-    if change["what"] == "replaced":
-        return MemberId(wire.at(change), change["replaces"]) == member
-    return change["what"] in ("left", "died") and parse_id(change) == member
+@dataclass(frozen=True)
+class Batch:
+    """The result of one `CHANGES` message."""
+
+    roster: Roster
+    view: View
+    changes: list[Change]
+    """The changes that a program can see. All have `view` as their view."""
+    steps: list[tuple[View, bool]]
+    """The state after each epoch of the batch, and whether the changes show no gap before it.
+
+    These are not views of the cluster. A seed that has restarted rebuilds its changes from the latest state, which
+    loses departed members and earlier tags.
+    """
 
 
-def apply(
-    roster: Roster, view: View, own_address: str, epoch: int, changes: Iterable[wire.Json]
-) -> tuple[Roster, View, list[Change]]:
-    """Returns the member list and the view after the changes of one epoch, and those changes that a program can see."""
+def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> Batch:
+    """Applies the changes of `message` that are newer than `view`."""
     others, details = dict(roster.others), dict(roster.details or {})
     members, tags = dict(view.members), dict(view.tags)
-    visible = []
-    for change in changes:
-        what, member = change["what"], parse_id(change)
-        address = member.address
-        if what in ("left", "died") and members.get(address) == member:
-            del members[address], others[address], details[address]
-            tags.pop(address, None)
-        elif what in ("joined", "replaced", "updated"):
-            members[address], details[address] = member, _details(change)
-            if address != own_address:
-                others[address] = (member.incarnation, int(change["life"]))
-            former_tags = tags.pop(address, {})
-            if details[address].tags:
-                tags[address] = details[address].tags
-            # A change of services is also an update.
-            if what == "updated" and former_tags == details[address].tags:
+    visible, steps = [], []
+    new = (change for change in message["changes"] if change["epoch"] > view.epoch)
+    for epoch, changes in itertools.groupby(new, key=lambda change: int(change["epoch"])):
+        is_complete = True
+        for change in changes:
+            what, member = change["what"], parse_id(change)
+            address, former = member.address, members.get(member.address)
+            if what in ("joined", "replaced"):
+                is_complete &= change["updated"] <= member.incarnation
+                what = what if former in (None, member) else "replaced"
+            elif former != member:
+                is_complete = False
                 continue
-        else:
-            continue
-        visible.append((what, member, change.get("certainty")))
-    after = View(epoch, members, view.resets, tags, view.cluster)
+            former_tags = tags.get(address, {})
+            if what in ("left", "died"):
+                del members[address], details[address]
+                others.pop(address, None)
+                tags.pop(address, None)
+            elif what in ("joined", "replaced", "updated"):
+                members[address], details[address] = member, _details(change)
+                if address != own_address:
+                    others[address] = (member.incarnation, int(change["life"]))
+                tags[address] = details[address].tags
+                if not tags[address]:
+                    del tags[address]
+            else:
+                continue
+            # A change of services is also an update.
+            if what != "updated" or former_tags != details[address].tags:
+                visible.append((what, member, change.get("certainty")))
+        steps.append((View(epoch, dict(members), view.resets, dict(tags), view.cluster), is_complete))
+    after = View(max(view.epoch, int(message["epoch"])), members, view.resets, tags, view.cluster)
     found = [Change(what, member, after, certainty=certainty) for what, member, certainty in visible]
-    return Roster(epoch, roster.incarnation, others, details), after, found
+    return Batch(Roster(after.epoch, roster.incarnation, others, details), after, found, steps)

@@ -1,32 +1,34 @@
 """Keeps the view current through extended sessions, and decides which seeds to believe.
 
 The member registers on every session. The seed's pushes count once the session is *trusted*, which means that the seed
-has the history of the view. If another trusted session is open, an admission that agrees with the view shows that.
-Otherwise a linearizable read decides, because all seeds may have been restored from an older copy.
+has the history of the view. All seeds may have been restored from older copies, so a new session gets this check:
+
+1. A linearizable read must not be older than the view.
+2. The seed's changes must lead from the view to the members that its admission listed. If changes cannot lead there,
+   as after a recovery, the seed's whole view replaces the member's unless it contradicts it.
+
+A restore restarts every seed. A session therefore needs no check if a trusted seed has answered since it opened.
+
+The Rust peer must reach the same views. Both run the cases in peer/tests/conformance/cases.txt.
 """
 
 from __future__ import annotations
 
-import itertools
 import logging
 import math
 import time
-from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
 from typing import Protocol
 
-from . import pushes, wire
-from .catalog import Catalog, parse_advertisements
+from . import clusters, pushes, wire
+from .catalog import Advertisement, Catalog, parse_advertisements
 from .history import History, Roster
-from .push_session import PushSession, Read
+from .push_session import Check, PushSession
+from .seed_table import SeedTable
 from .session import Session
-from .signing import parse_id
+from .signing import id_fields, parse_id
 from .view import Change, MemberId, View
-
-MAJORITY_WAIT = 1.0
-"""Seconds that a new member waits for a majority of its seeds to name one cluster. A seed may be listed by mistake."""
-
-FOLLOW_AFTER = 3.0
-"""Seconds without a confirmed view before the member may follow its seeds to another cluster."""
 
 _log = logging.getLogger("coterie")
 
@@ -40,21 +42,23 @@ class Host(Protocol):
     _problems: dict[str, str]
     _history: History
     _view: View
-    _dead: set[MemberId]
+    _dead: dict[MemberId, str | None]
 
     def _on_roster(self, session: Session, roster: Roster, sent_at: float) -> None: ...
     def _publish(self, view: View, found: list[Change], is_complete: bool) -> None: ...
+    def _update_shards(self, view: View, is_complete: bool) -> None: ...
     def _on_removed(self) -> None: ...
-    def _rejoin(self) -> None: ...
+    def _end_membership(self, reason: str, keep: Session | None = None) -> None: ...
+    def _rejoin(self, reason: str) -> None: ...
     def _note_problem(self, seed: str, problem: str) -> None: ...
-    def _add_seed(self, seed: str, key: str | None) -> None: ...
+    def _on_seeds(self, keys: dict[str, str]) -> None: ...
 
 
 class Listener(Protocol):
-    """Learns of the events that affect leases, campaigns and services."""
+    """Learns of the events that affect leases and campaigns."""
 
     def leaders_epoch(self) -> int: ...
-    def on_history_read(self, session: PushSession, read: Read) -> None: ...
+    def on_history_read(self, session: PushSession, leaders_epoch: int) -> None: ...
     def on_cluster_changed(self) -> None: ...
 
 
@@ -62,15 +66,13 @@ class ViewSync:
     def __init__(self, host: Host, listener: Listener) -> None:
         self._host = host
         self._listener = listener
-        self.cluster: str | None = None
-        self.voters: list[str] = []
-        """The seeds according to the seeds, or nothing if they have announced no list."""
+        self.seeds = SeedTable(host._seeds)
+        self.clusters = clusters.Clusters(self.seeds)
         self.catalog = Catalog()
         self._next_catalog: Catalog | None = None
-        """The catalog of the message that is being applied."""
-        self._voters_since = -1
-        self._choose_at = math.inf
-        self._other_clusters: dict[str, str] = {}
+        """The catalog of the view that is being published."""
+        self._vouched_at = -math.inf
+        """When the latest request was sent that a trusted seed with a quorum has answered."""
 
     def sessions(self) -> list[PushSession]:
         """Returns the open extended sessions."""
@@ -79,6 +81,24 @@ class ViewSync:
 
     def trusted(self) -> list[PushSession]:
         return [session for session in self.sessions() if session.trusted_at is not None]
+
+    def unneeded_seeds(self) -> list[str]:
+        """Returns the former seeds, unless no current seed has a quorum. The seed list may be outdated then."""
+        former = self.seeds.former
+        return former if any(it.is_ready and it.seed not in former for it in self.sessions()) else []
+
+    def on_pong(self, session: PushSession, is_ready: bool) -> None:
+        sent_at = session.on_pong()
+        session.is_ready = is_ready and session.cluster is not None and session.cluster == self.clusters.own
+        session.is_settled = is_ready and session.trusted_at is not None and sent_at >= session.trusted_at
+        if session.is_ready:
+            self.clusters.record_quorum(session.requested_interval)
+        if session.is_settled:
+            self._vouched_at = max(self._vouched_at, sent_at)
+            self._host._history.confirm(sent_at)
+            self._host._problems.pop(session.seed, None)
+        elif session.trusted_at is not None and not is_ready:
+            self._host._note_problem(session.seed, "has no quorum")
 
     def on_message(self, session: PushSession, message: wire.Json) -> None:
         kind = message["type"]
@@ -94,174 +114,239 @@ class ViewSync:
             session.advertisements = parse_advertisements(message)
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
             session.cluster = str(message["cluster"])
-            self._choose_at = min(self._choose_at, time.monotonic() + MAJORITY_WAIT)
         elif kind == "COTERIE_ADMITTED":
             self._on_admitted(session, message)
+        elif kind == "COTERIE_CONFIRMED" and session.check is not None and session.check.awaits == "read":
+            self._on_confirmed(session, session.check, int(message["epoch"]), bool(message["is_member"]))
         elif kind == "COTERIE_VIEW" and session.incarnation is not None:
             self._on_view(session, message, MemberId(self._host.address, session.incarnation))
-        elif kind == "COTERIE_CHANGES" and session.trusted_at is not None:
+        elif kind == "COTERIE_CHANGES":
             self._on_changes(session, message)
-        elif kind == "COTERIE_SEEDS" and message["since"] > self._voters_since:
-            self._voters_since, self.voters = message["since"], list(message["seeds"])
-            for seed in self.voters:
-                self._host._add_seed(seed, message["keys"].get(seed))
+        elif kind == "COTERIE_SEEDS":
+            session.seed_list = message
+            self._adopt_seed_list(session)
         elif kind == "COTERIE_CLOSE":
             session.connection.close()
             if message["reason"] == "ended":
                 self._host._on_removed()
             elif message["reason"] in ("other_cluster", "recovered"):
-                self._on_other_cluster(session.seed, message["cluster"], message["reason"] == "recovered")
+                self._on_other_cluster(session.seed, str(message["cluster"]), message["reason"] == "recovered")
             else:
                 self._host._note_problem(session.seed, f"closed the connection: {message.get('detail')}")
+
+    def _adopt_seed_list(self, session: PushSession) -> None:
+        """The list of a session that is not trusted waits, because its index may belong to another history."""
+        message = session.seed_list
+        if message is None or session.trusted_at is None:
+            return
+        if self.seeds.record(int(message["since"]), [str(seed) for seed in message["seeds"]]):
+            self._host._on_seeds(dict(message["keys"]))
 
     # ---- clusters ----
 
     def poll(self) -> float:
         """Registers on the sessions of this member's cluster. Returns when to call it again."""
-        named = [session for session in self.sessions() if session.cluster is not None]
-        if self.cluster is None and named:
-            cluster, count = Counter(session.cluster for session in named).most_common(1)[0]
-            basic = [
-                it for it in self._host._sessions.values() if isinstance(it, PushSession) and it.is_extended is False
-            ]
-            if count + len(basic) <= len(self._host._seeds) // 2 and time.monotonic() < self._choose_at:
-                return self._choose_at
-            self.cluster = cluster
-        for session in named:
-            if session.cluster != self.cluster:
+        named = {session: session.cluster for session in self.sessions() if session.cluster is not None}
+        if self.clusters.own is None:
+            all_sessions = self._host._sessions.values()
+            basic_count = sum(isinstance(it, PushSession) and it.is_extended is False for it in all_sessions)
+            self.clusters.choose(list(named.values()), basic_count)
+        if self.clusters.own is None:
+            if len(set(named.values())) > 1:
+                for session, cluster in named.items():
+                    self._host._problems[session.seed] = f"belongs to cluster {cluster}; check the seed list"
+            return self.clusters.choose_at if time.monotonic() < self.clusters.choose_at else math.inf
+        for session, cluster in named.items():
+            if cluster != self.clusters.own:
                 # On the next connection, the seed says how its cluster relates to this member's.
                 session.connection.close()
             elif not session.has_registered:
-                self._other_clusters.pop(session.seed, None)
-                session.connection.say("COTERIE_CLUSTER", cluster=self.cluster)
+                self.clusters.record_own(session.seed)
+                session.connection.say("COTERIE_CLUSTER", cluster=cluster)
                 session.register()
+                # The answers to these pings normally arrive before the admission, and save the check.
+                for other in self.trusted():
+                    other.pinged_at = -math.inf
         return math.inf
 
     def _on_other_cluster(self, seed: str, cluster: str, is_successor: bool) -> None:
-        host = self._host
+        host, own = self._host, self.clusters.own
         host._note_problem(seed, f"belongs to another cluster, {cluster}; check the seed list")
-        self._other_clusters[seed] = cluster
-        seeds = self.voters or host._seeds
-        has_majority = list(self._other_clusters.values()).count(cluster) > len(seeds) // 2
-        if not (is_successor or has_majority) or time.monotonic() - host._history.confirmed_at < FOLLOW_AFTER:
+        must_follow = self.clusters.record_other(seed, cluster, is_successor)
+        # A basic session shows a quorum only by confirming the view.
+        if not must_follow or time.monotonic() - host._history.confirmed_at < clusters.FOLLOW_AFTER:
             return
-        _log.warning(
-            "%s: the seeds now form cluster %s instead of %s; following them", host.address, cluster, self.cluster
-        )
-        self.cluster, self.voters, self._voters_since = cluster, [], -1
-        self._other_clusters.clear()
+        _log.warning("%s: the seeds now form cluster %s instead of %s; following them", host.address, cluster, own)
+        self.clusters.switch(cluster)
+        self.seeds.forget_history()
         self._listener.on_cluster_changed()
         if is_successor:
             for session in host._sessions.values():
                 session.connection.close()
         else:
-            host._history.on_other_cluster()
-            host._rejoin()
+            host._history.on_diverged()
+            host._rejoin("cluster_changed")
+
+    # ---- the check of a new session ----
+
+    def _on_admitted(self, session: PushSession, message: wire.Json) -> None:
+        host, history = self._host, self._host._history
+        own = MemberId(host.address, int(message["incarnation"]))
+        roster, held = pushes.parse_roster(message, own), history.roster
+        if roster is None:
+            raise ValueError(f"the admission of {own} does not list it")
+        session.on_registered(own.incarnation)
+        session.epoch = roster.epoch
+        is_new = history.is_joining or own.incarnation != held.incarnation
+        # A join that came after the view has an incarnation above the view's epoch.
+        has_diverged = (is_new and own.incarnation <= held.epoch) or roster.contradicts(held)
+        if not is_new and has_diverged:
+            return self._on_diverged(session, roster.epoch)
+        if is_new and not history.is_joining:
+            # The seeds no longer had this member, so its registration was a new join.
+            _log.warning("%s was missing from the cluster; rejoining", host.address)
+            host._end_membership("cluster_changed" if has_diverged else "removed", keep=session)
+            session.trusted_at = None
+            history.on_new_life()
+        if has_diverged:
+            history.on_diverged()
+
+        if is_new and (history.has_diverged or not held.epoch):
+            self._take(session, roster, session.advertisements)
+            self._trust(session)
+        elif is_new:
+            # A join needs no read, because it was written to the log. The changes say how the missing members ended.
+            self._catch_up(session, Check(roster, session.advertisements, epoch=0, leaders_epoch=0))
+        elif session.opened_at <= self._vouched_at and self._can_apply_changes():
+            if roster.epoch > held.epoch:
+                session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
+            self._trust(session)
+        elif session.trusted_at is None:
+            session.check = Check(roster, session.advertisements, held.epoch, self._listener.leaders_epoch())
+            session.connection.say("COTERIE_CONFIRM", id_fields(own))
+
+    def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
+        # Another seed may have pushed changes since the read was sent.
+        if epoch < check.epoch or (not is_member and epoch <= self._host._view.epoch):
+            self._on_diverged(session, epoch)
+        elif not is_member:
+            self._host._on_removed()
+        else:
+            if session.opened_at > self._vouched_at:
+                self._listener.on_history_read(session, check.leaders_epoch)
+            self._catch_up(session, check)
+
+    def _can_apply_changes(self) -> bool:
+        """A basic list has no tags, and the lost seeds may have sent changes that a successor cluster never had."""
+        return self._host._history.roster.details is not None and self._host._view.cluster == self.clusters.own
+
+    def _catch_up(self, session: PushSession, check: Check) -> None:
+        # An admission that is older than the view cannot show whether the changes lead to the seed's members.
+        if self._can_apply_changes() and check.roster.epoch >= check.epoch:
+            session.check = replace(check, awaits="changes", sent_at=time.monotonic())
+            session.connection.say("COTERIE_CHANGES_SINCE", epoch=self._host._view.epoch)
+        else:
+            session.check = replace(check, awaits="view", sent_at=time.monotonic())
+            session.connection.say("COTERIE_VIEW_REQUEST", linearizable=True)
+
+    def _check_changes(self, session: PushSession, check: Check, message: wire.Json) -> None:
+        host, history = self._host, self._host._history
+        if not self._can_apply_changes():
+            return self._catch_up(session, check)
+        if pushes.apply(history.roster, host._view, host.address, message).roster.contradicts(check.roster):
+            if not history.is_joining:
+                return self._on_diverged(session, check.roster.epoch)
+            history.on_diverged()
+        if history.is_joining:
+            self._take(session, check.roster, check.advertisements, message["changes"])
+        self._trust(session)
+
+    def _check_view(self, session: PushSession, check: Check, roster: Roster, ended: list[wire.Json]) -> None:
+        host, history = self._host, self._host._history
+        held = history.roster
+        has_ended_member = any(end["epoch"] <= held.epoch and parse_id(end) in host._view for end in ended)
+        if roster.contradicts(held) or (has_ended_member and not roster.is_far_from(held)):
+            if not history.is_joining:
+                return self._on_diverged(session, roster.epoch)
+            history.on_diverged()
+        if history.is_joining or roster.epoch > held.epoch or not self._can_apply_changes():
+            self._take(session, roster, session.advertisements, ended)
+        if self._can_apply_changes():
+            self._trust(session)
+        else:
+            # A basic session has supplied a newer list.
+            self._catch_up(session, check)
+
+    def _trust(self, session: PushSession) -> None:
+        self._host._problems.pop(session.seed, None)
+        self._vouched_at = max(self._vouched_at, session.registered_at)
+        # The answer to this ping follows the leaders and the missed changes.
+        session.check, session.trusted_at, session.pinged_at = None, time.monotonic(), -math.inf
+        self._adopt_seed_list(session)
+
+    def _on_diverged(self, session: PushSession, epoch: int) -> None:
+        host = self._host
+        _log.warning(
+            "%s: the view of seed %s at epoch %d does not continue the view of epoch %d; rejoining",
+            host.address,
+            session.seed,
+            epoch,
+            host._view.epoch,
+        )
+        host._history.on_diverged()
+        host._rejoin("cluster_changed")
 
     # ---- views ----
 
     def update_catalog(self, view: View) -> None:
         """Call it before `view` becomes current, so that the catalog is never older than the view."""
-        if self._next_catalog is None or self._next_catalog.epoch == view.epoch:
-            entries = (self._next_catalog or self.catalog).advertisements
-            self.catalog = Catalog(view.epoch, {member: it for member, it in entries.items() if member in view})
-
-    def _on_admitted(self, session: PushSession, message: wire.Json) -> None:
-        own = MemberId(self._host.address, int(message["incarnation"]))
-        roster, held = pushes.parse_roster(message, own), self._host._history.roster
-        if roster is None:
-            raise ValueError(f"the admission of {own} does not list it")
-        sent_at = session.on_registered(own.incarnation)
-        session.epoch = roster.epoch
-        if self._host._history.is_joining:
-            # Only the answer to a read says whether the missing members died or left.
-            is_enough = held.others.keys() <= roster.others.keys()
-        else:
-            is_same = roster.incarnation == held.incarnation and not roster.contradicts(held)
-            is_enough = is_same and roster.epoch >= held.epoch and bool(self.trusted())
-        if is_enough:
-            self._accept(session, roster, message, sent_at)
-        elif session.trusted_at is None:
-            self._read(session)
-
-    def _read(self, session: PushSession) -> None:
-        session.read = Read(time.monotonic(), self._host._view.epoch, self._listener.leaders_epoch())
-        session.connection.say("COTERIE_VIEW_REQUEST", linearizable=True)
+        entries = (self._next_catalog or self.catalog).advertisements
+        self.catalog = Catalog(view.epoch, {member: it for member, it in entries.items() if member in view})
 
     def _on_view(self, session: PushSession, message: wire.Json, own: MemberId) -> None:
-        host, read, epoch = self._host, session.read, int(message["epoch"])
-        roster, held = pushes.parse_roster(message, own), host._history.roster
-        is_joining = host._history.is_joining
-        if read is None:
-            if session.trusted_at is not None and epoch > held.epoch:
-                return host._on_removed() if roster is None else self._take(session, roster, message, 0)
-        elif not is_joining and (epoch < read.epoch or (roster is not None and roster.contradicts(held))):
-            session.epoch, session.has_diverged = epoch, True
-            host._note_problem(session.seed, f"its member list at epoch {epoch} contradicts the view")
-        elif roster is None:
-            host._on_removed()
+        roster, check, ended = pushes.parse_roster(message, own), session.check, list(message.get("ended", ()))
+        is_awaited = check is not None and check.awaits != "read"
+        if not is_awaited and (session.trusted_at is None or message["epoch"] <= self._host._view.epoch):
+            return
+        if roster is None:
+            self._host._on_removed()
+        elif check is not None:
+            self._check_view(session, check, roster, ended)
         else:
-            is_alone = not is_joining and not self.trusted()
-            session.read = None
-            self._accept(session, roster, message, read.sent_at)
-            if is_alone and session.trusted_at is not None:
-                self._listener.on_history_read(session, read)
+            self._take(session, roster, session.advertisements, ended)
 
-    def _accept(self, session: PushSession, roster: Roster, message: wire.Json, sent_at: float) -> None:
-        """Trusts a session whose whole view agrees with this member's."""
+    def _take(
+        self,
+        session: PushSession,
+        roster: Roster,
+        advertisements: dict[MemberId, Advertisement],
+        ended: Iterable[wire.Json] = (),
+    ) -> None:
+        """Replaces the view by a whole one. `ended` has the changes that removed its missing members."""
         host = self._host
-        held = host._history.roster
-        is_continuation = (
-            not host._history.is_joining
-            and held.details is not None
-            and (roster.incarnation, self.cluster) == (held.incarnation, host._view.cluster)
-            and (roster.epoch != held.epoch or roster.details == held.details)
-        )
-        if is_continuation:
-            session.epoch, session.has_diverged = roster.epoch, False
-            if roster.epoch > held.epoch:
-                session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
-        else:
-            self._take(session, roster, message, sent_at)
-            if session.has_diverged:
-                return
-            if host._history.roster.details is None:
-                # A basic session has supplied a newer list, which has no tags.
-                return self._read(session)
-        host._problems.pop(session.seed, None)
-        # The answer to this ping follows the leaders and the missed changes.
-        session.trusted_at, session.pinged_at = time.monotonic(), -math.inf
-
-    def _take(self, session: PushSession, roster: Roster, message: wire.Json, sent_at: float) -> None:
-        self._next_catalog = Catalog(roster.epoch, session.advertisements)
-        self._host._dead |= pushes.parse_deaths(message)
-        self._host._on_roster(session, roster, sent_at)
+        if not host._history.has_diverged and roster.epoch > host._view.epoch:
+            host._dead.update(pushes.find_deaths(host._view, roster, ended))
+        self._next_catalog = Catalog(roster.epoch, advertisements)
+        host._on_roster(session, roster, session.registered_at)
 
     def _on_changes(self, session: PushSession, message: wire.Json) -> None:
-        host = self._host
-        known, session.epoch = host._view.epoch, max(session.epoch, int(message["epoch"]))
-        if message["previous"] > known:
-            return session.connection.say("COTERIE_CHANGES_SINCE", epoch=known)
-        own = host._view.members[host.address]
-        self._next_catalog = Catalog(message["epoch"], {**self.catalog.advertisements, **session.advertisements})
-        new = (change for change in message["changes"] if change["epoch"] > known)
-        for epoch, group in itertools.groupby(new, key=lambda change: int(change["epoch"])):
-            changes = list(group)
+        host, check = self._host, session.check
+        if session.trusted_at is None and (check is None or check.awaits != "changes"):
+            return
+        if message["previous"] > host._view.epoch:
+            return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
+        if check is not None:
+            self._check_changes(session, check, message)
+        session.epoch = max(session.epoch, int(message["epoch"]))
+        if session.trusted_at is None or message["epoch"] <= host._view.epoch:
+            return
+        batch = pushes.apply(host._history.roster, host._view, host.address, message)
+        if host._view.members[host.address] not in batch.view:
             # The view always contains this member, so it stays as it is until the next admission.
-            if any(pushes.removes(change, own) for change in changes):
-                return host._on_removed()
-            self._apply(epoch, changes)
-        if message["epoch"] > host._view.epoch:
-            self._apply(int(message["epoch"]), [])
-
-    def _apply(self, epoch: int, changes: list[wire.Json]) -> None:
-        host = self._host
-        # A seed that has restarted rebuilds its changes from the latest state, which loses those in between.
-        is_complete = not any(
-            change["updated"] > change["incarnation"]
-            if change["what"] in ("joined", "replaced")
-            else parse_id(change) not in host._view
-            for change in changes
-        )
-        host._history.roster, view, found = pushes.apply(host._history.roster, host._view, host.address, epoch, changes)
-        host._publish(view, found, is_complete)
+            return host._on_removed()
+        # A shard may have had another owner within the batch.
+        for view, is_complete in batch.steps:
+            host._update_shards(view, is_complete)
+        self._next_catalog = Catalog(batch.view.epoch, {**self.catalog.advertisements, **session.advertisements})
+        host._history.roster = batch.roster
+        host._publish(batch.view, batch.changes, is_complete=True)

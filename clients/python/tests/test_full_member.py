@@ -188,7 +188,7 @@ class SeedFaultTest(FaultTest):
         # A withdrawal would commit before these.
         for turn in "ab":
             await member.set_tags({"turn": turn}, DEADLINE)
-        self.assertEqual(member.election("jobs").leader(), coterie.Leader(leadership.id, leadership.token))
+        self.assertEqual(member._extension.elections.leader("jobs"), coterie.Leader(leadership.id, leadership.token))
         await leadership.resign()
         self.assertGreater((await successor).token, leadership.token)
 
@@ -271,7 +271,7 @@ class SeedFaultTest(FaultTest):
         await until(lambda: len(member._extension.sync.trusted()) == 2 and member.is_active(), "grants of both seeds")
 
     async def test_member_stays_in_recovered_cluster_without_its_leadership(self):
-        self.set("view_sync.FOLLOW_AFTER", 0)
+        self.set("clusters.FOLLOW_AFTER", 0)
         nodes = self.nodes(1)
         member = await self.join(nodes.seeds, tags={"role": "worker"})
         leadership = await member.election("jobs").campaign(DEADLINE)

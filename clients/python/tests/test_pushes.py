@@ -64,7 +64,7 @@ class PushTest(FaultTest):
         seed.push(3, died, joined)
         seed.push(3, died, joined, entry(1, 6, epoch=7, what="left"))
         found = [await within_deadline(anext(changes)) for _ in range(3)]
-        expected = [("died", 4, 1), ("joined", 6, 2), ("left", 7, 1)]
+        expected = [("died", 6, 2), ("joined", 6, 2), ("left", 7, 1)]
         self.assertEqual([(change.what, change.view.epoch, len(change.view)) for change in found], expected)
         self.assertNotIn("PEER_LIST_REQUEST", seed.kinds())
 

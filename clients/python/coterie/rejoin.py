@@ -1,0 +1,118 @@
+"""Keeps the last complete catalog while the members rejoin seeds that have lost them.
+
+A restored cluster starts without members, although their services still run. The rules are those of the Rust peer.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from .catalog import Catalog
+from .history import Roster
+from .view import Change, MemberId, View
+
+PERIOD = 10.0
+"""Seconds that the members get to rejoin, counted while this member has a quorum."""
+
+QUIET_TIME = 3.0
+"""Seconds for which each join or update extends the period."""
+
+PERIOD_MAX = 60.0
+"""The longest period in seconds, so that a busy cluster does not extend it for ever."""
+
+
+@dataclass(frozen=True)
+class _Awaited:
+    member: MemberId
+    run_id: int
+    has_advertisement: bool
+
+
+class RejoinHold:
+    def __init__(self) -> None:
+        self.catalog = Catalog()
+        """The catalog that programs get."""
+        self.is_holding = False
+        self._live = View(), Roster(0, 0, {}), Catalog()
+        self._awaited: dict[str, _Awaited] | None = None
+        """The members of the held view that have not departed, or None if this member had no view."""
+        self._needs_new_run_ids = False
+        self._started_at = 0.0
+        self._changed_at = -math.inf
+
+    def on_rejoining(self) -> None:
+        """Handles a seed's notice that members are still rejoining. It concerns only a member without a view."""
+        if not self._live[0].members:
+            self.is_holding = True
+
+    def on_view(self, view: View, roster: Roster, catalog: Catalog, changes: Iterable[Change]) -> None:
+        former_view, former_roster, _ = self._live
+        is_reset = view.resets != former_view.resets
+        has_new_history = former_view.cluster is not None and (is_reset or view.cluster != former_view.cluster)
+        if has_new_history and not self.is_holding:
+            self._hold()
+        if has_new_history or not former_view.members:
+            self._started_at = time.monotonic()
+        # Seeds that were restored from older copies list members that have not noticed that yet.
+        self._needs_new_run_ids |= is_reset
+        self._live = view, roster, catalog
+        if self.is_holding and any(it.updated > former_roster.epoch for it in (roster.details or {}).values()):
+            self._changed_at = time.monotonic()
+        if self._awaited is not None:
+            for change in changes:
+                if (awaited := self._awaited.get(change.member.address)) and _has_departed(awaited, change):
+                    del self._awaited[change.member.address]
+        if not self.is_holding or (self._awaited is not None and all(map(self._has_returned, self._awaited.values()))):
+            self._release()
+
+    def _hold(self) -> None:
+        view, roster, catalog = self._live
+        self.is_holding = True
+        self._awaited = {
+            address: _Awaited(member, roster.others.get(address, (0, 0))[1], _has_advertisement(catalog, member))
+            for address, member in view.members.items()
+        }
+
+    def _has_returned(self, awaited: _Awaited) -> bool:
+        view, roster, catalog = self._live
+        member = view.members.get(awaited.member.address)
+        if member is None or (awaited.has_advertisement and not _has_advertisement(catalog, member)):
+            return False
+        return not (self._needs_new_run_ids and awaited.run_id and roster.others[member.address][1] == awaited.run_id)
+
+    def _release(self) -> None:
+        self.catalog, self._awaited = self._live[2], None
+        self.is_holding = self._needs_new_run_ids = False
+
+    def poll(self, is_current: bool, scale: float) -> float:
+        """Ends the hold after the period, and returns when to call it again. `scale` lengthens the period.
+
+        `is_current` must be false while this member is not in the cluster or has no quorum.
+        """
+        now = time.monotonic()
+        if not is_current:
+            self._started_at = math.inf
+        if not self.is_holding or not is_current:
+            return math.inf
+        self._started_at = min(self._started_at, now)
+        ends_at = max(self._started_at + PERIOD * scale, self._changed_at + QUIET_TIME)
+        ends_at = min(ends_at, self._started_at + PERIOD_MAX * scale)
+        if now < ends_at:
+            return ends_at
+        self._release()
+        return math.inf
+
+
+def _has_departed(awaited: _Awaited, change: Change) -> bool:
+    """A restore reports the former members as left or forgotten. Only a later incarnation really departs like that."""
+    if change.what == "left" or change.certainty == "forgotten":
+        return change.member != awaited.member
+    return change.what == "died"
+
+
+def _has_advertisement(catalog: Catalog, member: MemberId) -> bool:
+    advertisement = catalog.advertisements.get(member)
+    return advertisement is not None and (bool(advertisement.services) or advertisement.is_draining)

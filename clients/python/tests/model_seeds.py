@@ -1,0 +1,296 @@
+"""Seeds that answer from the logs of a conformance case. peer/tests/conformance/seeds.rs does the same for Rust."""
+
+import copy
+import json
+from dataclasses import dataclass
+
+from simulated_loop import Connection
+
+HOST = "127.0.0.1"
+SEED_PORTS = 5000
+RECOVERY_GAP = 1_000_000
+ELECTION = "jobs"
+
+
+def seed_address(number):
+    return f"{HOST}:{SEED_PORTS + int(number)}"
+
+
+def id_of(member):
+    return {key: member[key] for key in ("ip", "port", "incarnation")}
+
+
+class Log:
+    """The state that a cluster has committed. Members and changes have their form on the wire."""
+
+    def __init__(self, cluster, seeds, has_leases):
+        self.cluster, self.predecessors, self.has_leases = cluster, [], has_leases
+        self.seeds, self.seeds_since = seeds, 1
+        self.epoch, self.members, self.services = 0, {}, {}
+        self.floor, self.changes, self.ended, self.ended_runs = 0, [], [], set()
+        self.leaders_epoch, self.queue, self.sequences = 0, [], {}
+
+    def successor(self, cluster, seeds, keeps_members):
+        log = copy.deepcopy(self)
+        log.cluster, log.predecessors = cluster, [*self.predecessors, self.cluster]
+        log.seeds, log.seeds_since = seeds, self.seeds_since + RECOVERY_GAP
+        log.leaders_epoch, log.queue = self.leaders_epoch + RECOVERY_GAP, []
+        log.epoch += RECOVERY_GAP
+        if not keeps_members:
+            log.ended = []
+            for port in list(log.members):
+                log.remove(port, "left")
+        log.compact()
+        return log
+
+    def has(self, member):
+        return self.members.get(member["port"], {}).get("incarnation") == member["incarnation"]
+
+    def commit(self, kind, value):
+        port, _, tag = value.partition(":")
+        if kind == "seeds":
+            self.seeds, self.seeds_since = value.split(","), self.seeds_since + 1
+        elif kind == "join":
+            self.join(int(port), life=self.epoch + 1)
+        elif kind in ("leave", "die"):
+            self.epoch += 1
+            self.remove(int(port), {"leave": "left", "die": "died"}[kind])
+        elif kind == "tag":
+            self.update(int(port), tags={"role": tag})
+        elif kind == "advertise":
+            self.set_services(int(port), 1, {"web": {"port": 80, "healthy": True}})
+        elif kind == "lapse":
+            self.set_campaigns(int(port), [])
+        else:
+            assert kind == "campaign", kind
+            self.set_campaigns(int(port), [1])
+
+    def join(self, port, life):
+        self.epoch += 1
+        what = {"what": "joined"}
+        if port in self.members:
+            what = {"what": "replaced", "replaces": self.members[port]["incarnation"]}
+            self.remove(port, "replaced")
+            self.changes.pop()
+        place = {"ip": HOST, "port": port, "incarnation": self.epoch}
+        self.members[port] = {**place, "life": life, "wire": "json", "tags": {}, "updated": self.epoch}
+        self.changes.append({"epoch": self.epoch, **what, **self.members[port]})
+
+    def remove(self, port, what):
+        self.set_campaigns(port, [])
+        member = self.members.pop(port)
+        self.services.pop(port, None)
+        self.sequences.pop(port, None)
+        certainty = {"certainty": "refused"} if what == "died" else {}
+        self.ended.append({"epoch": self.epoch, "what": what, **id_of(member), **certainty})
+        self.ended_runs.add((port, member["life"]))
+        self.changes.append(self.ended[-1])
+
+    def update(self, port, **fields):
+        self.epoch += 1
+        self.members[port] = {**self.members[port], **fields, "updated": self.epoch}
+        self.changes.append({"epoch": self.epoch, "what": "updated", **self.members[port]})
+
+    def set_services(self, port, sequence, services):
+        if sequence > self.services.get(port, {}).get("sequence", 0):
+            entry = {"sequence": sequence, "services": services, "draining": False}
+            self.services[port] = {**id_of(self.members[port]), **entry}
+            self.update(port)
+
+    def set_campaigns(self, port, numbers):
+        first = self.queue[:1]
+        self.queue = [it for it in self.queue if it[0] != port or it[1] in numbers]
+        self.queue += [(port, number) for number in numbers if (port, number) not in self.queue]
+        self.leaders_epoch += self.queue[:1] != first
+
+    def rebuild(self):
+        def is_kept(change):
+            is_latest = self.has(change) and self.members[change["port"]]["updated"] == change["epoch"]
+            return is_latest if change["what"] == "updated" else "life" not in change or self.has(change)
+
+        kept = filter(is_kept, self.changes)
+        self.changes = [{**it, **self.members[it["port"]]} if "life" in it else it for it in kept]
+
+    def compact(self):
+        self.floor, self.changes = self.epoch, []
+
+    # ---- messages ----
+
+    def view(self, kind="VIEW", **fields):
+        whole = {"epoch": self.epoch, "members": list(self.members.values()), **(fields or {"ended": self.ended})}
+        return [("CATALOG", {"members": list(self.services.values())}), (kind, whole)]
+
+    def changes_since(self, previous):
+        if previous < self.floor:
+            return self.view()
+        changes = [change for change in self.changes if change["epoch"] > previous]
+        services = [it for port, it in self.services.items() if self.members[port]["updated"] > previous]
+        batch = {"previous": previous, "epoch": self.epoch, "changes": changes}
+        return [("CATALOG", {"members": services}), ("CHANGES", batch)]
+
+    def seed_list(self):
+        return [("SEEDS", {"since": self.seeds_since, "seeds": list(map(seed_address, self.seeds)), "keys": {}})]
+
+    def leaders(self):
+        elections = {}
+        for port, number in self.queue[:1]:
+            elections[ELECTION] = {**id_of(self.members[port]), "number": number, "token": self.leaders_epoch}
+        fields = {"epoch": self.leaders_epoch, "needs_lease": self.has_leases, "elections": elections}
+        return [("LEADERS", fields)] if self.leaders_epoch else []
+
+
+@dataclass
+class Seed:
+    number: str
+    log: Log | None
+    has_quorum: bool
+    behind: Log | None
+    is_rejoining: bool
+
+
+class Session:
+    def __init__(self, seeds, seed):
+        self.seeds, self.seed = seeds, seed
+        self.connection = Connection(seed_address(seed.number), self.on_request)
+        self.member = None
+        self.sent_epoch = None
+
+    def send(self, messages):
+        for kind, fields in messages:
+            kind = kind if kind in ("PONG", "REGISTER_RESPONSE") else f"COTERIE_{kind}"
+            self.connection.inbound.put_nowait(json.dumps({"type": kind, **fields}))
+
+    def close(self, **fields):
+        self.send([("CLOSE", fields)] if fields else [])
+        self.connection.inbound.put_nowait(None)
+        self.seeds.sessions.remove(self)
+
+    def push(self):
+        log = self.seed.log
+        if self.member is not None:
+            if self.sent_epoch < log.epoch:
+                self.send(log.changes_since(self.sent_epoch))
+                self.sent_epoch = log.epoch
+            self.send(log.seed_list() + log.leaders())
+            if not log.has(self.member):
+                self.close(reason="ended", epoch=log.epoch)
+
+    def on_request(self, request):
+        if self not in self.seeds.sessions:
+            return
+        kind, log = request["type"].removeprefix("COTERIE_"), self.seed.log
+        if kind == "EXTEND":
+            self.send([("EXTENDED", {"version": 4})])
+        elif kind == "PING":
+            self.on_ping(request.get("nonce"))
+        elif kind == "CLUSTER" and log is not None:
+            if request["cluster"] in (None, log.cluster):
+                self.send([("CLUSTER", {"cluster": log.cluster})])
+            else:
+                is_successor = request["cluster"] in log.predecessors
+                self.close(reason="recovered" if is_successor else "other_cluster", cluster=log.cluster)
+        elif kind == "CHANGES_SINCE":
+            self.send(log.changes_since(request["epoch"]))
+        elif self.seed.has_quorum:
+            self.on_quorum_request(kind, request)
+
+    def on_ping(self, nonce):
+        log = self.seed.log
+        self.send([("CLUSTER_VERSION", {"version": 4}), ("PONG", {"ready": self.seed.has_quorum})])
+        if nonce and log is not None and log.has_leases:
+            granted = self.member["incarnation"] if self.member and log.has(self.member) else None
+            grant = {"nonce": nonce, "ms": 1000, "granted": granted, "seed": self.seed.number, "voters": [log.seeds]}
+            self.send([("LEASE", grant)])
+
+    def on_quorum_request(self, kind, request):
+        if kind in ("CONFIRM", "VIEW_REQUEST"):
+            self.seed.log = self.seed.behind or self.seed.log
+            self.seeds.push()
+        log, port = self.seed.log, request.get("port")
+        if kind == "REGISTER":
+            self.register(port, request["life"])
+        elif kind == "CONFIRM":
+            self.send([("CONFIRMED", {**id_of(request), "epoch": log.epoch, "is_member": log.has(request)})])
+        elif kind == "VIEW_REQUEST":
+            self.send(log.view())
+        elif kind == "LEAVE":
+            self.close(reason="ended", epoch=log.epoch)
+        elif kind == "SET_SERVICES" and log.has(request):
+            log.set_services(port, request["sequence"], request["services"])
+            self.seeds.push()
+        elif kind == "SET_CAMPAIGNS" and log.has(request):
+            if request["sequence"] > log.sequences.get(port, 0):
+                log.sequences[port] = request["sequence"]
+                log.set_campaigns(port, [campaign["number"] for campaign in request["campaigns"]])
+            self.seeds.push()
+            self.send([("CAMPAIGNS_UPDATED", {"sequence": request["sequence"]})])
+
+    def register(self, port, life):
+        log = self.seed.log
+        if (port, life) in log.ended_runs:
+            return self.send([("REGISTER_RESPONSE", {"status": "rejected", "reason": "ended", "retry": True})])
+        if log.members.get(port, {}).get("life") != life:
+            log.join(port, life)
+            self.seeds.push()
+        self.member, self.sent_epoch = log.members[port], log.epoch
+        self.send([("REJOINING", {})] if self.seed.is_rejoining else [])
+        self.send(log.view("ADMITTED", incarnation=self.member["incarnation"]) + log.seed_list() + log.leaders())
+
+
+class Seeds:
+    """All logs and seeds of one case."""
+
+    def __init__(self):
+        self.logs, self.running, self.sessions = {"empty": None}, {}, []
+
+    def connect(self, address):
+        if address not in self.running:
+            raise ConnectionRefusedError
+        self.sessions.append(Session(self, self.running[address]))
+        return self.sessions[-1].connection
+
+    def push(self):
+        for session in list(self.sessions):
+            session.push()
+
+    def sessions_of(self, numbers):
+        return [session for session in self.sessions if session.seed.number in numbers.split(",")]
+
+    def run(self, verb, words, options):
+        """Runs a step that concerns the seeds. `options` has the words of the form KEY=VALUE."""
+        seeds = options.get("seeds", "").split(",")
+        if verb == "log":
+            self.logs[words[0]] = Log(words[0], seeds, "lease" in words)
+        elif verb == "copy":
+            self.logs[words[1]] = copy.deepcopy(self.logs[words[0]])
+        elif verb in ("recover", "restore"):
+            self.logs[words[1]] = self.logs[words[0]].successor(words[1], seeds, verb == "recover")
+        elif verb == "commit":
+            self.commit(self.logs[words[0]], words[1:])
+        elif verb in ("rebuild", "compact"):
+            getattr(self.logs[words[0]], verb)()
+        elif verb in ("start", "stop"):
+            for session in self.sessions_of(words[0]):
+                session.close()
+            for number in words[0].split(","):
+                self.running.pop(seed_address(number), None)
+                if verb == "start":
+                    log, behind = self.logs[words[1]], self.logs[options.get("behind", "empty")]
+                    has_quorum = log is not None and "no-quorum" not in words
+                    self.running[seed_address(number)] = Seed(number, log, has_quorum, behind, "rejoining" in words)
+        else:
+            assert verb == "push", verb
+            log, (session,) = self.logs[words[1]], self.sessions_of(words[0])
+            if "changes" in options:
+                session.send(log.changes_since(int(options["changes"])))
+            else:
+                session.send({"view": log.view, "seeds": log.seed_list, "leaders": log.leaders}[words[2]]())
+
+    def commit(self, log, entries):
+        for entry in entries:
+            if entry != "unsent":
+                log.commit(*entry.split("="))
+        for session in self.sessions:
+            if "unsent" in entries and session.seed.log is log:
+                session.sent_epoch = log.epoch
+        self.push()

@@ -1,0 +1,81 @@
+"""Runs the client in simulated time, with connections that stay in memory."""
+
+import asyncio
+import json
+import selectors
+import socket
+from unittest import mock
+
+from coterie import wire
+
+
+class Clock(selectors.SelectSelector):
+    """A selector that moves the time forward instead of waiting."""
+
+    now = 1000.0
+
+    def select(self, timeout=None):
+        assert timeout is not None, "every task waits for ever"
+        # Each iteration takes some time, because rounding can leave a deadline just ahead of the clock.
+        self.now += max(timeout, 1e-6)
+        return []
+
+
+class Loop(asyncio.SelectorEventLoop):
+    async def getaddrinfo(self, host, port, **_):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
+
+
+class Connection:
+    """The client's end of a connection, in place of `wire.Connection`. `on_request` gets what the client sends."""
+
+    def __init__(self, address, on_request):
+        self.address, self.on_request = address, on_request
+        self.is_closed = False
+        self.inbound = asyncio.Queue()
+
+    def remote(self):
+        return self.address
+
+    def say(self, kind, *places, **fields):
+        message = {key: value for place in (*places, fields) for key, value in place.items()}
+        if not self.is_closed:
+            asyncio.get_running_loop().call_soon(self.on_request, json.loads(json.dumps({"type": kind, **message})))
+
+    async def hear(self):
+        payload = await self.inbound.get()
+        return None if payload is None or self.is_closed else json.loads(payload)
+
+    def close(self):
+        self.is_closed = True
+        self.inbound.put_nowait(None)
+
+    async def end(self):
+        pass
+
+
+def run(work, connect):
+    """Runs the coroutine `work`. `connect` takes an address, and returns a `Connection` or raises `OSError`."""
+    clock, errors = Clock(), []
+
+    async def listen(_family, address, *_):
+        return mock.Mock(port=address[1], end_connections=mock.AsyncMock())
+
+    async def dial(address, *_):
+        return connect(address)
+
+    with (
+        mock.patch("time.monotonic", lambda: clock.now),
+        mock.patch("time.clock_gettime", lambda _: clock.now),
+        mock.patch("coterie.aio.Listener.start", listen),
+        mock.patch.object(wire.Connection, "open", dial),
+    ):
+        loop = Loop(clock)
+        # Debug mode would record a traceback for every callback.
+        loop.set_debug(False)
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        try:
+            loop.run_until_complete(work)
+        finally:
+            loop.close()
+    assert not errors, errors

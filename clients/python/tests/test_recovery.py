@@ -1,0 +1,117 @@
+"""A member follows real seeds through a recovery and a restore. test_conformance.py has many more such cases."""
+
+import asyncio
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from support import FaultTest, until
+from test_member import DEADLINE
+
+from coterie import wire
+from coterie.secure import Authenticator
+from coterie.seed_table import SeedTable
+
+
+class RecoveryTest(FaultTest):
+    def setUp(self):
+        super().setUp()
+        self.set("clusters.FOLLOW_AFTER", 0.5)
+
+    def kill(self, seed):
+        seed.kill()
+        seed.wait()
+
+    def start_again(self, nodes, seed, *options):
+        place = nodes.directory.name
+        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        nodes.running.append(subprocess.Popen([*seed.args, *options], cwd=place, **quiet))
+        return nodes.running[-1]
+
+    async def ask(self, nodes, *arguments):
+        await asyncio.to_thread(nodes._ask, *arguments, "--config", str(nodes.config))
+
+    async def test_member_follows_added_seed_that_lags(self):
+        nodes = self.nodes(1)
+        member, other = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        own, cluster, port = member.id(), member.view().cluster, nodes._reserve_port()
+        await self.ask(nodes, "seed-add", f"127.0.0.1:{port}")
+        nodes.config.write_text(f"{nodes.config.read_text()}\n127.0.0.1,{port}")
+        directory, older = (Path(nodes.directory.name) / name for name in ("added", "older"))
+        nodes.running.append(added := nodes._run("seed", port, "--data-dir", str(directory)))
+        await until(lambda: len(member._extension.sync.trusted()) == 2, "a session with the added seed")
+        # Both seeds have stored this entry, and with it the commit of the earlier ones.
+        await member.set_tags({"role": "worker"}, DEADLINE)
+        self.kill(added)
+        shutil.copytree(directory, older)
+        added = self.start_again(nodes, added)
+        await other.set_tags({"role": "lost"}, DEADLINE)
+        await other.leave()
+        await until(lambda: len(member.view()) == 1, "the departure that the survivor will lack")
+        self.kill(nodes.running[0])
+        self.kill(added)
+        shutil.rmtree(directory)
+        older.rename(directory)
+        with self.assertLogs("coterie", "WARNING"):
+            self.start_again(nodes, added, "--force-new-cluster", cluster[:4])
+            await until(lambda: member.view().cluster != cluster, "the view of the recovered cluster")
+        await member.set_tags({"role": "recovered"}, DEADLINE)
+        self.assertEqual((member.id(), member.view().resets), (own, 0))
+
+    async def restore(self, nodes):
+        seed, directory = nodes.running[0], nodes.running[0].args[-1]
+        await self.ask(nodes, "backup", "save", "cluster.backup")
+        self.kill(seed)
+        shutil.rmtree(directory)
+        options = ("--address", nodes.seeds[0], "--data-dir", directory)
+        await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
+        return seed
+
+    async def test_restore_takes_no_service_out_of_catalog(self):
+        # Only the return of the server can end the wait.
+        self.set("rejoin.PERIOD", 600.0)
+        self.set("rejoin.PERIOD_MAX", 600.0)
+        nodes = self.nodes(1)
+        client, server = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        await server.advertise("web", 8080, timeout=DEADLINE)
+        await until(lambda: client.catalog().available("web"), "the service")
+        before, cluster = client.catalog(), client.view().cluster
+        seed = await self.restore(nodes)
+        server._connect, connect = self.refuse, server._connect
+        with self.assertLogs("coterie", "WARNING"):
+            self.start_again(nodes, seed)
+            await until(lambda: client.view().cluster != cluster, "the view of the restored cluster")
+            self.assertEqual((len(client.view()), client.catalog(), client.catalog().epoch), (1, before, before.epoch))
+            server._connect = connect
+            await until(lambda: client.catalog() != before, "the catalog of the restored cluster")
+        self.assertEqual([instance.member for instance in client.catalog().available("web")], [server.id()])
+
+    async def refuse(self, *_, **__):
+        raise ConnectionRefusedError
+
+    async def test_announced_key_of_seed_is_accepted_beside_listed_one(self):
+        nodes = self.nodes(1, is_secure=True)
+        await self.join(nodes.seeds, token=nodes.token)
+        ((seed, key),) = wire.seeds(nodes.seeds).items()
+        other_key = "00" * 32
+        for listed, announced in ((other_key, key), (key, other_key)):
+            authenticator = Authenticator({seed: listed}, None)
+            authenticator.add_seed(seed, announced)
+            connection = await authenticator.dial(seed, None, DEADLINE)
+            connection.close()
+            await connection.end()
+        with self.assertRaisesRegex(ConnectionError, "unexpected key"):
+            await Authenticator({seed: other_key}, None).dial(seed, None, DEADLINE)
+
+
+class SeedTableTest(unittest.TestCase):
+    def test_empty_and_overlong_lists_are_ignored(self):
+        table, names = SeedTable(["initial"]), [str(number) for number in range(65)]
+        self.assertEqual([table.record(1, seeds) for seeds in ([], names, names[:64])], [False, False, True])
+
+    def test_last_64_former_seeds_are_kept(self):
+        table = SeedTable(["initial"])
+        for number in range(100):
+            table.record(number, [str(number)])
+        self.assertEqual(table.known(), ["initial", "99", *map(str, range(35, 99))])
