@@ -73,10 +73,12 @@ pub enum DeathFormat {
 pub async fn explain(seed: AnySeed, selector: DeathSelector, format: DeathFormat) -> Result<(), Failure> {
     let selector = selector.resolve_name(&seed).await?;
     let evidence = seed.query(async |mut session| {
-        session.send(SessionMessage::Observe { linearizable: false });
-        let SessionMessage::Whole { roster, ended } = session.answer().await? else {
-            return Err(session.failure("unexpected reply to a request for the member list"));
+        let is_view = |message| match message {
+            SessionMessage::Whole { roster, ended } => Some((roster, ended)),
+            _ => None,
         };
+        let (roster, ended) =
+            session.request(SessionMessage::Observe { linearizable: false }, is_view).await?;
         let last = ended
             .iter()
             .filter(|tombstone| selector.matches(tombstone))

@@ -277,20 +277,15 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
     for name in seed.addresses()? {
         let Some(mut session) = attempts.connect(&seed, &name).await? else { continue };
         let via = session.me().to_string();
-        session.send(SessionMessage::Broadcast { content: text.clone().into(), via });
+        let request = SessionMessage::Broadcast { content: text.clone().into(), via };
+        let is_result = |message| match message {
+            SessionMessage::BroadcastResult(result) => Some(result),
+            _ => None,
+        };
         // If the answer is lost, the seed may still have forwarded the message. A retry could broadcast it twice.
-        match session.answer().await? {
-            SessionMessage::BroadcastResult(Ok(peer)) => {
-                return print(&format!("passed to {peer} for broadcast")).map(drop);
-            }
-            SessionMessage::BroadcastResult(Err(reason)) => {
-                attempts.record(session.failure(&reason));
-            }
-            _ => {
-                return Err(
-                    session.failure("unexpected reply; the message may or may not have been broadcast")
-                );
-            }
+        match session.request(request, is_result).await? {
+            Ok(peer) => return print(&format!("passed to {peer} for broadcast")).map(drop),
+            Err(reason) => attempts.record(session.failure(&reason)),
         }
     }
     Err(attempts.into_error().unwrap_or_else(no_seed))

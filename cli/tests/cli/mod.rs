@@ -3,6 +3,7 @@
 mod bench;
 mod diagnostics;
 mod inspection;
+mod message_order;
 mod nodes;
 mod operator;
 mod output;

@@ -132,6 +132,7 @@ impl Observer {
     }
 
     /// Waits up to `ANSWER_TIME_MAX` for the next message.
+    #[deprecated(note = "a seed may send other messages before an answer; use `request` or `wait_for`")]
     pub async fn answer(&mut self) -> Result<SessionMessage, Failure> {
         self.wait_for(ANSWER_TIME_MAX, Some).await
     }
