@@ -16,7 +16,7 @@ from .view import MemberId
 VERSION = 4
 """The protocol version that the client announces."""
 
-RELEASE = "python-0.1.0"
+RELEASE = "python-0.2.0"
 
 PING_INTERVAL = 1.0
 """Seconds between two pings, unless the seed or its leases need another interval."""

@@ -11,5 +11,6 @@ mod layers;
 mod libraries;
 mod placeholders;
 mod references;
+mod release_number;
 mod sources;
 mod test_programs;
