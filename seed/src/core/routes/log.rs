@@ -303,7 +303,13 @@ impl Seed {
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
             Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
-            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_) | Body::Upgrade(_)) => {
+            // A seed may have been rolled back since the first check.
+            Body::Upgrade(target) => {
+                for request in self.leader.seed_changes.close(&Body::Upgrade(target)) {
+                    self.open_upgrade(target, request);
+                }
+            }
+            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
                 self.leader.seed_changes.handle_entry_failed(
                     &mut self.cx,
                     &mut self.leader.pending_removals,
