@@ -25,6 +25,8 @@ pub(super) struct Clusters {
     claims: BTreeMap<SeedSlot, ClusterClaim>,
     /// The seeds of other clusters that the operator was warned about.
     reported: BTreeSet<(SeedSlot, ClusterId)>,
+    /// The recovered cluster to which this peer moved last.
+    successor: Option<ClusterId>,
     /// When the first of the connected seeds named its cluster.
     first: Option<Instant>,
     /// When a seed of this peer's cluster last showed that it has a quorum.
@@ -67,7 +69,14 @@ impl Clusters {
     pub(super) fn new(quorum_timeout: Duration) -> Self {
         let claims = BTreeMap::new();
         let reported = BTreeSet::new();
-        Clusters { claims, reported, first: None, last_own_quorum: Instant::START, quorum_timeout }
+        Clusters {
+            claims,
+            reported,
+            successor: None,
+            first: None,
+            last_own_quorum: Instant::START,
+            quorum_timeout,
+        }
     }
 
     /// Sets how long the peer waits for its own cluster before it follows another.
@@ -97,6 +106,12 @@ impl Clusters {
     /// would otherwise form a majority for their cluster as soon as the successor is unreachable.
     pub(super) fn keep_only(&mut self, successor: ClusterId) {
         self.claims.retain(|_, claim| claim.cluster == successor);
+        self.successor = Some(successor);
+    }
+
+    /// Returns whether `seed` has named the recovered cluster to which this peer moved last.
+    pub(super) fn is_of_successor(&self, seed: SeedSlot) -> bool {
+        self.successor.is_some() && self.cluster_of(seed) == self.successor
     }
 
     /// Records a warning that `seed` belongs to another cluster. Returns whether it is the first for this pair.

@@ -370,8 +370,13 @@ impl SeedSessions {
     }
 
     /// Records a seed's final rejection, and returns whether a majority of the seeds has sent one.
+    ///
+    /// Only a member gets the seed list. A peer that has followed a recovery without being one still lists the lost
+    /// seeds, so it counts only those that have named the recovered cluster.
     pub(crate) fn record_final_rejection(&mut self, seed: SeedSlot) -> bool {
-        let quorum = majority(self.slots.in_use().count());
+        let lists_lost_seeds = self.slots.has_initial_list() && self.clusters.is_of_successor(seed);
+        let counts = |other: &SeedSlot| !lists_lost_seeds || self.clusters.is_of_successor(*other);
+        let quorum = majority(self.slots.in_use().filter(counts).count().max(1));
         self.registration.record_final_rejection(seed) >= quorum
     }
 
@@ -492,6 +497,7 @@ impl SeedSessions {
     pub(crate) fn restart_sessions(&mut self, cx: &mut Context) {
         // The seeds that may still answer need no handling, because all sessions close below.
         self.registration.end();
+        self.registration.forget_final_rejections();
         for seed in self.open().collect::<Vec<_>>() {
             self.close_gracefully(cx, seed);
         }

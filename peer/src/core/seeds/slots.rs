@@ -150,6 +150,11 @@ impl SeedSlots {
         (0..self.listed).map(SeedSlot).collect()
     }
 
+    /// Returns whether no seed of this peer's cluster has sent its list yet.
+    pub(super) fn has_initial_list(&self) -> bool {
+        self.since == 0
+    }
+
     /// Makes the initial list current again, because the later list came from another Raft log.
     pub(super) fn reset_to_initial_list(&mut self) {
         self.since = 0;
