@@ -1,5 +1,6 @@
 //! The `simulate` program, which runs batches of simulations.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
@@ -9,7 +10,7 @@ use coterie_common::net::options::parse_duration;
 use crate::check::marks::MARKS;
 use crate::check::report::{RunReport, Violation};
 use crate::plan::injected_bug::InjectedBug;
-use crate::plan::{Plan, Restriction};
+use crate::plan::{Plan, Restriction, file};
 use crate::run;
 use crate::runner::{self, RunnerArgs, print};
 use crate::scenario::Scenario;
@@ -47,6 +48,12 @@ pub struct SimulateArgs {
     /// Stop injecting faults after this simulated time; reproduces a shrunk run
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Simulation")]
     until: Option<Duration>,
+    /// Run the plan in this file once, instead of generated plans
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["large", "scenario"], help_heading = "Simulation")]
+    plan: Option<PathBuf>,
+    /// Print the plan of the run that --from names, for use with --plan, and do not run it
+    #[arg(long, conflicts_with = "scenario", help_heading = "Output")]
+    print_plan: bool,
 }
 
 /// Indices into the faults of a plan.
@@ -70,9 +77,19 @@ pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     if let Some(scenario) = args.scenario {
         return measure(scenario, args.runner.from.unwrap_or(1), args.large.unwrap_or(1_000));
     }
-    let run_one = |rng_seed| run_one(args, rng_seed);
-    let total = runner::run_all(&args.runner, PROGRAM, run_one, |rng_seed, violation| {
-        fail(args, rng_seed, violation)
+    let pinned = args.plan.as_deref().map(read_plan).transpose()?;
+    let plan = |rng_seed| plan(args, pinned.as_ref(), rng_seed);
+    if args.print_plan {
+        print(file::to_json(&plan(args.runner.from.unwrap_or_default())));
+        return Ok(());
+    }
+    let runner = match &pinned {
+        Some(plan) => args.runner.single(plan.rng_seed),
+        None => args.runner.clone(),
+    };
+    let run_one = |rng_seed| run_one(args, &plan(rng_seed));
+    let total = runner::run_all(&runner, PROGRAM, run_one, |rng_seed, violation| {
+        fail(args, &plan(rng_seed), violation)
     })?;
     total.show(&args.runner, &MARKS)?;
     match args.inject {
@@ -83,9 +100,13 @@ pub fn execute(args: &SimulateArgs) -> Result<(), Failure> {
     }
 }
 
-fn run_one(args: &SimulateArgs, rng_seed: u64) -> Result<RunReport, Violation> {
+fn read_plan(path: &Path) -> Result<Plan, Failure> {
+    file::read(path).map_err(Failure::running)
+}
+
+fn run_one(args: &SimulateArgs, plan: &Plan) -> Result<RunReport, Violation> {
     let sink = if args.runner.trace { Sink::to(|line| print(line)) } else { Sink::discard() };
-    run::run_traced(&plan(args, rng_seed), None, sink)
+    run::run_traced(plan, None, sink)
 }
 
 /// Runs a scenario and prints each row of its table as soon as it is measured.
@@ -123,27 +144,31 @@ fn measure(scenario: Scenario, rng_seed: u64, peers: usize) -> Result<(), Failur
     result.map_err(|violation| Failure::running(format!("the scenario violates {violation}")))
 }
 
-fn plan(args: &SimulateArgs, rng_seed: u64) -> Plan {
+fn plan(args: &SimulateArgs, pinned: Option<&Plan>, rng_seed: u64) -> Plan {
     let restriction = Restriction {
         peers: args.peers,
         keep: args.keep.clone().map(|indices| indices.0),
         until: args.until.map(|until| until.as_millis() as u64),
     };
-    let plan = args.large.map_or_else(|| Plan::generate(rng_seed), |peers| Plan::large(rng_seed, peers));
+    let plan = match (pinned, args.large) {
+        (Some(plan), _) => plan.clone(),
+        (None, Some(peers)) => Plan::large(rng_seed, peers),
+        (None, None) => Plan::generate(rng_seed),
+    };
     let mut plan = plan.restricted(&restriction);
     plan.injected_bug = args.inject;
     plan
 }
 
 /// Shrinks a failed run and prints how to reproduce it.
-fn fail(args: &SimulateArgs, rng_seed: u64, violation: &Violation) -> Failure {
-    let plan = plan(args, rng_seed);
+fn fail(args: &SimulateArgs, plan: &Plan, violation: &Violation) -> Failure {
+    let rng_seed = plan.rng_seed;
     print(format_args!("run {rng_seed} violates {violation}"));
     print(format_args!("  {} faults, {}", plan.faults.len(), plan.swarm));
     let inject_option = args.inject.map_or(String::new(), |bug| format!(" --inject {bug}"));
     let is_whole = args.peers.is_none() && args.keep.is_none() && args.until.is_none();
     if is_whole {
-        let (restriction, violation) = shrink(&plan, violation);
+        let (restriction, violation) = shrink(plan, violation);
         let shrunk = plan.restricted(&restriction);
         print(format_args!(
             "shrunk to {} faults, {} peers: {violation}",
@@ -152,10 +177,12 @@ fn fail(args: &SimulateArgs, rng_seed: u64, violation: &Violation) -> Failure {
         ));
         shrunk.faults.iter().for_each(|(at, fault)| print(format_args!("  {at:>6} ms {fault:?}")));
         let large = args.large.map_or(String::new(), |peers| format!(" --large {peers}"));
-        print(format_args!(
-            "to reproduce: {PROGRAM} --runs 1 --trace --from {rng_seed}{large}{restriction}{inject_option}"
-        ));
-        if args.large.is_none() && args.inject.is_none() {
+        let source = match &args.plan {
+            Some(path) => format!("--plan {}", path.display()),
+            None => format!("--from {rng_seed}{large}"),
+        };
+        print(format_args!("to reproduce: {PROGRAM} --runs 1 --trace {source}{restriction}{inject_option}"));
+        if args.large.is_none() && args.plan.is_none() && args.inject.is_none() {
             print(format_args!(
                 "to replay in a browser: run `testing/simulator/wasm/build DIR` and open that page with \
                  #run={rng_seed}"

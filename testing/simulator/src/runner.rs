@@ -49,6 +49,14 @@ pub struct RunnerArgs {
     pub digests: bool,
 }
 
+impl RunnerArgs {
+    /// Returns these options for a batch that has only the run `number`.
+    #[must_use]
+    pub fn single(&self, number: u64) -> Self {
+        RunnerArgs { runs: 1, from: Some(number), minutes: None, ..self.clone() }
+    }
+}
+
 fn default_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }

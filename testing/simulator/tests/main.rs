@@ -4,6 +4,7 @@
 
 mod elections;
 mod leases;
+mod recoveries;
 mod released;
 mod restores;
 mod services;

@@ -1,6 +1,7 @@
 //! Short simulations: a few random runs, one injected bug, and determinism. `testing/simulator/tests/long` has the long
 //! ones.
 
+use std::process::Command;
 use std::time::Duration;
 
 use coterie_simulator::model::host::Host;
@@ -35,4 +36,21 @@ fn rng_seed_determines_the_run() {
     let report = |number| run(&Plan::generate(number), None).unwrap();
     assert_eq!(report(7), report(7));
     assert_ne!(report(7).digest, report(8).digest);
+}
+
+/// A printed plan gives the same run as its number.
+#[test]
+fn printed_plan_repeats_the_run() {
+    let simulate = |args: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let path = format!("{}/plan-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::write(&path, simulate(&["--from", "7", "--until", "6s", "--print-plan"])).unwrap();
+    let from_file = simulate(&["--plan", &path, "--digests"]);
+    std::fs::remove_file(path).unwrap();
+    let generated = simulate(&["--from", "7", "--until", "6s", "--runs", "1", "--digests"]);
+    assert!(generated.lines().last().is_some_and(|line| line.starts_with("7 ")), "{generated}");
+    assert_eq!(from_file.lines().last(), generated.lines().last());
 }

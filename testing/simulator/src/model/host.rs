@@ -4,9 +4,11 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use coterie_common::Address;
+use serde::{Deserialize, Serialize};
 
 /// A host, which runs at most one process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub enum Host {
     /// The host of a peer.
     Peer(usize),
@@ -46,6 +48,24 @@ impl fmt::Display for Host {
         match self {
             Host::Peer(index) => write!(f, "peer {index}"),
             Host::Seed(index) => write!(f, "seed {index}"),
+        }
+    }
+}
+
+impl From<Host> for String {
+    fn from(host: Host) -> String {
+        host.to_string()
+    }
+}
+
+impl TryFrom<String> for Host {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Host, String> {
+        match text.split_once(' ').map(|(kind, index)| (kind, index.parse())) {
+            Some(("peer", Ok(index))) => Ok(Host::Peer(index)),
+            Some(("seed", Ok(index))) => Ok(Host::Seed(index)),
+            _ => Err(format!("{text:?} is not a host; write \"peer 0\" or \"seed 0\"")),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use rand::{Rng, RngExt};
+use serde::{Deserialize, Serialize};
 
 use super::host::{Host, ProcessId};
 
@@ -15,7 +16,7 @@ const FLOOD: Duration = Duration::from_secs(2);
 const FRAMES_PER_DELIVERY: usize = 5;
 
 /// The parameters of a run in which steps take CPU time.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CpuModel {
     /// The CPU time of one step. Opening a connection adds three times this, and sending a frame adds a quarter.
     pub step: Duration,

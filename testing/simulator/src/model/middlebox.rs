@@ -1,9 +1,10 @@
 //! Firewalls, proxies and other processes that answer connections in place of a host's own process.
 
 use coterie_common::RunId;
+use serde::{Deserialize, Serialize};
 
 /// A firewall rule on a host's input that answers with TCP resets. The host itself notices nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Firewall {
     /// Refuses new connections. Open connections and the host's outgoing connections keep working.
     RefusesNew,
@@ -12,7 +13,7 @@ pub enum Firewall {
 }
 
 /// A proxy that accepts every connection. The variants say what it does if its target is down or cut off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proxy {
     /// Closes the connection.
     Closes,

@@ -6,6 +6,7 @@ use coterie_common::Version;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
+use serde::{Deserialize, Serialize};
 
 use super::swarm::{FaultKind, Swarm};
 use super::trigger::Trigger;
@@ -23,7 +24,7 @@ const FIRST_TRIGGER: Duration = Duration::from_secs(15);
 const TRIGGERS_APART: Duration = Duration::from_secs(32);
 
 /// A fault, a recovery, or an action of an operator or application.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Fault {
     /// A process is killed. Its kernel closes its connections.
     Kill(Host),

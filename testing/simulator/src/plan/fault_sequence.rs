@@ -7,6 +7,7 @@
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 use super::fault::{Fault, SPARE_SEEDS};
@@ -14,7 +15,7 @@ use super::swarm::Swarm;
 use crate::model::host::Host;
 
 /// A kind of sequence of related faults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FaultSequence {
     /// Many peers are killed or paused at once, and all return within a second of each other.
     MassReturn,

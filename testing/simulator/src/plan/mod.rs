@@ -4,6 +4,7 @@ mod additions;
 mod elections;
 pub mod fault;
 pub mod fault_sequence;
+pub mod file;
 pub mod injected_bug;
 pub(crate) mod script;
 mod services;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use coterie_common::Version;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
 
 use self::fault::Fault;
 use self::fault_sequence::FaultSequence;
@@ -35,7 +37,7 @@ const IS_CROWDED: f64 = 0.1;
 const IS_SECURE: f64 = 0.25;
 
 /// The complete description of a run.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     /// The RNG seed, which determines every random choice during the run.
     pub rng_seed: u64,
@@ -46,8 +48,10 @@ pub struct Plan {
     /// The fault sequences that are included in `faults`.
     pub sequences: Vec<FaultSequence>,
     /// A bug to inject, to check that an invariant detects it.
+    #[serde(skip)]
     pub injected_bug: Option<InjectedBug>,
     /// The host whose messages are corrupted in transit.
+    #[serde(skip)]
     pub garbled: Option<Host>,
 }
 

@@ -12,6 +12,7 @@ use coterie_common::network::NetworkKind;
 use coterie_peer::core::OverlayKind;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
+use serde::{Deserialize, Serialize};
 
 use crate::model::host::Host;
 use crate::model::latency::Latency;
@@ -101,7 +102,7 @@ const SAMPLED_LAST: [FaultKind; 3] =
     [FaultKind::CopyDirectory, FaultKind::UseForeignDirectory, FaultKind::Carry];
 
 /// The options of a run.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Swarm {
     /// The initial number of seeds.
     pub seeds: usize,
@@ -116,12 +117,14 @@ pub struct Swarm {
     /// The one-way network latency.
     pub latency: Latency,
     /// The network profile that sets the nodes' timeouts.
+    #[serde(with = "super::file::NetworkKindName")]
     pub network: NetworkKind,
     /// The latency of a seed's disk writes.
     pub disk: Latency,
     /// The maximum clock drift, in parts per million.
     pub drift_ppm: i64,
     /// How peers choose neighbours.
+    #[serde(with = "super::file::OverlayKindName")]
     pub overlay: OverlayKind,
     /// The maximum number of links per peer.
     pub max_neighbours: usize,
@@ -130,8 +133,10 @@ pub struct Swarm {
     /// One in this many proposals fails, as it would at a new leader. 0 means that none fails.
     pub proposal_fails_one_in: u32,
     /// The enabled kinds of faults, with their weights.
+    #[serde(skip)]
     pub kinds: Vec<(FaultKind, u32)>,
     /// The number of faults to generate, not counting follow-up faults.
+    #[serde(skip)]
     pub faults: usize,
     /// Whether each knob (a tunable constant of the cores) gets a random value.
     pub has_random_knobs: bool,

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
+use serde::{Deserialize, Serialize};
 
 use super::swarm::Swarm;
 use crate::model::machine::CpuModel;
 
 /// A temporary disturbance that affects many nodes at once.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Trigger {
     /// Other programs take the CPU, so every step is slower by this factor.
     Steal(u32, Duration),

@@ -9,6 +9,5 @@ mod leases;
 mod networks;
 mod races;
 mod regressions;
-mod restores;
 mod suspicions;
 mod sweeps;

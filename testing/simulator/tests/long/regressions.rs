@@ -1,74 +1,69 @@
-//! Runs that once failed, shrunk to the faults that matter.
+//! Runs that once failed. Their plans are in `testing/simulator/tests/plans`, so the generator does not affect them.
 
-use std::time::Duration;
+use std::path::Path;
 
 use coterie_common::limits::ADDRESS_BAR_TIME;
-use coterie_simulator::model::host::Host;
-use coterie_simulator::plan::fault::Fault;
-use coterie_simulator::plan::{Plan, Restriction};
+use coterie_simulator::check::report::RunReport;
+use coterie_simulator::plan::file;
 use coterie_simulator::run::run;
 
-/// Asserts that the plan for an RNG seed passes when it is reduced to these peers and faults.
-fn assert_passes(rng_seed: u64, peers: usize, chaos_ms: u64, faults: Vec<(u64, Fault)>) {
-    let mut plan = Plan::without_services(rng_seed);
-    plan.swarm.peers = peers;
-    plan.swarm.chaos = Duration::from_millis(chaos_ms);
-    plan.swarm.seeds_within = Duration::from_millis(300);
-    // These runs failed with the default knobs.
-    plan.swarm.has_random_knobs = false;
-    plan.faults = faults;
-    let result = run(&plan, None);
-    assert!(result.is_ok(), "{}", result.unwrap_err());
+/// Runs the plan with this name under all invariants.
+fn run_pinned(name: &str) -> RunReport {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/plans/{name}.json"));
+    run(&file::read(&path).unwrap(), None)
+        .unwrap_or_else(|violation| panic!("{violation}; to reproduce: cargo sim --plan {}", path.display()))
+}
+
+fn assert_passes_with_reset(name: &str) {
+    assert!(run_pinned(name).marks.get("epoch_resets") > 0, "the restore of {name} loses no change");
 }
 
 /// The seed of a recovered cluster restarts just after a peer has moved to it. The last claims of the lost seeds were a
 /// majority of the peer's list, so the peer went back to the former cluster.
 #[test]
 fn peer_stays_with_recovered_cluster() {
-    let marks =
-        run(&Plan::without_services(237), None).unwrap_or_else(|violation| panic!("{violation}")).marks;
+    let marks = run_pinned("peer_stays_with_recovered_cluster").marks;
     assert_eq!((marks.get("clusters_recovered"), marks.get("epoch_resets")), (1, 0));
 }
 
-/// A member is revoked with `--keep-token`, and the cluster is recovered from one seed. That seed is no majority of the
-/// peer's list, so the peer retries. It must be admitted when the bar ends, and not before.
+/// A peer is revoked, or loses its token, around a recovery. The only seed was no majority of the peer's list, so the
+/// peer retried without end, or until its bar had ended.
 #[test]
-fn barred_peer_rejoins_recovered_cluster_when_the_bar_ends() {
-    let to = Restriction { peers: Some(14), keep: Some(vec![131, 140, 158, 164]), until: Some(25_600) };
-    let report = run(&Plan::generate(100_047).restricted(&to), None).unwrap_or_else(|it| panic!("{it}"));
-    assert_eq!(report.marks.get("clusters_recovered"), 1);
-    assert!(report.simulated > ADDRESS_BAR_TIME, "{:?}", report.simulated);
+fn rejected_peers_of_a_recovered_cluster_exit() {
+    for name in [
+        "barred_peer_with_leases",
+        "barred_peer_without_leases",
+        "barred_peer_with_random_knobs",
+        "cut_off_peer_with_revoked_token",
+    ] {
+        let report = run_pinned(name);
+        assert_eq!(report.marks.get("clusters_recovered"), 1, "{name}");
+        assert!(report.marks.get("revoked_peers_rejected") > 0, "{name}");
+        assert!(report.simulated < ADDRESS_BAR_TIME, "{name}: {:?}", report.simulated);
+    }
 }
 
-/// The simulated operator must keep intact seeds that a long-isolated peer has in its list. In run 71680 the peer was
+/// A paused leader proposes an upgrade, learns that a seed was rolled back, and then learns that the proposal failed.
+/// It proposed the entry again without a second check.
+#[test]
+fn upgrade_is_not_proposed_again_after_a_rollback() {
+    assert!(
+        run_pinned("upgrade_is_not_proposed_again_after_a_rollback").marks.get("programs_rolled_back") > 0
+    );
+}
+
+/// The simulated operator must keep intact seeds that a long-isolated peer has in its list. The peer was
 /// left with three addresses that would never answer again, from which no peer can recover.
 #[test]
 fn operator_keeps_seeds_known_to_isolated_peer() {
-    let faults = vec![
-        (1_309, Fault::DropInbound(Host::Peer(14))),
-        (5_172, Fault::AddSeed(5)),
-        (6_758, Fault::AddSeed(4)),
-        (18_874, Fault::Wipe(2)),
-        (25_386, Fault::Wipe(1)),
-        (27_338, Fault::AddSeed(3)),
-        (30_505, Fault::RemoveSeed(0)),
-    ];
-    assert_passes(71_680, 15, 31_705, faults);
+    run_pinned("operator_keeps_seeds_known_to_isolated_peer");
 }
 
 /// Two of five seeds restart empty while the others are down. They were a majority of their initial list of three, and
 /// bootstrapped a second cluster. Bootstrap must wait until every listed seed has answered and is empty.
 #[test]
 fn wiped_seeds_bootstrap_no_second_cluster() {
-    let faults = vec![
-        (3_231, Fault::AddSeed(3)),
-        (9_984, Fault::AddSeed(5)),
-        (10_168, Fault::Wipe(1)),
-        (14_705, Fault::Wipe(0)),
-        (14_754, Fault::KillAllSeeds),
-        (21_016, Fault::ReplaceSeed(1)),
-    ];
-    assert_passes(7_700_206, 2, 26_767, faults);
+    run_pinned("wiped_seeds_bootstrap_no_second_cluster");
 }
 
 /// Three of seven seeds lost their data directories. Two have exited, and one has just restarted empty. The leader
@@ -76,18 +71,7 @@ fn wiped_seeds_bootstrap_no_second_cluster() {
 /// count towards the quorum, and the simulated operator must not request such a removal.
 #[test]
 fn wiped_seed_does_not_count_for_quorum() {
-    let faults = vec![
-        (1_679, Fault::AddSeed(6)),
-        (1_717, Fault::DeposeLeader),
-        (2_837, Fault::AddSeed(7)),
-        (3_189, Fault::Wipe(3)),
-        (9_019, Fault::Wipe(0)),
-        (15_761, Fault::Wipe(2)),
-        (16_212, Fault::Pause(Host::Seed(4), Duration::from_millis(2_048))),
-        (16_986, Fault::RemoveSeed(7)),
-        (19_323, Fault::Kill(Host::Peer(1))),
-    ];
-    assert_passes(90_002_529, 7, 19_548, faults);
+    run_pinned("wiped_seed_does_not_count_for_quorum");
 }
 
 /// Peers are cut off together with a seed that is being replaced. While it caught up, the seed sent them an
@@ -95,33 +79,37 @@ fn wiped_seed_does_not_count_for_quorum() {
 /// must send only the last list of a batch, and a peer whose seeds are all silent must try its older lists.
 #[test]
 fn peers_recover_from_intermediate_seed_list() {
-    let seeds = |seeds: &[usize]| seeds.iter().map(|index| Host::Seed(*index)).collect::<Vec<_>>();
-    let peers = |peers: &[usize]| peers.iter().map(|index| Host::Peer(*index)).collect::<Vec<_>>();
-    let here = [seeds(&[1, 2]), peers(&[2, 3, 6, 8])].concat();
-    let there = [seeds(&[0]), peers(&[0, 1, 4, 5, 7, 9, 10, 11])].concat();
-    let faults = vec![
-        (2_644, Fault::Wipe(0)),
-        (5_194, Fault::Partition(here, there)),
-        (5_706, Fault::ReplaceSeed(0)),
-        (8_043, Fault::AddSeed(5)),
-        (16_117, Fault::AddSeed(3)),
-        (16_591, Fault::DeposeLeader),
-        (17_813, Fault::Wipe(2)),
-        (17_828, Fault::Slow(Host::Peer(2), Duration::from_millis(35))),
-        (18_733, Fault::Wipe(1)),
-    ];
-    assert_passes(90_007_845, 12, 18_878, faults);
+    run_pinned("peers_recover_from_intermediate_seed_list");
 }
 
 /// A new leader pauses before it applies its first entry, and its disk finishes the write meanwhile. The simulator must
 /// deliver that entry on resume. Otherwise the seed never starts leading and the cluster is stuck.
 #[test]
 fn leader_paused_during_write_resumes() {
-    let faults = vec![
-        (1_084, Fault::Wipe(3)),
-        (1_915, Fault::Darken(Host::Peer(8))),
-        (2_454, Fault::DeposeLeader),
-        (2_467, Fault::Pause(Host::Seed(1), Duration::from_millis(3_034))),
-    ];
-    assert_passes(70_045, 12, 3_028, faults);
+    run_pinned("leader_paused_during_write_resumes");
+}
+
+/// A seed's late `Ended` about an incarnation of the discarded history made the peer give up its new incarnation.
+#[test]
+fn late_removal_of_a_discarded_incarnation_is_ignored() {
+    assert_passes_with_reset("late_removal_of_a_discarded_incarnation_is_ignored");
+}
+
+/// A removed peer delivered buffered broadcasts while it rejoined, forgot them when it reset its epochs, and delivered
+/// them again.
+#[test]
+fn reset_during_rejoin_delivers_no_message_twice() {
+    assert_passes_with_reset("reset_during_rejoin_delivers_no_message_twice");
+}
+
+/// The new history gives a discarded seed's ID to another host. The checker mistook the two for one process.
+#[test]
+fn seed_id_can_be_reused_after_a_restore() {
+    assert_passes_with_reset("seed_id_can_be_reused_after_a_restore");
+}
+
+/// A peer got the same incarnation in both histories, and its first new message was dropped as a replay.
+#[test]
+fn message_of_a_reused_incarnation_is_delivered() {
+    assert_passes_with_reset("message_of_a_reused_incarnation_is_delivered");
 }
