@@ -173,7 +173,7 @@ fn check_seed_status(
     results
 }
 
-/// Checks the skew between a seed's clock and this host's. A seed reads the system clock only at startup.
+/// Checks the skew between a seed's clock and this host's.
 fn check_clock(seed: &str, seed_time: Timestamp, local_time: Timestamp) -> Option<CheckResult> {
     let (skew, direction) = if seed_time > local_time {
         (seed_time.since(local_time), "ahead of")
@@ -183,7 +183,7 @@ fn check_clock(seed: &str, seed_time: Timestamp, local_time: Timestamp) -> Optio
     (skew > CLOCK_SKEW_MAX).then(|| {
         Err(format!(
             "{seed}: its clock is {:.1} s {direction} this host's. The times that it reports are off by as much. \
-             Synchronise both hosts with NTP, then restart the seed, which reads the system clock only at startup",
+             Synchronise both hosts with NTP",
             skew.as_secs_f64()
         ))
     })

@@ -98,6 +98,39 @@ impl fmt::Display for Timestamp {
     }
 }
 
+/// Converts instants to the time of the system clock, and follows that clock when it is set.
+#[derive(Clone, Copy, Debug)]
+pub struct WallClock {
+    /// A reading of the system clock, and its instant.
+    reading: (Timestamp, Instant),
+}
+
+impl WallClock {
+    /// The largest difference that does not count as setting the clock. Two clocks cannot be read at the same moment, and
+    /// that noise must not enter the sub-millisecond intervals between two timestamps.
+    const TOLERANCE: Duration = Duration::from_millis(100);
+
+    /// Creates the clock of a process that started at `started`.
+    pub fn new(started: Timestamp) -> Self {
+        WallClock { reading: (started, Instant::START) }
+    }
+
+    /// Records that the system clock showed `time` at `at`.
+    pub fn record(&mut self, at: Instant, time: Timestamp) {
+        let expected = self.time_of(at);
+        if time.since(expected).max(expected.since(time)) > Self::TOLERANCE {
+            self.reading = (time, at);
+        }
+    }
+
+    /// Returns the time of `at` by the clock's present setting.
+    pub fn time_of(&self, at: Instant) -> Timestamp {
+        let (time, read_at) = self.reading;
+        let earlier = u64::try_from(read_at.since(at).as_micros()).unwrap_or(u64::MAX);
+        Timestamp(time.after(at.since(read_at)).0.saturating_sub(earlier))
+    }
+}
+
 /// Returns the Gregorian year, month and day that lie `days` days after 1970-01-01.
 ///
 /// The calculation starts each year in March. The leap day is then the last day of the year, and month lengths follow a
@@ -237,6 +270,19 @@ mod system {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wall_clock_follows_a_step_and_ignores_noise() {
+        let at = |millis| Instant::START + Duration::from_millis(millis);
+        let time = |millis: u64| Timestamp::from_micros(millis * 1_000);
+        let mut clock = WallClock::new(time(50_000));
+        clock.record(at(1_000), time(51_100));
+        assert_eq!(clock.time_of(at(2_000)), time(52_000));
+        clock.record(at(1_000), time(51_101));
+        assert_eq!(clock.time_of(at(2_000)), time(52_101));
+        clock.record(at(3_000), time(9_000));
+        assert_eq!([at(2_500), at(3_500)].map(|at| clock.time_of(at)), [time(8_500), time(9_500)]);
+    }
 
     #[test]
     fn timestamp_formats_as_rfc_3339() {

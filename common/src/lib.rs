@@ -64,7 +64,7 @@ pub type Patience = Timeouts;
 pub use address::Address;
 pub use backoff::Backoff;
 pub use budget::Allowance;
-pub use clock::{Instant, Timestamp};
+pub use clock::{Instant, Timestamp, WallClock};
 pub use confirmed::ConfirmedDeaths;
 pub use election::{Campaign, CampaignUpdate, Leaders};
 pub use finding::{Certainty, Finding, HostEvidence};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coterie_common::message::CloseReason;
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, MemberId, Message, SecretKey, SeededRng,
-    Timestamp, Warnings,
+    Timestamp, WallClock, Warnings,
 };
 use rand::RngExt;
 
@@ -37,6 +37,8 @@ pub(crate) struct Context {
     pub(crate) warnings: Warnings,
     /// The times at which this peer learned of recent deaths, for diagnostics.
     pub(crate) confirmed_deaths: ConfirmedDeaths,
+    /// The system clock, for timestamps. No decision depends on it.
+    pub(crate) wall_clock: WallClock,
     /// The pending effects, in order.
     effects: Vec<Effect>,
 }
@@ -47,6 +49,7 @@ impl Context {
         Context {
             now: Instant::START,
             me,
+            wall_clock: WallClock::new(config.started),
             config,
             rng: SeededRng::new(rng_seed),
             counters: BTreeMap::new(),
@@ -132,9 +135,8 @@ impl Context {
         SecretKey::derive(self.rng.random())
     }
 
-    /// Converts `at` to wall-clock time, for display. The result is an offset from process start, so later clock
-    /// adjustments do not affect it.
+    /// Converts `at` to wall-clock time, for display.
     pub(crate) fn wall_time(&self, at: Instant) -> Timestamp {
-        self.config.started.after(at.since(Instant::START))
+        self.wall_clock.time_of(at)
     }
 }

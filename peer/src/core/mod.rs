@@ -44,7 +44,7 @@ use std::sync::Arc;
 use coterie_common::message::ClusterId;
 use coterie_common::{
     Address, Catalog, Histogram, Incarnation, Instant, Leaders, MemberId, RunId, SecretKey, ServiceError,
-    View,
+    Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
@@ -165,6 +165,11 @@ impl Peer {
     /// Sets or clears a health warning that the shell detected. It is emitted with the core's own warnings.
     pub fn set_warning(&mut self, subject: &str, reason: Option<String>) {
         self.cx.set_warning(subject, reason);
+    }
+
+    /// Records that the system clock showed `time` at `at`. The timestamps in reports and messages follow it.
+    pub fn note_system_time(&mut self, at: Instant, time: Timestamp) {
+        self.cx.wall_clock.record(at, time);
     }
 
     // ---- queries ----

@@ -362,8 +362,10 @@ impl Node {
         }
     }
 
-    /// Checks for resource shortages and wakes the core. The check runs only here, when the loop is idle.
+    /// Reads the system clock, checks for resource shortages and wakes the core. The checks run only here, when the loop
+    /// is idle.
     fn handle_deadline(&mut self) {
+        self.core.note_system_time(self.clock.now(), wall());
         for (subject, reason) in resource_warnings(self.clock.now(), &self.event_log) {
             self.core.set_warning(&subject, reason);
         }

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{MeshMessage, SeedId};
-use coterie_common::{ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, Warnings};
+use coterie_common::{
+    ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, WallClock, Warnings,
+};
 
 use crate::core::Counter;
 use crate::core::config::Config;
@@ -32,8 +34,7 @@ pub(crate) struct Context {
     pub(crate) warnings: Warnings,
     /// When this seed learned of each recent death. Informational only.
     pub(crate) confirmed: ConfirmedDeaths,
-    /// The latest reading of the system clock, and its instant.
-    system_clock: (Timestamp, Instant),
+    wall_clock: WallClock,
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
 }
@@ -43,7 +44,7 @@ impl Context {
     pub(crate) fn new(config: Config, seed: [u8; 32]) -> Self {
         Context {
             now: Instant::START,
-            system_clock: (config.started, Instant::START),
+            wall_clock: WallClock::new(config.started),
             config,
             rng: SeededRng::new(seed),
             counters: BTreeMap::new(),
@@ -99,10 +100,7 @@ impl Context {
 
     /// Like [`propose`](Self::propose), for an entry whose version does not follow from its command.
     pub(crate) fn propose_entry(&mut self, entry: Entry) {
-        // A revocation's timestamp starts a bar, whose end the voters compare with their system clocks.
-        let is_revocation = matches!(entry.body, Body::Revoke(_));
-        let at = if is_revocation { self.system_time() } else { self.wall_time(self.now) };
-        self.emit(Effect::Propose(entry.with_timestamp(at)));
+        self.emit(Effect::Propose(entry.with_timestamp(self.system_time())));
     }
 
     /// Raises a health warning with the given reason, or clears it if the reason is `None`. The warning is printed once
@@ -135,18 +133,22 @@ impl Context {
 
     /// Records that the system clock showed `time` at `at`.
     pub(crate) fn set_system_time(&mut self, at: Instant, time: Timestamp) {
-        self.system_clock = (time, at);
+        self.wall_clock.record(at, time);
     }
 
     /// Returns the current time by the system clock, which may jump. It decides when tokens and bars expire.
     pub(crate) fn system_time(&self) -> Timestamp {
-        let (time, at) = self.system_clock;
-        time.after(self.now.max(at).since(at))
+        self.wall_time(self.now)
     }
 
-    /// Converts an instant to wall-clock time, for records and for ordering this seed's reports. It counts from the
-    /// process start, so it does not jump when the system clock is set.
+    /// Converts an instant to the time of the system clock, for records.
     pub(crate) fn wall_time(&self, at: Instant) -> Timestamp {
-        self.config.started.after(at.since(Instant::START))
+        self.wall_clock.time_of(at)
+    }
+
+    /// Returns a timestamp that orders this seed's reports. It counts from the process start, so it does not go back
+    /// when the system clock is set.
+    pub(crate) fn report_time(&self) -> Timestamp {
+        self.config.started.after(self.now.since(Instant::START))
     }
 }

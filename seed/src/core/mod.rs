@@ -247,7 +247,7 @@ impl Seed {
         self.cx.now
     }
 
-    /// Records that the system clock showed `time` at `at`. Tokens and bars expire by the latest reading.
+    /// Records that the system clock showed `time` at `at`. Timestamps and the expiry of tokens and bars follow it.
     pub fn note_system_time(&mut self, at: Instant, time: Timestamp) {
         self.cx.set_system_time(at, time);
     }

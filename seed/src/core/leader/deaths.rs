@@ -292,7 +292,8 @@ impl Deaths {
                 Verdict::Pending => {}
                 Verdict::Passed => {
                     open.state = BallotState::Passed(cx.now);
-                    open.stages.carried = cx.wall_time(cx.now);
+                    // The system clock may have been set back since the ballot opened.
+                    open.stages.carried = cx.system_time().max(open.stages.opened);
                 }
                 // The connection broke during the probes, so the member may have died since. Retry immediately.
                 Verdict::Rejected(_) if open.broke_since => open.state = BallotState::Waiting(cx.now),
@@ -381,7 +382,7 @@ impl Deaths {
         let mut records = Vec::new();
         for (dead, open) in self.open.iter_mut().filter(|(_, open)| has_passed(open)) {
             open.state = BallotState::Proposed;
-            open.stages.proposed = cx.wall_time(cx.now);
+            open.stages.proposed = cx.system_time().max(open.stages.carried);
             open.ballot.assert_passed();
             pending_removals.insert(*dead, open.id);
             records.push(open.record(cx, *dead));
