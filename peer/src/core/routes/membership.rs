@@ -148,17 +148,29 @@ impl Peer {
             return self.cx.emit(Effect::Exit(Err(self.with_reasons(text))));
         }
         if self.membership.poll_join_warning(self.cx.now) {
-            let open = self.seeds.open().count();
-            let wanted = self.seeds.quorum();
-            let text =
-                format!("waiting for the seeds: {open} of {wanted} sessions are open, not registered yet");
-            self.cx.warn(self.with_reasons(text));
+            self.cx.warn(self.join_warning());
         }
         if let Some(seed) = self.seeds.poll_registration(&self.cx, self.membership.cluster())
             && !self.token.read_before_registration(&mut self.cx, seed)
         {
             self.send_registration(seed);
         }
+    }
+
+    /// Explains why this peer is not a member yet.
+    fn join_warning(&self) -> String {
+        if let Some(rest) = self.seeds.rejoin_delay(self.cx.now) {
+            return format!(
+                "this peer was removed repeatedly, so it waits another {} s before it rejoins; check for pauses and \
+                 packet loss, or restart it to join at once",
+                rest.as_millis().div_ceil(1_000)
+            );
+        }
+        let open = self.seeds.open().count();
+        let wanted = self.seeds.quorum();
+        self.with_reasons(format!(
+            "waiting for the seeds: {open} of {wanted} sessions are open, not registered yet"
+        ))
     }
 
     fn send_registration(&mut self, seed: SeedSlot) {

@@ -114,6 +114,12 @@ impl Clusters {
         self.successor.is_some() && self.cluster_of(seed) == self.successor
     }
 
+    /// Forgets the claim and the warnings of a slot that now belongs to another seed.
+    pub(super) fn forget(&mut self, seed: SeedSlot) {
+        self.claims.remove(&seed);
+        self.reported.retain(|(slot, _)| *slot != seed);
+    }
+
     /// Records a warning that `seed` belongs to another cluster. Returns whether it is the first for this pair.
     #[must_use]
     pub(super) fn mark_reported(&mut self, seed: SeedSlot, cluster: ClusterId) -> bool {

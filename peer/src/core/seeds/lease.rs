@@ -17,8 +17,7 @@ const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCKS_DIFFER", 5).at_least(5)
 /// The lease grants that this peer holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseGrants {
-    /// The latest grant from each slot, so that one seed cannot supply a majority. A grant names its seed, so it stays
-    /// valid if another seed takes over the slot.
+    /// The latest grant from each slot, so that one seed cannot supply a majority.
     held: BTreeMap<SeedSlot, Grant>,
     /// The period of this peer's lease, as last passed to the shell.
     published: Option<Activity>,

@@ -94,12 +94,18 @@ impl SeedSessions {
 
     /// Adopts the seed list committed at log index `since`, if it is newer than the known one.
     pub(crate) fn handle_seed_list(&mut self, cx: &mut Context, since: u64, seeds: &[String]) {
-        if let Some(to_close) = self.slots.apply_seed_list(cx, since, seeds) {
-            for seed in to_close {
-                self.close_gracefully(cx, seed);
-                // The grant of a removed seed names the former voters, and would cut the lease short.
-                self.leases.discard(seed);
-            }
+        let Some(change) = self.slots.apply_seed_list(cx, since, seeds) else { return };
+        // The new seed must not inherit what the former one stated or granted.
+        for seed in change.reused {
+            self.clusters.forget(seed);
+            self.leases.discard(seed);
+            self.reasons.clear(seed);
+            self.registration.forget(seed);
+        }
+        for seed in change.to_close {
+            self.close_gracefully(cx, seed);
+            // The grant of a removed seed names the former voters, and would cut the lease short.
+            self.leases.discard(seed);
         }
     }
 
@@ -398,6 +404,11 @@ impl SeedSessions {
     /// Delays the next registration until `at`, after this peer was removed.
     pub(crate) fn delay_registration(&mut self, at: Instant) {
         self.registration.wait_until(at);
+    }
+
+    /// Returns the rest of the delay after a removal, or `None` if it has passed.
+    pub(crate) fn rejoin_delay(&self, now: Instant) -> Option<Duration> {
+        self.registration.rejoin_delay(now)
     }
 
     /// Records an admission by `seed`, which now knows this member. `took_view` is false if the peer keeps a view that

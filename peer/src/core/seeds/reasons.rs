@@ -20,7 +20,7 @@ impl SessionErrors {
         self.by_seed.insert(seed, error);
     }
 
-    /// Clears the error of a seed that sent a frame.
+    /// Clears the error of a seed that sent a frame, or whose slot is reused.
     pub(super) fn clear(&mut self, seed: SeedSlot) {
         self.by_seed.remove(&seed);
     }

@@ -32,6 +32,8 @@ pub(super) struct RegistrationAttempt {
     timed_out: BTreeSet<SeedSlot>,
     /// The earliest time of the next attempt.
     not_before: Instant,
+    /// The end of the delay after the last removal.
+    rejoin_at: Instant,
     /// The retry backoff. It grows only with rejections, because a timeout is already a delay.
     backoff: Backoff,
     /// The seeds that have sent a final rejection since the last admission.
@@ -45,6 +47,7 @@ impl RegistrationAttempt {
             in_flight: None,
             timed_out: BTreeSet::new(),
             not_before: Instant::START,
+            rejoin_at: Instant::START,
             backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
             final_rejections: BTreeSet::new(),
         }
@@ -59,6 +62,11 @@ impl RegistrationAttempt {
     /// Forgets which seeds have sent a final rejection.
     pub(super) fn forget_final_rejections(&mut self) {
         self.final_rejections.clear();
+    }
+
+    /// Forgets the final rejection from a slot that now belongs to another seed.
+    pub(super) fn forget(&mut self, seed: SeedSlot) {
+        self.final_rejections.remove(&seed);
     }
 
     /// Returns the seed of the attempt in flight.
@@ -114,9 +122,15 @@ impl RegistrationAttempt {
         self.not_before = now + self.backoff.next_delay_with_jitter(jitter);
     }
 
-    /// Delays the next attempt until `at`, replacing any backoff.
+    /// Delays the next attempt until `at` after a removal, replacing any backoff.
     pub(super) fn wait_until(&mut self, at: Instant) {
         self.not_before = at;
+        self.rejoin_at = at;
+    }
+
+    /// Returns the rest of the delay after a removal, or `None` if it has passed.
+    pub(super) fn rejoin_delay(&self, now: Instant) -> Option<Duration> {
+        (now < self.rejoin_at).then(|| self.rejoin_at.since(now))
     }
 
     /// Resets the rejections and the backoff after an admission.

@@ -61,6 +61,15 @@ pub(super) enum Overdue {
     Ping,
 }
 
+/// The slots that a new seed list affects.
+#[derive(Debug, Default)]
+pub(super) struct ListChange {
+    /// The slots of removed seeds whose sessions must close.
+    pub(super) to_close: Vec<SeedSlot>,
+    /// The slots that now belong to another seed.
+    pub(super) reused: Vec<SeedSlot>,
+}
+
 impl SeedSlots {
     /// Creates the table of the configured seeds in a random order of preference.
     pub(super) fn new(config: &Config, timeout: Duration, rng: &mut impl Rng) -> Self {
@@ -187,14 +196,14 @@ impl SeedSlots {
         self.slots.iter().any(is_recent)
     }
 
-    /// Adopts the seed list committed at log index `since`, and returns the sessions to close. Returns `None` if the
+    /// Adopts the seed list committed at log index `since`, and returns the affected slots. Returns `None` if the
     /// list is invalid or not newer, because a lagging seed may send an old one.
     pub(super) fn apply_seed_list(
         &mut self,
         cx: &mut Context,
         since: u64,
         seeds: &[String],
-    ) -> Option<Vec<SeedSlot>> {
+    ) -> Option<ListChange> {
         if seeds.is_empty() || seeds.len() > SEEDS_MAX {
             cx.count(Counter::SessionFramesOutOfPlace);
             return None;
@@ -206,38 +215,40 @@ impl SeedSlots {
         self.since = since;
         cx.count(Counter::SeedsChanged);
         let before: Vec<SeedSlot> = self.in_use().collect();
+        let mut change = ListChange::default();
         for name in seeds {
             if !self.names.contains(name) {
-                self.add(name, seeds, &mut cx.rng);
+                change.reused.extend(self.add(name, seeds, &mut cx.rng));
             }
         }
-        let mut to_close = Vec::new();
         for (index, slot) in self.slots.iter_mut().enumerate() {
             slot.is_in_use = seeds.contains(&self.names[index]);
             if !slot.is_in_use && !slot.is_down() {
-                to_close.push(SeedSlot(index));
+                change.to_close.push(SeedSlot(index));
             }
         }
         // The first list usually equals the initial one, and then needs no log line.
         if self.in_use().collect::<Vec<_>>() != before {
             cx.log(EventLine::new("SEEDS").with("seeds", seeds.join(",")));
         }
-        Some(to_close)
+        Some(change)
     }
 
-    /// Adds a seed at a random position in the order of preference, so that not all peers try it last.
-    fn add(&mut self, name: &str, seeds: &[String], rng: &mut impl Rng) {
+    /// Adds a seed at a random position in the order of preference, so that not all peers try it last. If the table
+    /// is full, reuses the slot of a former seed instead, and returns that slot.
+    fn add(&mut self, name: &str, seeds: &[String], rng: &mut impl Rng) -> Option<SeedSlot> {
         let is_former = |index: &usize| !seeds.contains(&self.names[*index]) && self.slots[*index].is_down();
         let is_full = self.slots.len() >= NAMES_MAX;
         if let Some(index) = (self.listed..self.slots.len()).find(|index| is_full && is_former(index)) {
             self.names[index] = name.to_owned();
             self.slots[index] = Slot::new();
-            return;
+            return Some(SeedSlot(index));
         }
         let slot = SeedSlot(self.slots.len());
         self.names.push(name.to_owned());
         self.slots.push(Slot::new());
         self.order.insert(rng.random_range(0..=self.order.len()), slot);
+        None
     }
 
     /// Moves `seed` to the end of the order of preference. Open sessions stay open.

@@ -199,3 +199,29 @@ fn seed_table_is_bounded() {
     }
     assert_eq!(sessions.names_in_use(), ["10.0.0.3:1", "10.0.1.1:1000"]);
 }
+
+#[test]
+fn reused_slot_keeps_nothing_of_its_former_seed() {
+    let (mut sessions, mut cx) = five_seeds();
+    let (first_added, own) = (SeedSlot(5), Incarnation(7));
+    let mut since = 0;
+    let mut announce = |sessions: &mut SeedSessions, cx: &mut Context| {
+        since += 1;
+        sessions.handle_seed_list(cx, since, &[format!("10.0.1.1:{since}")]);
+    };
+    announce(&mut sessions, &mut cx);
+    let by = coterie_common::message::SeedId(9);
+    let time = Duration::from_secs(60);
+    let lease = Lease { nonce: 0, time, granted: Some(own), by, voters: vec![[by].into()] };
+    sessions.leases.record(at(0), first_added, lease, own, Version::SECOND);
+    sessions.clusters.record_claim(at(0), first_added, ClusterId([1; 16]), None);
+    sessions.reasons.record(first_added, "refused the connection".to_owned());
+    assert_eq!(sessions.registration.record_final_rejection(first_added), 1);
+    while sessions.slots.names[first_added.0] == "10.0.1.1:1" {
+        assert_eq!((sessions.leases.count(at(0)), sessions.cluster_of(first_added).is_some()), (1, true));
+        announce(&mut sessions, &mut cx);
+    }
+    assert_eq!((sessions.leases.count(at(0)), sessions.cluster_of(first_added)), (0, None));
+    assert_eq!(sessions.reasons.describe(&sessions.slots, |_| None), "");
+    assert_eq!(sessions.registration.record_final_rejection(SeedSlot(0)), 1);
+}
