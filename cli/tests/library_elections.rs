@@ -11,7 +11,7 @@ use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_for_success};
 
 const JOBS: &str = "jobs";
 
-async fn with_deadline<T>(work: impl IntoFuture<Output = T>) -> T {
+pub(crate) async fn with_deadline<T>(work: impl IntoFuture<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, work).await.expect("the call completes")
 }
 
@@ -21,17 +21,17 @@ fn form(seeds: usize, seed_args: &[&str]) -> TestCluster {
     cluster
 }
 
-async fn join(cluster: &TestCluster) -> LocalMember {
+pub(crate) async fn join(cluster: &TestCluster) -> LocalMember {
     let join = coterie::join(format!("{}:0", cluster.ip)).seed_list(seed_list_path(cluster.path()));
     with_deadline(join).await.unwrap()
 }
 
-async fn lead(member: &LocalMember) -> Leadership {
+pub(crate) async fn lead(member: &LocalMember) -> Leadership {
     with_deadline(member.election(JOBS).campaign()).await.unwrap()
 }
 
 /// Starts a campaign behind the current leader, and returns it when it is committed.
-async fn queue(member: &LocalMember) -> JoinHandle<Result<Leadership, Error>> {
+pub(crate) async fn queue(member: &LocalMember) -> JoinHandle<Result<Leadership, Error>> {
     let mut campaign = Box::pin(member.election(JOBS).campaign());
     assert!(tokio::time::timeout(Duration::ZERO, &mut campaign).await.is_err());
     // Every update lists all campaigns of the member, so this one commits the first too.

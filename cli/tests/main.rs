@@ -15,6 +15,7 @@ mod first_epoch;
 mod foreign_files;
 mod http;
 mod json_neighbour;
+mod lapse;
 mod lead;
 mod library;
 mod library_elections;

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_for_success, wait_until};
+use coterie_common::Instant;
+use coterie_common::clock::Clock;
 use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 
 fn data_dir(cluster: &TestCluster, seed: usize) -> PathBuf {
@@ -140,4 +143,34 @@ fn force_new_cluster_is_guarded_and_idempotent() {
     assert_eq!(cluster_id(&cluster, 0), successor);
     let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[0].record)).unwrap();
     assert!(printed.contains(&format!("already recovered as cluster {successor}")), "{printed}");
+}
+
+/// Recovers the cluster `former` from `seed`, and returns the epoch at which the successor starts.
+fn recover(cluster: &mut TestCluster, seed: usize, former: &str, options: &[&str]) -> u64 {
+    let arguments = [&["--force-new-cluster", former], options].concat();
+    cluster.cluster.layout.seed_args = arguments.into_iter().map(str::to_owned).collect();
+    cluster.start(seed);
+    wait_for_success(&["seed", "--check", &cluster.socket(seed).to_string()]);
+    members(cluster, seed).0
+}
+
+/// The second survivor knows nothing of the first recovery. It has also never recorded a lease, so only its option can
+/// make it wait longer than the 6 s of its check for a quorum.
+#[test]
+fn second_recovery_waits_for_the_configured_lease_and_reuses_no_epoch() {
+    let mut cluster = TestCluster::form(3, 0, &["--messages", "0"]);
+    // A ready seed has applied the bootstrap entry.
+    (0..3).for_each(|seed| drop(wait_for_success(&["seed", "--check", &cluster.socket(seed).to_string()])));
+    let former = cluster_id(&cluster, 0);
+    (0..3).for_each(|seed| cluster.kill(seed));
+    recover(&mut cluster, 0, &former, &[]);
+    let peer = cluster.add_peer();
+    let (used, _) = members(&cluster, 0);
+    cluster.kill(peer);
+    cluster.kill(0);
+
+    let clock = Clock::start();
+    let first = recover(&mut cluster, 1, &former, &["--lease", "8s"]);
+    assert!(clock.now() >= Instant::START + Duration::from_secs(8));
+    assert!(first > used, "the second recovery starts at {first}, but the first has used {used}");
 }

@@ -45,6 +45,9 @@ pub const LEASE_RANGE: std::ops::RangeInclusive<Duration> =
 /// The number of pings that a member sends per lease. The lease survives the loss of all but one.
 pub const PINGS_PER_LEASE: u32 = 4;
 
+/// The number of leases for which a member must have had none, before the seeds end its campaigns.
+pub const LEASES_UNTIL_LAPSE: u32 = 3;
+
 /// How long the health check of a seed that has just started waits for the seed to grant a lease to every member. It
 /// exceeds a member's longest redial delay plus one ping interval.
 pub const STARTUP_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -143,8 +146,8 @@ pub const WARNINGS_MAX: usize = 64;
 /// The number of predecessor cluster IDs that a cluster keeps after recoveries with `--force-new-cluster`.
 pub const PREDECESSORS_KEPT: usize = 16;
 
-/// How far the log index jumps at a recovery with `--force-new-cluster`. Any index that the lost seeds may have used is
-/// far lower.
+/// The least jump of the log index at a recovery or a restore. It exceeds the number of entries that only the lost seeds
+/// may have had.
 pub const SUCCESSOR_INDEX_GAP: u64 = 1_000_000;
 
 /// The highest epoch at which a new or restored cluster may start. It leaves 7 * 10^12 entries below 2^53, above which

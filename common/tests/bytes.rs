@@ -12,11 +12,11 @@ use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, Credentials, DeathProposal, DeathReport,
-    DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lease, LinkMessage, Links, LogHello,
-    LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage, OwnAction, OwnRequest,
-    ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange,
-    SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster,
-    SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
+    DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse, LapseProposal, Lease, LinkMessage,
+    Links, LogHello, LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage,
+    OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor,
+    RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
+    SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
@@ -502,6 +502,27 @@ fn fourth_version() -> Vec<(Message, &'static str)> {
     ]
 }
 
+/// Returns the messages that version 5 adds, each with its bytes.
+fn fifth_version() -> Vec<(Message, &'static str)> {
+    let lapse = Lapse { member: id(6001), sequence: 4 };
+    let vote = Vote::new(SeedId(1), ballot(), Subject::Lapse(lapse), Finding::CannotProbe);
+    let messages = [
+        (
+            MeshMessage::LapseProposal(LapseProposal { ballot: ballot(), lapse, commit: 9 }),
+            "05050c0205007f000001fb7117fb71170409",
+        ),
+        (
+            MeshMessage::Vote(VoteReply { vote, rejection: None, age_ms: 0 }),
+            "05050501020502007f000001fb7117fb7117040402000000",
+        ),
+        (
+            MeshMessage::NoVotePendingAfter { member: id(6001), number: 4, term: 3, index: 9 },
+            "05050d007f000001fb7117fb7117040309",
+        ),
+    ];
+    messages.map(|(message, bytes)| (Message::Mesh(message), bytes)).into()
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
@@ -510,6 +531,7 @@ fn later_messages_keep_their_bytes_and_state_their_version() {
         (Version::SECOND, second_version()),
         (Version::THIRD, third_version()),
         (Version::FOURTH, fourth_version()),
+        (Version::FIFTH, fifth_version()),
     ] {
         let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
         assert_eq!(added.iter().map(encoded).collect::<Vec<_>>(), recorded);
@@ -540,6 +562,7 @@ fn every_message_kind_is_covered() {
             .into_iter()
             .chain(third_version())
             .chain(fourth_version())
+            .chain(fifth_version())
             .map(|(message, _)| message);
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

@@ -11,8 +11,8 @@ use std::time::Duration;
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::log_event::hex;
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, Revocation, Revoked, SeedId,
-    SeedRecord, Stages, Subject, TagUpdate, Vote,
+    BallotId, Candidate, Cause, ClusterId, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, Revoked,
+    SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
     Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
@@ -145,16 +145,30 @@ fn fourth_version_entries() -> Vec<Entry> {
     ]
 }
 
+/// Returns the entries that need the fifth cluster version.
+fn fifth_version_entries() -> Vec<Entry> {
+    let (ballot, lapse) = (BallotId { term: 2, number: 5 }, Lapse { member: id(6001), sequence: 4 });
+    let votes = vec![Vote::new(SeedId(1), ballot, Subject::Lapse(lapse), Finding::CannotProbe)];
+    vec![Entry::new(Body::Upgrade(Version::FIFTH)), Entry::new(Body::Lapse { ballot, lapse, votes })]
+}
+
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
 
 #[test]
 fn entry_encoding_is_unchanged() {
-    let released =
-        ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt"].map(read_stored).concat();
-    let entries =
-        [entries(), second_version_entries(), third_version_entries(), fourth_version_entries()].concat();
+    let released = ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt", "entries-5.txt"]
+        .map(read_stored)
+        .concat();
+    let entries = [
+        entries(),
+        second_version_entries(),
+        third_version_entries(),
+        fourth_version_entries(),
+        fifth_version_entries(),
+    ]
+    .concat();
     assert_eq!(entries.len(), released.lines().count());
     for (entry, line) in entries.iter().zip(released.lines()) {
         // The name is only a label: renaming a variant does not change the format.
@@ -427,16 +441,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-8; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-9; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&9_u32)));
+    set_format(directory.path(), Some(&to_bytes(&10_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 5 (format 9), but this program supports versions 1-4; run a release \
-             that supports version 5"
+            "the store is at cluster version 6 (format 10), but this program supports versions 1-5; run a release \
+             that supports version 6"
         )
     );
     set_format(directory.path(), None);

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use coterie_common::clock::wall;
-use coterie_common::limits::{FIRST_EPOCH_MAX, SUCCESSOR_INDEX_GAP};
+use coterie_common::limits::FIRST_EPOCH_MAX;
 use coterie_common::message::SeedRecord;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::key_file_of;
 use coterie_common::seed_list::{canonical, parse_port, split_host_port};
 use coterie_common::{PublicKey, Timestamp};
 use coterie_seed::core::Registry;
-use coterie_seed::core::registry::restored_from;
+use coterie_seed::core::registry::{restored_from, successor_index};
 use coterie_seed::raft::Store;
 
 use super::file::Backup;
@@ -128,10 +128,11 @@ fn first_epoch(
     }
     let age = now.as_micros().saturating_sub(saved_at.as_micros());
     let known = applied.max(above.unwrap_or(0));
-    let epoch = known.saturating_add(SUCCESSOR_INDEX_GAP).saturating_add(age).max(now.as_micros());
-    if epoch > FIRST_EPOCH_MAX {
+    let epoch = successor_index(known.saturating_add(age), now);
+    let needed = epoch.max(now.as_micros());
+    if needed > FIRST_EPOCH_MAX {
         return Err(Failure::running(format!(
-            "the first epoch would be {epoch}, which exceeds the limit of {FIRST_EPOCH_MAX}; check the clock and \
+            "the first epoch would be {needed}, which exceeds the limit of {FIRST_EPOCH_MAX}; check the clock and \
              --epoch-above"
         )));
     }
@@ -140,6 +141,8 @@ fn first_epoch(
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::limits::SUCCESSOR_INDEX_GAP;
+
     use super::*;
 
     const SAVED: u64 = 1_800_000_000_000_000;

@@ -1,4 +1,5 @@
-//! Proposals and votes of ballots. A ballot is one round in which the seeds vote on an admission or a death.
+//! Proposals and votes of ballots. A ballot is one round in which the seeds vote on an admission, a death or a
+//! lapse.
 
 use std::fmt;
 
@@ -9,9 +10,10 @@ use super::{Candidate, Cause, ClusterId, SeedId};
 use crate::binary::to_bytes;
 use crate::{
     Address, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey, Signature,
+    Version,
 };
 
-/// The ID of a ballot, one round in which the seeds vote on an admission or a death.
+/// The ID of a ballot, one round in which the seeds vote on an admission, a death or a lapse.
 ///
 /// The ID includes the leader's term, so a vote cannot be reused in another term. It is displayed as `term.number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -57,6 +59,26 @@ pub struct DeathProposal {
     pub cause: Cause,
 }
 
+/// The claim that a member has had no lease for several periods, so that its campaigns must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lapse {
+    /// The member.
+    pub member: MemberId,
+    /// The sequence number of the member's last update of its campaigns. It keeps the votes from ending later ones.
+    pub sequence: u64,
+}
+
+/// The leader's request for votes on ending the campaigns of a member without a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LapseProposal {
+    /// The ID of the ballot.
+    pub ballot: BallotId,
+    /// The member and its campaigns.
+    pub lapse: Lapse,
+    /// The leader's commit index when it opened the ballot.
+    pub commit: u64,
+}
+
 /// The subject of a ballot, which every vote repeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
@@ -74,9 +96,21 @@ pub enum Subject {
     },
     /// The death of a member.
     Death(MemberId),
+
+    // ---- version 5 ----
+    /// The end of a member's campaigns.
+    Lapse(Lapse),
 }
 
 impl Subject {
+    /// Returns the first version that has this subject.
+    pub fn version(&self) -> Version {
+        match self {
+            Subject::Admission { .. } | Subject::Death(_) => Version::FIRST,
+            Subject::Lapse(_) => Version::FIFTH,
+        }
+    }
+
     /// Returns the subject for admitting `candidate` in place of the incarnation `replaces`.
     pub fn admission(candidate: &Candidate, replaces: Incarnation) -> Self {
         let Candidate { address, run_id, .. } = *candidate;
@@ -96,9 +130,9 @@ pub struct Vote {
     pub seed: SeedId,
     /// The ballot that the vote belongs to.
     pub ballot: BallotId,
-    /// The admission or death that the vote is about.
+    /// The admission, death or lapse that the vote is about.
     pub subject: Subject,
-    /// The result of the seed's own probe.
+    /// The result of the seed's own probe. A lapse needs no probe, so its votes have [`Finding::CannotProbe`].
     pub finding: Finding,
     /// The result of an ICMP ping to the host during the probe.
     pub host: HostEvidence,

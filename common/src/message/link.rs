@@ -23,7 +23,7 @@ use super::{ClusterId, MemberChange};
 use crate::binary::to_bytes;
 use crate::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
 use crate::log_event::hex;
-use crate::{Address, Incarnation, MemberId, Proof, Rejection, RunId, SecretKey};
+use crate::{Address, Incarnation, MemberId, Proof, Rejection, RunId, SecretKey, Version};
 
 /// A message between neighbours.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -86,6 +86,24 @@ pub enum LinkMessage {
     ChangeRequest(MemberChange),
     /// The answer to `ChangeRequest`, after the change is committed or has failed.
     ChangeResult(Result<(), Rejection>),
+}
+
+impl LinkMessage {
+    /// Returns the first version that has this message.
+    pub fn version(&self) -> Version {
+        match self {
+            LinkMessage::Hello { .. }
+            | LinkMessage::Gossip(_)
+            | LinkMessage::Recent(_)
+            | LinkMessage::Want(_)
+            | LinkMessage::SuspectRequest { .. }
+            | LinkMessage::SuspectResponse { .. }
+            | LinkMessage::SuspectUndecided { .. }
+            | LinkMessage::RoundTripRequest(_)
+            | LinkMessage::RoundTrip(_) => Version::FIRST,
+            LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_) => Version::FOURTH,
+        }
+    }
 }
 
 /// The event that started a suspicion of a member.

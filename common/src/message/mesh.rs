@@ -6,7 +6,7 @@
 //!   | <------------------- SeedHello         |
 //!   | Request(n, register | leave | ..) ---> |   to the leader
 //!   | <------------------ Reply(n, answer)   |
-//!   | <--------- RegisterProposal, DeathProposal (from the leader)
+//!   | <--------- RegisterProposal, DeathProposal, LapseProposal (from the leader)
 //!   | Vote --------------------------------> |
 //!   | Soft(state) -------------------------> |
 //!   | Directory(state on disk) ------------> |   to all seeds, which persist it
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
-    Candidate, DeathProposal, DeathReport, OwnRequest, RegisterProposal, Revocation, SoftState, VoteReply,
+    Candidate, DeathProposal, DeathReport, LapseProposal, OwnRequest, RegisterProposal, Revocation,
+    SoftState, VoteReply,
 };
 use crate::log_event::hex;
 use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Version};
@@ -244,7 +245,7 @@ pub enum MeshMessage {
     RegisterProposal(RegisterProposal),
     /// The leader's request for a vote on a death.
     DeathProposal(DeathProposal),
-    /// A seed's vote on an admission or a death.
+    /// A seed's vote on an admission, a death or a lapse.
     Vote(VoteReply),
     /// A seed's sessions and its members' links, sent to the leader.
     Soft(SoftState),
@@ -280,6 +281,44 @@ pub enum MeshMessage {
         /// The leader's term.
         term: u64,
     },
+
+    // ---- version 5 ----
+    /// The leader's request for a vote on ending the campaigns of a member without a lease. A seed answers only if it
+    /// votes yes, and the leader repeats the request.
+    LapseProposal(LapseProposal),
+    /// Like `NoVotePending`, for a member that has campaigned. The seed grants only after it has applied `index`, so
+    /// that the member learns of the end of its campaigns before it gets a lease again.
+    NoVotePendingAfter {
+        /// The member that needs a lease.
+        member: MemberId,
+        /// The request's number.
+        number: u64,
+        /// The leader's term.
+        term: u64,
+        /// The index of the entry that last changed the leader of an election.
+        index: u64,
+    },
+}
+
+impl MeshMessage {
+    /// Returns the first version that has this message.
+    pub fn version(&self) -> Version {
+        match self {
+            MeshMessage::Hello(_)
+            | MeshMessage::Reply { .. }
+            | MeshMessage::RegisterProposal(_)
+            | MeshMessage::DeathProposal(_)
+            | MeshMessage::Soft(_)
+            | MeshMessage::Repair { .. }
+            | MeshMessage::Directory(_)
+            | MeshMessage::LeaderGone { .. }
+            | MeshMessage::VotePending { .. }
+            | MeshMessage::NoVotePending { .. } => Version::FIRST,
+            MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
+            MeshMessage::Request { forwarded, .. } => forwarded.version(),
+            MeshMessage::Vote(reply) => reply.vote.subject.version(),
+        }
+    }
 }
 
 /// A request that a seed forwards to the leader for one of its sessions.
@@ -317,7 +356,9 @@ impl ForwardedRequest {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
             ForwardedRequest::Own(request) => request.version(),
             ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
-            _ => Version::FIRST,
+            ForwardedRequest::Register(_)
+            | ForwardedRequest::Report { .. }
+            | ForwardedRequest::Seeds { .. } => Version::FIRST,
         }
     }
 }

@@ -31,7 +31,7 @@ mod soft_state;
 
 use serde::{Deserialize, Serialize};
 
-pub use ballot::{BallotId, DeathProposal, RegisterProposal, Subject, Vote, VoteReply};
+pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal, Subject, Vote, VoteReply};
 pub use evidence::{Evidence, SeedFinding, Stages};
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};
@@ -103,9 +103,15 @@ impl Message {
     pub fn version(&self) -> Version {
         match self {
             Message::Session(message) => message.version(),
-            Message::Mesh(MeshMessage::Request { forwarded, .. }) => forwarded.version(),
-            Message::Link(LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_)) => Version::FOURTH,
-            _ => Version::FIRST,
+            Message::Mesh(message) => message.version(),
+            Message::Link(message) => message.version(),
+            Message::Ping { .. }
+            | Message::Pong { .. }
+            | Message::Close(_)
+            | Message::Log(_)
+            | Message::ConfirmedRequest(_)
+            | Message::ConfirmedAt { .. }
+            | Message::Versions(_) => Version::FIRST,
         }
     }
 

@@ -248,6 +248,46 @@ impl SessionMessage {
     /// Returns the first version that has this message.
     pub fn version(&self) -> Version {
         match self {
+            SessionMessage::Register(_)
+            | SessionMessage::Registered(_)
+            | SessionMessage::Open { .. }
+            | SessionMessage::Observe { .. }
+            | SessionMessage::ListRequest { .. }
+            | SessionMessage::List(_)
+            | SessionMessage::Changes { .. }
+            | SessionMessage::ChangesSince(_)
+            | SessionMessage::Whole { .. }
+            | SessionMessage::Hint { .. }
+            | SessionMessage::Report(_)
+            | SessionMessage::Rejected { .. }
+            | SessionMessage::TagsRejected { .. }
+            | SessionMessage::Neighbours(_)
+            | SessionMessage::Dial(_)
+            | SessionMessage::Broadcast { .. }
+            | SessionMessage::BroadcastResult(_)
+            | SessionMessage::Confirm(_)
+            | SessionMessage::Confirmed { .. }
+            | SessionMessage::EvidenceRequest(_)
+            | SessionMessage::Evidence(_)
+            | SessionMessage::Seeds { .. }
+            | SessionMessage::ChangeSeeds(_)
+            | SessionMessage::SeedsChanged(_)
+            | SessionMessage::StatusRequest
+            | SessionMessage::Status(_)
+            | SessionMessage::Cluster(_)
+            | SessionMessage::SilenceMax(_)
+            | SessionMessage::PingEvery(_)
+            | SessionMessage::Leads(_)
+            | SessionMessage::OverlayRequest
+            | SessionMessage::Overlay(_)
+            | SessionMessage::ProgressRequest
+            | SessionMessage::Progress(_)
+            | SessionMessage::HealthScore(_)
+            | SessionMessage::PastRequest
+            | SessionMessage::Past(_)
+            | SessionMessage::Authorize(_)
+            | SessionMessage::Revocation(_)
+            | SessionMessage::Lease(_) => Version::FIRST,
             SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgrade(_)
             | SessionMessage::Upgraded(_)
@@ -260,7 +300,6 @@ impl SessionMessage {
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
             SessionMessage::Own(request) => request.version(),
             SessionMessage::Revoke(revoked) => revoked.version(),
-            _ => Version::FIRST,
         }
     }
 }

@@ -3,8 +3,9 @@
 //! The peer sends the complete set of its campaigns under a rising sequence number, and repeats it until a seed
 //! confirms the commit. A campaign leads once the seeds name its member ID and its number as the leader.
 //!
-//! Stale leaders do no harm. A campaign that was first stays first until this peer ends it or is removed, and with
-//! leases the seeds remove a member only after its lease has ended.
+//! Stale leaders do no harm. A campaign that was first stays first until this peer ends it, is removed or has long
+//! had no lease. With leases the seeds do neither of the last two while the lease lasts, and they announce the new
+//! leaders before they grant another.
 //!
 //! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
 //! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
@@ -40,6 +41,8 @@ pub(crate) struct Elections {
     lost: BTreeMap<CampaignId, Instant>,
     /// The latest end of a lease that the shell has published. The current lease may end sooner.
     latest_lease_end: Instant,
+    /// Whether this peer had a lease at the last poll.
+    had_lease: bool,
     /// The sequence number of the current set. A new campaign takes its number from this counter too.
     sequence: u64,
     /// The highest sequence number that needs no more sending.
@@ -69,6 +72,7 @@ impl Default for Elections {
             resigning: BTreeMap::new(),
             lost: BTreeMap::new(),
             latest_lease_end: Instant::START,
+            had_lease: false,
             sequence: 0,
             confirmed: 0,
             resend_at: Instant::START,
@@ -141,9 +145,16 @@ impl Elections {
         }
     }
 
-    /// Records the end of the lease that the shell publishes.
-    pub(crate) fn record_lease_end(&mut self, until: Instant) {
-        self.latest_lease_end = self.latest_lease_end.max(until);
+    /// Records the end of the lease that the shell publishes, or that there is none.
+    ///
+    /// The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
+    /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
+    pub(crate) fn record_lease_end(&mut self, until: Option<Instant>) {
+        self.latest_lease_end = self.latest_lease_end.max(until.unwrap_or(Instant::START));
+        let has_begun = !std::mem::replace(&mut self.had_lease, until.is_some()) && until.is_some();
+        if has_begun && self.campaigns.values().any(|campaign| campaign.number.is_some()) {
+            self.change_set();
+        }
     }
 
     /// Starts a new sequence number, and makes its update due.

@@ -9,8 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, Revocation, SeedId, SeedRecord,
-    Stages, Vote,
+    BallotId, Candidate, Cause, ClusterId, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, SeedId,
+    SeedRecord, Stages, Vote,
 };
 use coterie_common::{
     Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
@@ -93,16 +93,36 @@ pub enum Body {
     Lease(Duration),
     /// Raises the cluster version to this one. The leader proposes it only while every seed supports that version.
     Upgrade(Version),
+
+    // ---- version 5 ----
+    /// Ends the campaigns of a member that has had no lease for several periods. It stays a member.
+    Lapse {
+        /// The ballot that passed.
+        ballot: BallotId,
+        /// The member and its campaigns.
+        lapse: Lapse,
+        /// The yes votes.
+        votes: Vec<Vote>,
+    },
 }
 
 impl Body {
     /// Returns the cluster version that a seed must support to apply this command.
     pub fn version(&self) -> Version {
         match self {
+            Body::Bootstrap { .. }
+            | Body::SeedDirectory { .. }
+            | Body::SeedAdd { .. }
+            | Body::SeedRemove(_)
+            | Body::Join { .. }
+            | Body::Deaths(_)
+            | Body::SeedKey { .. }
+            | Body::Secure(_)
+            | Body::Lease(_) => Version::FIRST,
+            Body::Lapse { .. } => Version::FIFTH,
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
             Body::Revoke(revocation) => revocation.revoked.version(),
-            _ => Version::FIRST,
         }
     }
 }
@@ -165,6 +185,8 @@ pub enum Applied {
     Left,
     /// The member has the tags or campaigns that it requested, now or from an earlier entry.
     Updated,
+    /// The campaigns of a member without a lease were ended.
+    CampaignsEnded,
     /// The valid deaths were recorded. The outcome's changes list them.
     Died {
         /// The invalid deaths, each with its reason.
@@ -212,6 +234,7 @@ impl fmt::Display for Entry {
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
+            Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }
     }
 }

@@ -343,6 +343,7 @@ fn size(entry: &LogEntry) -> usize {
             | Body::Upgrade(_)
             | Body::Own(_) => 256,
             Body::Secure(keys) => 64 * keys.len(),
+            Body::Lapse { votes, .. } => 256 * votes.len(),
         },
         EntryPayload::Blank | EntryPayload::Membership(_) => 256,
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coterie_common::EventLine;
-use coterie_common::clock::entropy;
+use coterie_common::clock::{entropy, wall};
 use coterie_common::message::ClusterId;
 use coterie_common::net::{Authenticator, Failure, check};
 use futures_util::future::join_all;
@@ -59,7 +59,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let check_time = options.patience.scale(QUORUM_CHECK_TIME).max(QUORUM_CHECK_TIME);
     // The leader of a member election may act on a lease of the lost seeds. It must end before a new one can lead.
     let store_failure = |error| Failure::running(format!("data directory {data}: {error}"));
-    let check_time = check_time.max(store.longest_lease().map_err(store_failure)?);
+    let check_time = check_time.max(store.longest_lease(options.lease).map_err(store_failure)?);
     if !others.is_empty() {
         let checked = others.join(", ");
         let time = check_time.as_secs();
@@ -79,8 +79,15 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let [directory_id, ..] = random.as_chunks::<8>().0 else { unreachable!("32 bytes hold four u64 values") };
     // The directory ID 0 is reserved for "no directory".
     let directory_id = u64::from_le_bytes(*directory_id) | 1;
-    let forced = store.force_new_cluster(&own, directory_id);
-    let cluster = forced.map_err(store_failure)?;
+    let now = wall();
+    if store.last_index() > now.as_micros() {
+        tracing::warn!(
+            "--force-new-cluster {name}: the epochs are ahead of this host's clock ({now}), so the clock cannot show \
+             which ones were issued since; if another seed has recovered this cluster before, reset the epoch in \
+             every fenced resource"
+        );
+    }
+    let cluster = store.force_new_cluster(&own, directory_id, now).map_err(store_failure)?;
     tracing::warn!(
         "recovered cluster {name} as cluster {cluster}, with its members and only this seed. Changes that \
          the other seeds committed without this seed are lost. To reuse those seeds, empty their data \

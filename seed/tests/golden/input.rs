@@ -17,6 +17,26 @@ impl Player {
         Vec::new()
     }
 
+    /// Runs `renew 2 until 6s`: advances the clock, and pings on that session four times per lease of 1 s. The trace
+    /// omits the pongs, the grants and the soft state.
+    pub(super) fn renew(&mut self, words: Words<'_>) -> Vec<String> {
+        let end = Instant::START + duration(words.at(3));
+        let mut lines = Vec::new();
+        while self.now < end {
+            let ping = Message::Ping { nonce: 1_000 };
+            lines.extend(self.step(Input::Session {
+                session: session(words.at(1)),
+                wire: Wire::Native,
+                message: ping,
+            }));
+            lines.extend(self.advance_to(end.min(self.now + Duration::from_millis(250))));
+        }
+        lines.retain(|line| {
+            ![" pong ", "grant ", " soft-state "].iter().any(|routine| line.contains(routine))
+        });
+        lines
+    }
+
     pub(super) fn parse_session_command(&mut self, id: SessionId, words: Words<'_>) -> Input {
         let is_json = words.at(0) == "json";
         let (wire, words) = if is_json { (Wire::Json, words.from(1)) } else { (Wire::Native, words.from(0)) };
@@ -65,6 +85,7 @@ impl Player {
             "broadcast" => {
                 SessionMessage::Broadcast { via: rest.at(0).to_owned(), content: rest.from(1).text().into() }
             }
+            "revoke" => SessionMessage::Revoke(Revoked::Member(words::id(rest.at(0)))),
             "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
@@ -140,7 +161,11 @@ impl Player {
             "vote-pending" => MeshMessage::VotePending { member: id(rest.at(0)), number: number(rest.at(1)) },
             "no-vote-pending" => {
                 let term = rest.number("term").unwrap_or(1);
-                MeshMessage::NoVotePending { member: id(rest.at(0)), number: number(rest.at(1)), term }
+                let (member, number) = (id(rest.at(0)), number(rest.at(1)));
+                match rest.number("after") {
+                    Some(index) => MeshMessage::NoVotePendingAfter { member, number, term, index },
+                    None => MeshMessage::NoVotePending { member, number, term },
+                }
             }
             "request" => MeshMessage::Request {
                 number: number(rest.at(0)),
@@ -188,6 +213,7 @@ impl Player {
         let subject = self.ballots.get(&id).unwrap_or_else(|| panic!("ballot {id} was not seen"));
         let (finding, rejection) = match words.at(1) {
             "no" => (Finding::Alive, Some(parse_rejection(words.from(2)))),
+            "yes" => (Finding::CannotProbe, None),
             yes => (finding(yes), None),
         };
         VoteReply {
@@ -213,6 +239,9 @@ impl Player {
                 commit,
                 cause: words.key("cause").map_or(Cause::PingsMissed, cause),
             }),
+            "lapse" => {
+                MeshMessage::LapseProposal(LapseProposal { ballot: id, lapse: lapse(words.from(2)), commit })
+            }
             other => panic!("unknown proposal {other:?}"),
         }
     }
@@ -249,6 +278,14 @@ impl Player {
                 })
             }
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
+            "lease" => Entry::new(Body::Lease(duration(rest.at(0)))),
+            "lapse" => {
+                let lapse = lapse(rest);
+                let yes =
+                    |name| vote(seed(name).0, FOREIGN_BALLOT, &Subject::Lapse(lapse), Finding::CannotProbe);
+                let votes = rest.list("votes").into_iter().map(yes).collect();
+                Entry::new(Body::Lapse { ballot: FOREIGN_BALLOT, lapse, votes })
+            }
             "join" => self.join(candidate(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
             "leave" | "update" | "campaigns" | "services" => {
                 Entry::new(Body::Own(own_request(words.from(1))))
@@ -294,6 +331,11 @@ pub(crate) fn parse_bootstrap(words: Words<'_>) -> Bootstrap {
     };
     let cluster = cluster(words.at(1)).unwrap_or_else(|| panic!("`bootstrap` needs a cluster ID"));
     Bootstrap { cluster, directories: words.from(2).0.iter().map(directory).collect() }
+}
+
+/// Parses `6001#3 sequence=1`.
+fn lapse(words: Words<'_>) -> Lapse {
+    Lapse { member: id(words.at(0)), sequence: words.number("sequence").unwrap_or(1) }
 }
 
 fn death(dead: MemberId, finding: Finding) -> DeathRecord {

@@ -11,7 +11,7 @@
 //!                                       sessions unless `no-sessions`; the overlay is a ring unless `unlinked`;
 //!                                       `lease=500ms` enables leases; `version=2` sets the cluster version (default 1);
 //!                                       `max-version=1` limits this seed, also after `seed`; `elections=N`
-//!                                       lets the first members lead N elections
+//!                                       lets the first members lead N elections; `secure` gives the seeds keys
 //! given follower members=...            the same, but s1 leads
 //! at 3s | wait                          advance to a time; to the next deadline
 //! 1 cluster abab | 1 register 6001 run_id=7 | 2 json report 6002#4 asked | 1 drained | 1 closed | ...
@@ -31,6 +31,10 @@
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
 //!                                       a member's campaigns; also after `request` and `commit`
 //! 1 services 6001#3 sequence=2 web:80,api:81:unhealthy draining  a member's services, in the same places
+//! renew 2 until 6s                      advance to a time, while the member on that session renews its lease
+//! s1 proposes lapse 1.1 6001#3 sequence=1 commit=6 | s1 votes 1.1 yes | commit 7 lapse 6001#3 sequence=1 votes=s0,s1
+//!                                       a ballot and an entry that end a member's campaigns
+//! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
@@ -51,13 +55,14 @@ use std::time::Duration;
 
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Links,
-    LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Revocation, Revoked,
-    SeedChange, SeedId, SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote, VoteReply,
+    Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Lapse,
+    LapseProposal, Links, LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal,
+    Revocation, Revoked, SeedChange, SeedId, SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote,
+    VoteReply,
 };
 use coterie_common::{
     CampaignUpdate, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, ProbeTarget, RunId,
-    SecretKey, Timeouts, Timestamp, Version, Wire,
+    SecretKey, SeedKey, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -108,9 +113,16 @@ fn core(seeds: u64, words: Words<'_>) -> Seed {
         printed: words.number("logged").unwrap_or(0),
         max_version: words.key("max-version").map_or(Version::LATEST, version),
         started: STARTED,
-        keys: Keys::default(),
+        keys: Keys {
+            own: words.has("secure").then(|| SeedKey { secret: seed_key(0), changes: Vec::new() }),
+            ..Keys::default()
+        },
     };
     Seed::new(config, Registry::default(), [1; 32])
+}
+
+fn seed_key(seed: u64) -> SecretKey {
+    SecretKey::from_bytes([seed as u8 + 1; 32])
 }
 
 fn seed(text: &str) -> SeedId {
@@ -197,6 +209,11 @@ impl Player {
         for entry in campaign_entries(&members, words.number("elections").unwrap_or(0)) {
             let index = log.last().map_or(0, |last| last.index) + 1;
             log.push(Commit { index, payload: Payload::Entry(entry) });
+        }
+        if words.has("secure") {
+            let index = log.last().map_or(0, |last| last.index) + 1;
+            let keys = (0..3).map(|seed| (SeedId(seed), seed_key(seed).public())).collect();
+            log.push(Commit { index, payload: Payload::Entry(Entry::new(Body::Secure(keys))) });
         }
         self.core.step(self.now, Input::Committed(log));
         for seed in [1, 2] {
@@ -363,6 +380,7 @@ impl Player {
         let (ballot, subject) = match message {
             MeshMessage::RegisterProposal(p) => (p.ballot, Subject::admission(&p.candidate, p.replaces)),
             MeshMessage::DeathProposal(p) => (p.ballot, Subject::Death(p.dead)),
+            MeshMessage::LapseProposal(p) => (p.ballot, Subject::Lapse(p.lapse)),
             _ => return,
         };
         self.ballots.insert(ballot, subject);
@@ -428,6 +446,7 @@ impl script::Player for Player {
             "given" => return self.given(words),
             "seed" => return self.start_empty(words),
             "stalled" => return self.stall(words),
+            "renew" => return self.renew(words),
             "wake" => Input::Wake,
             "at" => return self.advance_to(Instant::START + duration(words.at(1))),
             "wait" => return self.advance_to(self.core.next_deadline()),

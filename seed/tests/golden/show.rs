@@ -2,7 +2,7 @@
 
 use coterie_common::message::{
     Answer, Candidate, ForwardedRequest, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
-    SeedRecord, SessionMessage, Vote,
+    SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
 use coterie_seed::core::Entry;
@@ -100,6 +100,7 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::ServicesRejected { sequence, rejection } => {
             format!("services-rejected {sequence} {}", show_rejection(rejection))
         }
+        SessionMessage::Revocation(Err(rejection)) => format!("not-revoked {}", show_rejection(rejection)),
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
             format!("seeds-not-changed {}", show_rejection(rejection))
@@ -165,6 +166,11 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::DeathProposal(p) => {
             format!("proposes death {} {} commit={} {}", p.ballot, p.dead, p.commit, p.cause)
         }
+        MeshMessage::Vote(reply)
+            if matches!(reply.vote.subject, Subject::Lapse(_)) && reply.rejection.is_none() =>
+        {
+            format!("votes {} yes", reply.vote.ballot)
+        }
         MeshMessage::Vote(reply) => {
             let vote = match &reply.rejection {
                 Some(rejection) => format!("no {rejection}"),
@@ -193,6 +199,15 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::VotePending { member, number } => format!("vote-pending {member} {number}"),
         MeshMessage::NoVotePending { member, number, term } => {
             format!("no-vote-pending {member} {number} term={term}")
+        }
+        MeshMessage::NoVotePendingAfter { member, number, term, index } => {
+            format!("no-vote-pending {member} {number} term={term} after={index}")
+        }
+        MeshMessage::LapseProposal(p) => {
+            format!(
+                "proposes lapse {} {} sequence={} commit={}",
+                p.ballot, p.lapse.member, p.lapse.sequence, p.commit
+            )
         }
         MeshMessage::LeaderGone { term, last } => {
             format!("leader of term {term} is gone, log ends with {last}")
@@ -225,6 +240,15 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 "join {} replaces={replaces} ballot={ballot} votes={}",
                 show_candidate(candidate),
                 show_votes(votes)
+            )
+        }
+        Body::Lapse { ballot, lapse, votes } => {
+            let voters: Vec<String> = votes.iter().map(|vote| format!("s{}", vote.seed)).collect();
+            format!(
+                "lapse {} sequence={} ballot={ballot} votes={}",
+                lapse.member,
+                lapse.sequence,
+                voters.join(",")
             )
         }
         Body::Own(request) => show_own_request(&request.action),

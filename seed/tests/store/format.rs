@@ -160,9 +160,13 @@ async fn format_falls_when_uncommitted_upgrade_is_truncated() {
 /// A former leader may hold an upgrade that the cluster never committed. If it lags far, a snapshot replaces its log.
 #[tokio::test]
 async fn format_follows_snapshot_that_replaces_upgrade_entry() {
-    for (version, format) in
-        [(Version::FIRST, 5), (Version::SECOND, 6), (Version::THIRD, 7), (Version::FOURTH, 8)]
-    {
+    for (version, format) in [
+        (Version::FIRST, 5),
+        (Version::SECOND, 6),
+        (Version::THIRD, 7),
+        (Version::FOURTH, 8),
+        (Version::FIFTH, 9),
+    ] {
         let (disk, mut store) = bootstrapped(Version::FIRST).await;
         append(&mut store, 2, upgrade()).await;
         install_snapshot(&store, version, 9).await;
@@ -176,7 +180,7 @@ async fn forced_new_cluster_keeps_version_and_format() {
     for (entry, version, format) in [(ordinary(), Version::FIRST, 5), (upgrade(), Version::SECOND, 6)] {
         let (disk, mut store) = bootstrapped(Version::FIRST).await;
         append(&mut store, 2, entry).await;
-        store.force_new_cluster(ADDRESS, 78).unwrap();
+        store.force_new_cluster(ADDRESS, 78, coterie_common::Timestamp::default()).unwrap();
         assert_eq!(store.snapshot().unwrap().unwrap().version(), version);
         assert_eq!(disk.format().await, format);
     }

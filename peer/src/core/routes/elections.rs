@@ -27,9 +27,7 @@ impl Peer {
     /// Updates which campaigns lead, and sends the set of campaigns if it is due.
     pub(super) fn poll_elections(&mut self) {
         let has_lease = self.seeds.active_until().is_some();
-        if let Some(until) = self.seeds.active_until() {
-            self.elections.record_lease_end(until);
-        }
+        self.elections.record_lease_end(self.seeds.active_until());
         let lacks_lease = self.elections.lacks_lease(has_lease);
         let reason =
             || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();

@@ -16,5 +16,5 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// Returns the pause, which is an eighth of the longest lease.
 pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
-    (registry.lease().max(cx.config.lease) / BALLOTS_PER_LEASE).clamp(PAUSE_MIN, PAUSE_MAX)
+    (registry.longest_lease(cx.config.lease) / BALLOTS_PER_LEASE).clamp(PAUSE_MIN, PAUSE_MAX)
 }

@@ -1,4 +1,4 @@
-//! The leader's work: join and death ballots, members' own requests, and seed changes.
+//! The leader's work: join, death and lapse ballots, members' own requests, and seed changes.
 //!
 //! A plain Raft leader orders the requests that it receives. This leader first has the seeds probe and vote on each
 //! join and death. It proposes leaves, tag changes and seed changes without a ballot.
@@ -13,6 +13,7 @@ mod ballot_limit;
 mod death_ballot;
 mod deaths;
 mod joiner_queue;
+mod lapses;
 mod lease_wait;
 mod own_requests;
 mod pending_removals;
@@ -31,6 +32,7 @@ pub(crate) use reports::too_many_votes;
 pub(crate) use seed_changes::{SeedChangeStart, check as check_seed_change};
 
 use deaths::Deaths;
+use lapses::Lapses;
 use own_requests::OwnRequests;
 use pending_removals::PendingRemovals;
 use registrations::Registrations;
@@ -47,6 +49,7 @@ pub(crate) struct Leader {
     pub(crate) numbers: BallotNumbers,
     pub(crate) registrations: Registrations,
     pub(crate) deaths: Deaths,
+    pub(crate) lapses: Lapses,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) own_requests: OwnRequests,
     pub(crate) seed_changes: SeedChanges,
@@ -70,7 +73,8 @@ impl Leader {
     }
 
     /// Returns whether a vote that some seed has cast may still remove `member`, by its death or by a join at its
-    /// address. Also true while such a ballot waits for a retry, or the member could renew its lease forever.
+    /// address. Also true while such a ballot waits for a retry, or the member could renew its lease forever. A
+    /// proposed lapse counts as a removal.
     pub(crate) fn is_removal_pending(&self, member: MemberId) -> bool {
         self.pending_removals.contains(member)
             || self.deaths.is_open(member)
@@ -87,7 +91,8 @@ impl Leader {
         self.registrations.verify();
         self.deaths.verify(registry);
         self.own_requests.verify();
-        let ballots = self.registrations.len() + self.deaths.len() + self.own_requests.len();
+        let ballots =
+            self.registrations.len() + self.deaths.len() + self.lapses.len() + self.own_requests.len();
         assert!(leads || ballots == 0, "a non-leader has {ballots} open ballots or requests");
     }
 }

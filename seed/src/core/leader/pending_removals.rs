@@ -9,10 +9,10 @@ use coterie_common::message::{BallotId, Revocation, Revoked, SeedId};
 
 use crate::core::entry::Body;
 
-/// The proposed entries that remove a member.
+/// The proposed entries that remove a member or, under the same lease rules, end its campaigns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingRemovals {
-    /// Deaths and replacing joins, with the ballot that each came from.
+    /// Deaths, replacing joins and lapses, with the ballot that each came from.
     ballots: BTreeSet<(MemberId, BallotId)>,
     /// Revocations, with the seed that signed each.
     revocations: BTreeSet<(Revoked, SeedId)>,
@@ -46,11 +46,22 @@ impl PendingRemovals {
             Body::Revoke(Revocation { seed, revoked, .. }) => {
                 self.revocations.remove(&(*revoked, *seed));
             }
-            _ => {}
+            Body::Lapse { ballot, lapse, .. } => {
+                self.ballots.remove(&(lapse.member, *ballot));
+            }
+            Body::Bootstrap { .. }
+            | Body::SeedDirectory { .. }
+            | Body::SeedAdd { .. }
+            | Body::SeedRemove(_)
+            | Body::Own(_)
+            | Body::SeedKey { .. }
+            | Body::Secure(_)
+            | Body::Lease(_)
+            | Body::Upgrade(_) => {}
         }
     }
 
-    /// Returns whether a proposed death or join removes `member`.
+    /// Returns whether a proposed death, join or lapse concerns `member`.
     pub(super) fn contains(&self, member: MemberId) -> bool {
         let first = (member, BallotId { term: 0, number: 0 });
         self.ballots.range(first..).next().is_some_and(|(removed, _)| *removed == member)

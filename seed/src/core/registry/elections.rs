@@ -1,7 +1,7 @@
 //! The campaigns of all elections.
 //!
 //! Each election is a queue in commit order, and its first campaign leads. A campaign leaves the queue only when its
-//! member ends it or is removed, so a later campaign never displaces a leader.
+//! member ends it, is removed or has long had no lease, so a later campaign never displaces a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,8 +58,13 @@ impl Elections {
     /// Ends the campaigns of a member that the entry at `index` has removed.
     pub(super) fn remove_member(&mut self, index: u64, member: MemberId) {
         if self.sequences.remove(&member).is_some() {
-            self.retain(index, |_, campaign| campaign.member != member);
+            self.end_campaigns(index, member);
         }
+    }
+
+    /// Ends the campaigns of `member` at `index`. Its sequence number stays, so a delayed update revives none of them.
+    pub(super) fn end_campaigns(&mut self, index: u64, member: MemberId) {
+        self.retain(index, |_, campaign| campaign.member != member);
     }
 
     /// Ends every campaign, because the cluster continues under a new ID at `index`.
@@ -75,6 +80,10 @@ impl Elections {
             queue.retain(|campaign| is_kept(name, campaign));
             !queue.is_empty()
         });
+    }
+
+    pub(super) fn sequence(&self, member: MemberId) -> Option<u64> {
+        self.sequences.get(&member).copied()
     }
 
     pub(super) fn epoch(&self) -> Epoch {

@@ -25,7 +25,7 @@ pub(super) struct Header {
     pub(super) fourth: FourthState,
 }
 
-/// The state that the fourth version adds. Fields may be appended until a release has that version.
+/// The state that the fourth version adds. Its encoding is released, so it never changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct FourthState {
     pub(super) reusable: ReusableTokens,

@@ -31,8 +31,8 @@ use std::time::Duration;
 
 use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject, TagUpdate,
-    Vote,
+    BallotId, Candidate, ClusterId, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
+    TagUpdate, Vote,
 };
 use coterie_common::{
     Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
@@ -41,7 +41,7 @@ use coterie_common::{
 use serde::{Deserialize, Serialize};
 
 pub(super) use seed_set::SeedSet;
-pub use succession::{restored_from, successor_of};
+pub use succession::{restored_from, successor_index, successor_of};
 
 use admissions::Admissions;
 use header::Header;
@@ -120,6 +120,7 @@ impl Registry {
             Body::Own(request) => self.apply_own_request(index, request, &mut changes),
             Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
             Body::Lease(time) => self.voters.record_lease(*time),
+            Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
         };
         if !changes.is_empty() {
             assert!(self.epoch.0 < index, "epoch {} is followed by {index}", self.epoch);
@@ -301,6 +302,18 @@ impl Registry {
         Applied::Died { rejected }
     }
 
+    /// Ends the campaigns of a member without a lease, unless it has changed them since the ballot opened.
+    fn apply_lapse(&mut self, index: u64, ballot: BallotId, lapse: Lapse, votes: &[Vote]) -> Applied {
+        if self.campaign_sequence(lapse.member) != Some(lapse.sequence) {
+            return rejected(RejectReason::Superseded, "the member's campaigns changed during the ballot");
+        }
+        if !self.is_valid_quorum(ballot, &Subject::Lapse(lapse), votes) {
+            return Applied::Rejected(RejectReason::BadVotes.into());
+        }
+        self.header.elections.end_campaigns(index, lapse.member);
+        Applied::CampaignsEnded
+    }
+
     /// Returns whether `votes` form a quorum for `subject` in `ballot`, and have valid signatures.
     fn is_valid_quorum(&self, ballot: BallotId, subject: &Subject, votes: &[Vote]) -> bool {
         self.voters.is_quorum(ballot, subject, votes) && votes.iter().all(|vote| self.is_authentic(vote))
@@ -339,6 +352,11 @@ impl Registry {
         self.header.elections.queues()
     }
 
+    /// Returns the sequence number of the last update of `member`'s campaigns, or `None` if it has never campaigned.
+    pub fn campaign_sequence(&self, member: MemberId) -> Option<u64> {
+        self.header.elections.sequence(member)
+    }
+
     /// Returns the epoch of [`leaders`](Self::leaders) without building them.
     pub fn leaders_epoch(&self) -> Epoch {
         self.header.elections.epoch()
@@ -367,6 +385,12 @@ impl Registry {
     /// Returns the longest lease that any seed may have granted, or zero if leases were never enabled.
     pub fn lease(&self) -> Duration {
         self.voters.lease
+    }
+
+    /// Returns the longest lease that a member may hold, as far as a seed with the `configured` lease can know. Its log
+    /// may lack the entry that recorded a longer lease, but the seeds share their configuration.
+    pub fn longest_lease(&self, configured: Duration) -> Duration {
+        self.lease().max(configured)
     }
 
     /// Returns the voter sets. There are two during joint consensus.

@@ -1,9 +1,15 @@
 //! Recovery of a cluster that has permanently lost a majority of its seeds. An operator continues it under a new ID,
 //! from a surviving seed or from a backup.
+//!
+//! Both ways follow two rules:
+//!
+//! - The log continues at [`successor_index`], so that no epoch, incarnation or fencing token is reused.
+//! - No member leads before [`Registry::longest_lease`] has passed, because a former leader may hold a lease from the
+//!   lost seeds. A recovery waits before it starts. A restored seed waits before it admits a member.
 
 use std::collections::BTreeSet;
 
-use coterie_common::limits::PREDECESSORS_KEPT;
+use coterie_common::limits::{FIRST_EPOCH_MAX, PREDECESSORS_KEPT, SUCCESSOR_INDEX_GAP};
 use coterie_common::message::{ClusterId, SeedRecord};
 use coterie_common::{Ending, Epoch, Timestamp};
 
@@ -11,10 +17,19 @@ use super::Registry;
 use super::seed_set::added_seed;
 use super::tombstones::Tombstones;
 
+/// Returns the first index of a successor that starts at `now`, if the former cluster is known to have reached `known`.
+///
+/// The gap covers the entries that only the lost seeds had. The clock, in microseconds, grows far faster than any log.
+/// It therefore covers an earlier successor of the same cluster, of which this seed knows nothing. A clock beyond
+/// `FIRST_EPOCH_MAX` counts as that limit.
+pub fn successor_index(known: u64, now: Timestamp) -> u64 {
+    known.saturating_add(SUCCESSOR_INDEX_GAP).max(now.as_micros().min(FIRST_EPOCH_MAX))
+}
+
 /// Returns the registry of the successor cluster, which has the same members and `seed` as its only seed.
 ///
-/// The successor starts at `index`. That must be far above anything that the lost seeds may have committed, so that no
-/// epoch or incarnation is reused. Its cluster ID derives from the previous ID and the seed's new directory ID.
+/// The successor starts at `index`, which comes from [`successor_index`]. Its cluster ID derives from the previous ID and
+/// the seed's new directory ID.
 ///
 /// # Panics
 /// If the cluster has not bootstrapped, `seed` has no directory ID, or `index` is not above the applied index.
@@ -63,4 +78,30 @@ pub fn restored_from(backup: Registry, seed: SeedRecord, index: u64, now: Timest
     }
     registry.verify();
     registry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000_000;
+
+    fn index(known: u64, now: u64) -> u64 {
+        successor_index(known, Timestamp::from_micros(now))
+    }
+
+    /// The second survivor knows nothing of the first recovery, and may have the shorter log.
+    #[test]
+    fn second_recovery_starts_above_the_first() {
+        let used_by_first = index(25, NOW) + 100_000;
+        assert!(index(17, NOW + 6_000_000) > used_by_first);
+    }
+
+    #[test]
+    fn wrong_clock_keeps_the_gap_and_the_limit() {
+        assert_eq!(index(NOW, 0), NOW + SUCCESSOR_INDEX_GAP);
+        assert_eq!(index(NOW, NOW + 1), NOW + SUCCESSOR_INDEX_GAP);
+        assert_eq!(index(17, u64::MAX), FIRST_EPOCH_MAX);
+        assert_eq!(index(FIRST_EPOCH_MAX, NOW), FIRST_EPOCH_MAX + SUCCESSOR_INDEX_GAP);
+    }
 }

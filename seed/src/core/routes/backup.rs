@@ -28,7 +28,7 @@ impl Seed {
         if self.registry.predecessors().is_empty() || self.registry.members().len() > 0 {
             return None;
         }
-        let lease = self.registry.lease().max(self.cx.config.lease);
+        let lease = self.longest_lease();
         // No member has this ID, so only the wait for grants that this seed cannot know of applies.
         let unknown = MemberId { address, incarnation: Incarnation::NONE };
         self.voter.has_granted(self.cx.now, unknown, lease).then(|| {

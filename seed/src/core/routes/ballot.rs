@@ -15,7 +15,7 @@ use crate::core::leader::{
     Suspicion,
 };
 use crate::core::request::RequestId;
-use crate::core::voter::{ProbeOutcome, VoteInputs};
+use crate::core::voter::{Permission, ProbeOutcome, VoteInputs};
 
 impl Seed {
     pub(super) fn handle_mesh_message(&mut self, from: SeedId, message: MeshMessage) {
@@ -29,6 +29,7 @@ impl Seed {
                 self.handle_proposal(from, Proposal::Registration(proposal));
             }
             MeshMessage::DeathProposal(proposal) => self.handle_proposal(from, Proposal::Death(proposal)),
+            MeshMessage::LapseProposal(proposal) => self.handle_lapse_proposal(from, proposal),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
             MeshMessage::Vote(reply) => self.handle_vote(reply),
@@ -48,7 +49,10 @@ impl Seed {
             }
             MeshMessage::VotePending { member, number } => self.handle_vote_pending(from, member, number),
             MeshMessage::NoVotePending { member, number, term } => {
-                self.handle_no_vote_pending(from, member, number, term);
+                self.handle_no_vote_pending(from, member, 0, Permission { number, term });
+            }
+            MeshMessage::NoVotePendingAfter { member, number, term, index } => {
+                self.handle_no_vote_pending(from, member, index, Permission { number, term });
             }
             // The shell handles the handshake, so this one arrived on the wrong connection.
             MeshMessage::Hello(_) => self.cx.count(Counter::MeshFramesOutOfPlace),
@@ -164,7 +168,7 @@ impl Seed {
     }
 
     /// Signs a vote and sends it to the leader, or counts it directly if this seed leads.
-    fn cast_vote(&mut self, leader: SeedId, reply: VoteReply) {
+    pub(super) fn cast_vote(&mut self, leader: SeedId, reply: VoteReply) {
         assert_eq!(reply.vote.seed, self.leadership.me(), "casting another seed's vote");
         let mut reply = self.withhold_if_granted(reply);
         // A no vote never enters the log, so it needs no signature.
@@ -192,6 +196,7 @@ impl Seed {
         let (event, key, address) = match reply.vote.subject {
             Subject::Admission { address, .. } => ("REGISTER_VOTE", "peer", address),
             Subject::Death(id) => ("DEAD_VOTE", "dead", id.address),
+            Subject::Lapse(lapse) => ("LAPSE_VOTE", "peer", lapse.member.address),
         };
         let line = EventLine::new(event)
             .show("ballot", reply.vote.ballot)
@@ -204,6 +209,7 @@ impl Seed {
                 line.show("reason", rejection).show("probe", reply.vote.finding)
             }
             Some(rejection) => line.show("reason", rejection),
+            None if matches!(reply.vote.subject, Subject::Lapse(_)) => line,
             None => line.show("probe", reply.vote.finding),
         }
     }
@@ -224,6 +230,12 @@ impl Seed {
                 self.handle_registration_outcome(outcome);
             }
             Subject::Death(dead) => self.leader.deaths.count_vote(&mut self.cx, dead, reply),
+            Subject::Lapse(lapse) if reply.rejection.is_none() => {
+                let Leader { lapses, pending_removals, .. } = &mut self.leader;
+                lapses.count_vote(&mut self.cx, &self.registry, pending_removals, lapse, reply.vote);
+            }
+            // A seed that is against a lapse does not answer.
+            Subject::Lapse(_) => self.cx.count(Counter::VotesOutOfPlace),
         }
     }
 

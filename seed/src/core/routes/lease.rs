@@ -12,22 +12,21 @@
 //! Three things remove a member that did not ask to leave: its death, a join at its address, and a revocation. Each
 //! needs a majority of the seeds, and so does a lease. A seed that wants to support a removal first stops renewing its
 //! grant and then waits until the grant has ended. No probe result shortens the wait, because a firewall or a proxy can
-//! forge a refused connection and a closed session.
+//! forge a refused connection and a closed session. A vote to end a member's campaigns (`lapse`) follows the same rules.
 
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
-use coterie_common::message::{
-    Cause, Lease, MeshMessage, Revoked, SeedId, SessionMessage, Subject, VoteReply,
-};
-use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
+use coterie_common::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
+use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Version, Wire};
 
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::leader::Suspicion;
 use crate::core::sessions::JSON_EXTENSION;
+use crate::core::voter::Permission;
 
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
 /// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
@@ -37,7 +36,7 @@ const SUSPECT_AFTER_PINGS: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2)
 impl Seed {
     /// Returns the lease that this seed grants. It never exceeds the lease in the log, from which a restarted seed
     /// learns how long its forgotten grants may last.
-    fn lease(&self) -> Duration {
+    pub(super) fn lease(&self) -> Duration {
         self.cx.config.lease.min(self.registry.lease())
     }
 
@@ -74,10 +73,13 @@ impl Seed {
     }
 
     /// Grants the leases that waited for the registry to advance. It repeats no query to the leader.
+    ///
+    /// Call it after the leaders are pushed. A member whose campaigns have ended must learn that before it is active.
     pub(super) fn grant_after_apply(&mut self) {
         if self.lease().is_zero() {
             return;
         }
+        self.voter.allow_deferred_grants(self.cx.now, self.registry.applied());
         for (session, member) in self.sessions.with_ungranted_ping().collect::<Vec<_>>() {
             if !self.voter.has_lease_query(member) {
                 self.grant_for_last_ping(session);
@@ -109,8 +111,8 @@ impl Seed {
     }
 
     /// Returns the longest lease that this seed may have granted, also in an earlier run with other options.
-    fn longest_lease(&self) -> Duration {
-        self.registry.lease().max(self.cx.config.lease)
+    pub(super) fn longest_lease(&self) -> Duration {
+        self.registry.longest_lease(self.cx.config.lease)
     }
 
     /// Returns whether seeds can grant leases to `member`.
@@ -134,7 +136,7 @@ impl Seed {
     }
 
     /// Returns whether `member` may still hold a grant from this seed.
-    fn has_granted(&self, member: MemberId) -> bool {
+    pub(super) fn has_granted(&self, member: MemberId) -> bool {
         self.can_hold_lease(member) && self.voter.has_granted(self.cx.now, member, self.longest_lease())
     }
 
@@ -167,21 +169,42 @@ impl Seed {
         if !is_member || has_revoked || self.leader.is_removal_pending(member) {
             return;
         }
+        self.leader.lapses.cancel(member);
         let term = self.leadership.term();
         if from == self.leadership.me() {
-            self.voter.allow_grant(self.cx.now, member, number, term);
+            return self.voter.allow_grant(self.cx.now, member, number, term);
+        }
+        let may_have_lapsed =
+            self.registry.version() >= Version::FIFTH && self.registry.campaign_sequence(member).is_some();
+        let answer = if may_have_lapsed {
+            MeshMessage::NoVotePendingAfter { member, number, term, index: self.registry.leaders_epoch().0 }
         } else {
-            self.cx.send_to_seed(from, MeshMessage::NoVotePending { member, number, term });
+            MeshMessage::NoVotePending { member, number, term }
+        };
+        if self.leadership.versions_of(&self.cx, from).max >= answer.version() {
+            self.cx.send_to_seed(from, answer);
         }
     }
 
-    /// Handles the leader's answer. Ignores a former leader, which may not know of this seed's last vote.
-    pub(super) fn handle_no_vote_pending(&mut self, from: SeedId, member: MemberId, number: u64, term: u64) {
+    /// Handles the leader's answer, which applies once the entry at `index` is applied here. Ignores a former leader,
+    /// which may not know of this seed's last vote.
+    pub(super) fn handle_no_vote_pending(
+        &mut self,
+        from: SeedId,
+        member: MemberId,
+        index: u64,
+        permission: Permission,
+    ) {
+        let Permission { number, term } = permission;
         let is_latest = self.leadership.leader() == Some(from) && self.leadership.term() == term;
-        if is_latest && self.registry.member(member).is_some() {
-            self.voter.allow_grant(self.cx.now, member, number, term);
-            self.grant_after_answer(member);
+        if !is_latest || self.registry.member(member).is_none() {
+            return;
         }
+        if index > self.registry.applied() {
+            return self.voter.defer_grant(member, index, permission);
+        }
+        self.voter.allow_grant(self.cx.now, member, number, term);
+        self.grant_after_answer(member);
     }
 
     /// Grants the lease that the leader has just allowed. Does nothing if the answer was out of date, because the
@@ -199,6 +222,7 @@ impl Seed {
     pub(super) fn withhold_if_granted(&mut self, mut reply: VoteReply) -> VoteReply {
         let removed = match reply.vote.subject {
             Subject::Death(dead) => dead,
+            Subject::Lapse(lapse) => lapse.member,
             Subject::Admission { address, replaces, .. } => MemberId { address, incarnation: replaces },
         };
         // A vote counts even if this seed runs without leases: it may grant them once the log records one.
@@ -211,37 +235,6 @@ impl Seed {
         }
         self.voter.record_removal_vote(removed, reply.vote.ballot);
         reply
-    }
-
-    /// Stops renewing the lease of a member that an operator revokes. Returns whether the revocation has to wait for
-    /// the grant to end. In that case the operator gets `LeaseGranted` now and the result later, on the same session.
-    pub(super) fn withhold_revocation(&mut self, session: SessionId, revoked: Revoked) -> bool {
-        let Some(member) = revoked.member() else { return false };
-        self.voter.stop_granting(member);
-        if !self.has_granted(member) {
-            return false;
-        }
-        self.cx.count(Counter::VotesWithheld);
-        self.voter.withhold_revocation(member, (session, revoked), |session| self.sessions.contains(session));
-        let lease = self.longest_lease();
-        let detail = format!(
-            "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
-            member.address
-        );
-        let rejection = SessionMessage::Revocation(Err(Rejection::new(RejectReason::LeaseGranted, detail)));
-        self.sessions.send(&mut self.cx, session, rejection);
-        true
-    }
-
-    /// Sends the withheld revocations whose grants have ended to the leader.
-    pub(super) fn release_revocations(&mut self) {
-        for member in self.voter.withheld_revocations() {
-            if !self.has_granted(member) {
-                for (session, revoked) in self.voter.release_revocation(member) {
-                    self.handle_revoke(session, revoked);
-                }
-            }
-        }
     }
 
     /// Returns the rejection for an undecided join at `address`, if the likely cause is the previous member's lease.

@@ -34,7 +34,7 @@ impl Seed {
         self.sessions.push(&mut self.cx, &self.registry, &self.presence);
         self.announce_leaders();
         self.deliver_answers();
-        self.sessions.answer_reads(&mut self.cx, &self.registry, &self.presence);
+        self.answer_reads();
         for (leader, proposal) in self.voter.take_ahead() {
             self.vote_on_proposal(leader, proposal);
         }
@@ -68,6 +68,7 @@ impl Seed {
                 self.handle_registration_applied(*ballot, index, &outcome.applied);
             }
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
+            Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
@@ -151,10 +152,10 @@ impl Seed {
     /// Drops the soft state of a removed member, and creates that of a new one.
     fn update_soft_state(&mut self, change: &Change) {
         match &change.event {
-            Event::Joined(new) => self.presence.admit(new.id),
+            Event::Joined(new) => self.handle_member_joined(new.id),
             Event::Replaced { old, new } => {
                 self.presence.forget(*old);
-                self.presence.admit(new.id);
+                self.handle_member_joined(new.id);
                 self.handle_member_removed(*old, change.epoch.0);
             }
             Event::Left(id) | Event::Died(id, _) => {
@@ -172,6 +173,11 @@ impl Seed {
             let others = self.sessions.answer_pending_handshakes(&mut self.cx, &self.registry, cluster);
             self.forwarding.drop_requests_of(&others);
         }
+    }
+
+    fn handle_member_joined(&mut self, id: MemberId) {
+        self.presence.admit(id);
+        self.voter.handle_member_joined(&self.cx, id);
     }
 
     /// Drops the state of a removed member, and answers the reports that wait for its death ballot.
@@ -302,7 +308,11 @@ impl Seed {
             }
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
-            Body::SeedDirectory { .. } | Body::SeedKey { .. } | Body::Secure(_) | Body::Lease(_) => {}
+            Body::SeedDirectory { .. }
+            | Body::SeedKey { .. }
+            | Body::Secure(_)
+            | Body::Lease(_)
+            | Body::Lapse { .. } => {}
             // A seed may have been rolled back since the first check.
             Body::Upgrade(target) => {
                 for request in self.leader.seed_changes.close(&Body::Upgrade(target)) {

@@ -1,15 +1,18 @@
 //! Dispatch of inputs to the core's modules. This is the only module that changes several of them.
 //!
 //! `session` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set` handle
-//! Raft. `lease` grants leases, `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic work. This file forwards requests to the leader and
-//! returns their answers.
+//! Raft. `lease` grants leases, `lapse` ends the campaigns of members without one, and `revocation` removes members for
+//! an operator. `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic work.
+//! This file forwards requests to the leader and returns their answers.
 
 mod backup;
 mod ballot;
 mod elections;
+mod lapse;
 mod lease;
 mod log;
 mod queries;
+mod revocation;
 mod seed_set;
 mod services;
 mod session;
@@ -64,7 +67,9 @@ impl Seed {
             Input::IdAssigned { id, seeds } => self.leadership.adopt_id(id, seeds),
             Input::Probed { target, finding, host } => self.handle_probe_result(target, finding, host),
             Input::ReadReady { read, index } => {
-                self.sessions.handle_read_index(&mut self.cx, &self.registry, &self.presence, read, index);
+                self.sessions.handle_read_index(&mut self.cx, read, index);
+                // If the index is already applied, no later commit would trigger the answer.
+                self.answer_reads();
             }
             Input::Register { request, candidate } => self.register_local(request, candidate),
             Input::Stop => self.sessions.close_all(&mut self.cx),

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use coterie_common::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
 use coterie_common::message::{
-    CloseReason, Evidence, ForwardedRequest, Revocation, Revoked, SeedChange, SeedFinding, SeedMetrics,
-    SeedStatus, SessionMessage, Vote,
+    CloseReason, Evidence, ForwardedRequest, SeedChange, SeedFinding, SeedMetrics, SeedStatus,
+    SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, MemberId, RejectReason, Rejection};
+use coterie_common::{Address, Epoch, MemberId};
 
 use crate::core::Counter;
 use crate::core::Seed;
@@ -69,6 +69,13 @@ impl Seed {
         self.sessions.begin_read(&mut self.cx, id, query);
     }
 
+    /// Answers the linearizable reads whose index is applied.
+    pub(super) fn answer_reads(&mut self) {
+        for (id, revoked) in self.sessions.answer_reads(&mut self.cx, &self.registry, &self.presence) {
+            self.submit_revocation(id, revoked);
+        }
+    }
+
     pub(super) fn handle_list_request(&mut self, id: SessionId, requester: Option<Address>) {
         match self.unavailable_reason() {
             Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
@@ -111,40 +118,6 @@ impl Seed {
                 self.sessions.send(&mut self.cx, id, SessionMessage::SeedsChanged(Err(rejection)));
             }
         }
-    }
-
-    /// Handles an operator's revocation. This seed signs it in its own name and forwards it to the leader.
-    pub(super) fn handle_revoke(&mut self, id: SessionId, revoked: Revoked) {
-        let exists = revoked.member().is_none_or(|member| self.registry.member(member).is_some());
-        let rejection = match (self.registry.cluster(), &self.cx.config.keys.own) {
-            _ if !exists => RejectReason::NotMember.into(),
-            _ if self.registry.is_secure() && revoked.version() > self.registry.version() => {
-                self.revocation_needs_upgrade(revoked)
-            }
-            (Some(cluster), Some(key)) if self.registry.is_secure() => {
-                let revocation = Revocation::new(cluster, &key.secret, self.leadership.me(), revoked);
-                if self.withhold_revocation(id, revoked) {
-                    return;
-                }
-                return self.forward(ForwardedRequest::Revoke(revocation), Caller::Session(id));
-            }
-            (Some(_) | None, _) => Rejection::new(
-                RejectReason::BadRequest,
-                "revocation requires a secure cluster, because a removed member can rejoin an insecure one \
-                 immediately",
-            ),
-        };
-        self.sessions.send(&mut self.cx, id, SessionMessage::Revocation(Err(rejection)));
-    }
-
-    /// Returns the rejection of a revocation that the cluster version does not allow.
-    pub(super) fn revocation_needs_upgrade(&self, revoked: Revoked) -> Rejection {
-        let detail = format!(
-            "--keep-token needs cluster version {}, but the cluster is at version {}; run `coterie upgrade`",
-            revoked.version(),
-            self.registry.version()
-        );
-        Rejection::new(RejectReason::BadRequest, detail)
     }
 
     /// Sends the changes since `epoch`. A request over the rate limit is dropped without closing the session, because a

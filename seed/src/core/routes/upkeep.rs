@@ -35,6 +35,9 @@ impl Seed {
         self.leadership.poll_progress(self.cx.now, &self.registry);
         self.leadership.poll_readiness(self.cx.now, &self.registry);
         self.poll_startup();
+        if !self.is_ready() {
+            self.voter.record_outage(self.cx.now);
+        }
         self.leadership.poll_quorum(&mut self.cx, &self.registry);
         self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);
@@ -47,7 +50,7 @@ impl Seed {
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
-        self.sessions.expire_reads(&mut self.cx);
+        self.sessions.poll_reads(&mut self.cx);
         self.release_revocations();
         self.poll_resends();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
@@ -82,6 +85,7 @@ impl Seed {
         }
         if is_active_leader {
             self.suspect_lapsing_members();
+            self.poll_lapses();
             self.poll_absences();
             self.repair_overlay();
         }
@@ -147,7 +151,7 @@ impl Seed {
         let held = self.sessions.present_members(&self.registry);
         let capacity = self.voter.probe_capacity(&self.cx, &self.registry);
         let term = self.leadership.term();
-        let now = self.cx.wall_time(self.cx.now);
+        let now = self.cx.report_time();
         for update in self.presence.build_report(held, capacity, term, now) {
             if self.leadership.leads() {
                 self.presence.apply_own_report(leader, update);

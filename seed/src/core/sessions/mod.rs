@@ -26,8 +26,10 @@ use std::sync::Arc;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
-use coterie_common::message::{CloseReason, ClusterId, SessionMessage};
-use coterie_common::{Address, Instant, Leaders, LocalHealth, MemberId, Message, Wire};
+use coterie_common::message::{CloseReason, ClusterId, Revoked, SessionMessage};
+use coterie_common::{
+    Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
+};
 
 use member_index::MemberIndex;
 use rate::RateLimiter;
@@ -360,20 +362,9 @@ impl Sessions {
     }
 
     /// Handles Raft's answer to a read: the index to wait for, or `None` if no leader could confirm the read.
-    pub(crate) fn handle_read_index(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-        read: u64,
-        index: Option<u64>,
-    ) {
+    pub(crate) fn handle_read_index(&mut self, cx: &mut Context, read: u64, index: Option<u64>) {
         match index {
-            // If the index is already applied, no later commit would trigger the answer.
-            Some(index) => {
-                self.reads.wait_for(read, index);
-                self.answer_reads(cx, registry, presence);
-            }
+            Some(index) => self.reads.wait_for(read, index),
             None => {
                 if let Some(session) = self.reads.fail(read) {
                     self.close(cx, session, CloseReason::Rejected(NOT_CONFIRMED.to_owned()));
@@ -382,17 +373,36 @@ impl Sessions {
         }
     }
 
-    /// Closes the sessions whose reads have timed out.
-    pub(crate) fn expire_reads(&mut self, cx: &mut Context) {
-        for session in self.reads.take_expired(cx.now) {
-            self.close(cx, session, CloseReason::Rejected(NOT_CAUGHT_UP.to_owned()));
+    /// Rejects the reads that have timed out, and repeats the failed ones that still wait.
+    pub(crate) fn poll_reads(&mut self, cx: &mut Context) {
+        for (id, query) in self.reads.take_expired(cx.now) {
+            match query {
+                Query::View | Query::Member(_) | Query::Backup => {
+                    self.close(cx, id, CloseReason::Rejected(NOT_CAUGHT_UP.to_owned()));
+                }
+                Query::Revocation(_) => {
+                    let detail =
+                        "this seed did not catch up with a leader within 10 s, so it recorded nothing";
+                    let rejection = Rejection::new(RejectReason::NoQuorum, detail);
+                    self.send(cx, id, SessionMessage::Revocation(Err(rejection)));
+                }
+            }
         }
+        self.reads.take_retries().into_iter().for_each(|read| cx.emit(Effect::ReadIndex(read)));
     }
 
-    /// Answers the reads whose index is applied.
-    pub(crate) fn answer_reads(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
+    /// Answers the reads whose index is applied. Returns the revocations that waited for one.
+    #[must_use]
+    pub(crate) fn answer_reads(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        presence: &Presence,
+    ) -> Vec<(SessionId, Revoked)> {
+        let mut revocations = Vec::new();
         for (id, query) in self.reads.take_due(registry.applied()) {
             match query {
+                Query::Revocation(revoked) => revocations.push((id, revoked)),
                 // The session may have closed meanwhile.
                 _ if !self.contains(id) => {}
                 Query::View => self.send_whole(cx, registry, presence, id),
@@ -404,6 +414,7 @@ impl Sessions {
                 }
             }
         }
+        revocations
     }
 
     // ---- silence ----

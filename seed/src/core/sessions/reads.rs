@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::message::Revoked;
 use coterie_common::{Instant, MemberId};
 
 use crate::core::effect::SessionId;
@@ -20,6 +21,8 @@ pub(crate) enum Query {
     Member(MemberId),
     /// The whole registry.
     Backup,
+    /// The lease and the members, on which this revocation depends.
+    Revocation(Revoked),
 }
 
 /// The reads that are not answered yet.
@@ -36,6 +39,8 @@ struct Read {
     query: Query,
     /// The index to wait for, once Raft has returned it.
     index: Option<u64>,
+    /// Whether no leader could confirm the read, and it is to be repeated.
+    needs_retry: bool,
     /// The deadline. A read needs one because a seed with a hung disk applies nothing.
     deadline: Instant,
 }
@@ -45,7 +50,7 @@ impl Reads {
     pub(super) fn begin(&mut self, now: Instant, session: SessionId, query: Query) -> u64 {
         self.last_id += 1;
         let deadline = now + REGISTRATION_TIME_MAX.get();
-        self.pending.insert(self.last_id, Read { session, query, index: None, deadline });
+        self.pending.insert(self.last_id, Read { session, query, index: None, needs_retry: false, deadline });
         self.last_id
     }
 
@@ -57,13 +62,24 @@ impl Reads {
     }
 
     /// Removes a read that no leader could confirm. Returns its session, or `None` if the read has already ended.
-    pub(super) fn fail(&mut self, read: u64) -> Option<SessionId> {
-        self.pending.remove(&read).map(|read| read.session)
+    ///
+    /// The read of a revocation stays and is repeated, because an operator's request waits for an election.
+    pub(super) fn fail(&mut self, id: u64) -> Option<SessionId> {
+        let read = self.pending.get_mut(&id)?;
+        read.needs_retry = matches!(read.query, Query::Revocation(_));
+        if read.needs_retry { None } else { self.pending.remove(&id).map(|read| read.session) }
     }
 
-    /// Removes the reads that have timed out and returns their sessions.
-    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<SessionId> {
-        self.pending.extract_if(.., |_, read| now >= read.deadline).map(|(_, read)| read.session).collect()
+    /// Returns the IDs of the failed reads that must be repeated, each once per failure.
+    pub(super) fn take_retries(&mut self) -> Vec<u64> {
+        let pending = self.pending.iter_mut();
+        pending.filter_map(|(id, read)| std::mem::take(&mut read.needs_retry).then_some(*id)).collect()
+    }
+
+    /// Removes and returns the reads that have timed out.
+    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<(SessionId, Query)> {
+        let expired = self.pending.extract_if(.., |_, read| now >= read.deadline);
+        expired.map(|(_, read)| (read.session, read.query)).collect()
     }
 
     /// Removes and returns the reads whose index is at most `applied`. The caller must check that each session is still

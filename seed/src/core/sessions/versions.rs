@@ -1,7 +1,7 @@
 //! The version of each session, and the statements that members make about themselves on it.
 
 use coterie_common::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Version};
+use coterie_common::{Build, Version, Wire};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -23,7 +23,9 @@ impl Sessions {
         }
         session.version = version;
         session.build = Some(build);
-        if let Some(message) = Build::announcement(cx.config.max_version) {
+        // The JSON extension has no range. Its answer names the one version that the session uses.
+        let stated = if session.wire == Wire::Json { version } else { cx.config.max_version };
+        if let Some(message) = Build::announcement(stated) {
             cx.emit(Effect::Send { to: id, message });
         }
     }

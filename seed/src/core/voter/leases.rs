@@ -9,11 +9,14 @@
 //! *A seed that has voted does not grant*, until the vote can have no effect any more. Only the leader knows when,
 //! because its entry may be on the way to the log. So the seed asks the leader before the first grant to each member,
 //! and again after each vote against it.
+//!
+//! A vote to end the campaigns of a member without a lease follows the same rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
+use coterie_common::limits::{LEASES_UNTIL_LAPSE, STARTUP_WAIT_MAX};
 use coterie_common::message::BallotId;
 use coterie_common::{Instant, MemberId};
 
@@ -29,10 +32,25 @@ pub(super) struct Leases {
     /// The number of the open query to the leader about each member.
     queries: BTreeMap<MemberId, u64>,
     last_query: u64,
+    /// The leader's answers that wait for this seed to apply an entry, each with that entry's index.
+    deferred: BTreeMap<MemberId, (u64, Permission)>,
     /// The latest term in which this seed voted for a removal.
     voted_in: u64,
     /// The start of the wait for grants that this seed cannot know of: its startup, or the last change of voters.
     counts_since: Instant,
+    /// When the last of all grants ends.
+    last_grant_ends: Instant,
+    /// The end of this seed's last outage: a time in which it was not ready, or in which no member held its grant.
+    serves_since: Instant,
+}
+
+/// The leader's answer that no vote of this seed can still remove a member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Permission {
+    /// The number of the query.
+    pub(crate) number: u64,
+    /// The leader's term.
+    pub(crate) term: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +80,10 @@ impl Leases {
         if let Some(grant) = self.grants.get_mut(&member).filter(|grant| grant.may_renew) {
             let until = grant.until.max(now + lease);
             *grant = Grant { until, may_renew: true, renewed: now, is_lapsing: false };
+            if now >= self.last_grant_ends {
+                self.serves_since = now;
+            }
+            self.last_grant_ends = self.last_grant_ends.max(until);
             return Ok(());
         }
         // Reuse the number of an open query, because its answer may take longer than the ping interval.
@@ -80,6 +102,44 @@ impl Leases {
             let grant = Grant { until, may_renew: true, renewed: now, is_lapsing: true };
             self.grants.insert(member, grant);
         }
+    }
+
+    /// Keeps the leader's answer to the open query about `member` until the entry at `index` is applied. A repeated
+    /// answer does not extend the wait.
+    pub(super) fn defer(&mut self, member: MemberId, index: u64, permission: Permission) {
+        let is_repeat = self.deferred.get(&member).is_some_and(|(_, it)| it.number == permission.number);
+        if self.queries.get(&member) == Some(&permission.number) && !is_repeat {
+            self.deferred.insert(member, (index, permission));
+        }
+    }
+
+    /// Uses the deferred answers whose entries are applied.
+    pub(super) fn allow_deferred(&mut self, now: Instant, applied: u64) {
+        let due: Vec<_> = self.deferred.extract_if(.., |_, (index, _)| *index <= applied).collect();
+        for (member, (_, Permission { number, term })) in due {
+            self.allow_grant(now, member, number, term);
+        }
+    }
+
+    /// Starts the time in which a new member must get its first lease.
+    pub(super) fn record_join(&mut self, now: Instant, member: MemberId) {
+        let none = Grant { until: Instant::START, may_renew: false, renewed: now, is_lapsing: true };
+        self.grants.entry(member).or_insert(none);
+    }
+
+    /// Records that this seed is not ready, so that members may be unable to get a lease.
+    pub(super) fn record_outage(&mut self, now: Instant) {
+        self.serves_since = now;
+    }
+
+    /// Returns whether `member` has had no grant from this seed for `LEASES_UNTIL_LAPSE` leases, while other members
+    /// had one. After an outage, members get at least `STARTUP_WAIT_MAX` to reconnect.
+    pub(super) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
+        let time = lease * LEASES_UNTIL_LAPSE;
+        let renewed = self.grants.get(&member).map_or(Instant::START, |grant| grant.renewed);
+        now < self.last_grant_ends
+            && now.since(self.serves_since) >= time.max(STARTUP_WAIT_MAX)
+            && now.since(renewed) >= lease + time
     }
 
     /// Returns whether this seed may grant `member` a lease without asking the leader.
@@ -144,11 +204,13 @@ impl Leases {
     /// Restarts the wait of one lease, because members may still count the grants of the former voters.
     pub(super) fn handle_voters_changed(&mut self, now: Instant) {
         self.counts_since = now;
+        self.serves_since = now;
     }
 
     /// Drops the state of a removed member.
     pub(super) fn forget(&mut self, member: MemberId) {
         self.grants.remove(&member);
+        self.deferred.remove(&member);
         self.queries.remove(&member);
     }
 

@@ -39,6 +39,7 @@ use coterie_common::{
 };
 
 pub(crate) use joiner::check_tags;
+pub(crate) use leases::Permission;
 
 use cast::CastVotes;
 use leases::Leases;
@@ -243,6 +244,8 @@ impl Voter {
             Subject::Admission { address, run_id, .. } => {
                 registry.at(address).is_none_or(|member| member.life != run_id)
             }
+            // The leader repeats the proposal instead.
+            Subject::Lapse(_) => false,
         };
         let votes =
             self.cast_votes.for_leader(cx.now, leader, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
@@ -416,6 +419,33 @@ impl Voter {
     /// Records the answer of the leader of `term` that no vote of this seed can still remove the member.
     pub(crate) fn allow_grant(&mut self, now: Instant, member: MemberId, query: u64, term: u64) {
         self.leases.allow_grant(now, member, query, term);
+    }
+
+    /// Keeps the leader's answer about `member` until the entry at `index` is applied.
+    pub(crate) fn defer_grant(&mut self, member: MemberId, index: u64, permission: Permission) {
+        self.leases.defer(member, index, permission);
+    }
+
+    /// Uses the deferred answers whose entries are applied.
+    pub(crate) fn allow_deferred_grants(&mut self, now: Instant, applied: u64) {
+        self.leases.allow_deferred(now, applied);
+    }
+
+    /// Starts the time in which a new member must get its first lease.
+    pub(crate) fn handle_member_joined(&mut self, cx: &Context, member: MemberId) {
+        if !cx.config.lease.is_zero() {
+            self.leases.record_join(cx.now, member);
+        }
+    }
+
+    /// Records that this seed is not ready, so that members may be unable to get a lease.
+    pub(crate) fn record_outage(&mut self, now: Instant) {
+        self.leases.record_outage(now);
+    }
+
+    /// Returns whether `member` has had no grant from this seed for several leases, while other members had one.
+    pub(crate) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
+        self.leases.has_lapsed(now, member, lease)
     }
 
     /// Returns whether `member` may still hold a grant from this seed.

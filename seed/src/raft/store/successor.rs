@@ -4,40 +4,44 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use coterie_common::Version;
 use coterie_common::codec::to_bytes;
-use coterie_common::limits::SUCCESSOR_INDEX_GAP;
 use coterie_common::message::{ClusterId, SeedRecord};
+use coterie_common::{Timestamp, Version};
 use openraft::Membership;
 use redb::Database;
 
 use super::{Identity, LOG, META, Memory, Store, disk_error, format, load, lock};
 use crate::core::Payload;
-use crate::core::registry::{Registry, successor_of};
+use crate::core::registry::{Registry, successor_index, successor_of};
 use crate::raft::encoding::encode_row;
 use crate::raft::machine::commit;
 use crate::raft::{LogId, SnapshotMeta, Vote};
 
 impl Store {
     /// Turns this log's cluster into a successor whose only seed is this one, at `address` and with the new
-    /// `directory_id`. Returns the new cluster ID.
+    /// `directory_id`. `now` is the time by the system clock. Returns the new cluster ID.
     ///
     /// Every entry on this disk is applied. Only the lost seeds knew whether the last entries were committed, and
     /// dropping them could undo a change that was already announced. The log becomes one snapshot whose index and term
     /// exceed those of every former seed, so their messages cannot change it.
     ///
     /// The rewrite is one commit. After a crash the store holds either the old cluster or the new one.
-    pub fn force_new_cluster(&self, address: &str, directory_id: u64) -> io::Result<ClusterId> {
+    pub fn force_new_cluster(
+        &self,
+        address: &str,
+        directory_id: u64,
+        now: Timestamp,
+    ) -> io::Result<ClusterId> {
         let (registry, term) = self.replay()?;
-        let index = registry.applied() + SUCCESSOR_INDEX_GAP;
+        let index = successor_index(registry.applied(), now);
         let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
         let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
         self.write_successor(&successor_of(registry, record, index), term + 1)
     }
 
-    /// Returns the longest lease that any entry on this disk records.
-    pub fn longest_lease(&self) -> io::Result<Duration> {
-        Ok(self.replay()?.0.lease())
+    /// Returns the longer of the `configured` lease and the longest that any entry on this disk records.
+    pub fn longest_lease(&self, configured: Duration) -> io::Result<Duration> {
+        Ok(self.replay()?.0.longest_lease(configured))
     }
 
     /// Applies every entry on this disk, committed or not. Returns the registry and the highest term.

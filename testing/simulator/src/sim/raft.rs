@@ -391,6 +391,7 @@ impl Simulation {
             Body::Join { replaces, .. } if replaces.0 > 0 => self.tally.marks.hit("replacements"),
             Body::Upgrade(_) => self.tally.marks.hit("upgrades_committed"),
             Body::Bootstrap { .. }
+            | Body::Lapse { .. }
             | Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)

@@ -1,0 +1,59 @@
+//! A leader that cannot open connections to the seeds, but still answers their probes.
+
+use std::net::SocketAddr;
+
+use coterie::LossReason;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster};
+use crate::library_elections::{join, lead, queue, with_deadline};
+
+/// Relays connections to `seed` while `is_open` is true. Returns the relay's address.
+async fn relay(seed: SocketAddr, is_open: watch::Receiver<bool>) -> SocketAddr {
+    let listener = TcpListener::bind((seed.ip(), 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut is_open = is_open.clone();
+            tokio::spawn(async move {
+                let copy =
+                    async { copy_bidirectional(&mut client, &mut TcpStream::connect(seed).await?).await };
+                tokio::select! {
+                    biased;
+                    _ = is_open.wait_for(|is_open| !is_open) => {}
+                    _ = copy => {}
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_without_lease_is_succeeded_and_stays_a_member() {
+    let mut cluster = TestCluster::prepare(1, 0, &[&["--lease", "2s"], &LONG_TIMEOUTS[..]].concat(), &[]);
+    cluster.start_all();
+    let (is_open, relay_state) = watch::channel(true);
+    let relay = relay(cluster.socket(0), relay_state).await.to_string();
+    let cut_off = with_deadline(coterie::join(format!("{}:0", cluster.ip)).seeds([relay])).await.unwrap();
+    let id = cut_off.id().unwrap();
+    let first = lead(&cut_off).await;
+    let healthy = join(&cluster).await;
+    let next = queue(&healthy).await;
+
+    is_open.send_replace(false);
+    let second = with_deadline(next).await.unwrap().unwrap();
+    assert!(!first.is_leader() && second.token() > first.token());
+    assert_eq!(with_deadline(first.lost()).await, LossReason::LeaseLapsed);
+    cluster.wait_for("the event", 0, &[0], |_, event| {
+        event.event == "CAMPAIGNS_ENDED" && event.get("peer") == id.address.to_string()
+    });
+
+    is_open.send_replace(true);
+    let last_token = second.token();
+    second.resign().await.unwrap();
+    assert!(lead(&cut_off).await.token() > last_token);
+    assert_eq!(cut_off.id(), Some(id), "the member was never removed");
+}

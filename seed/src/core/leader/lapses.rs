@@ -1,0 +1,107 @@
+//! Ballots on ending the campaigns of members that have had no lease for several periods.
+//!
+//! Such a member may still answer probes, so it is not declared dead. It cannot lead either, and it may be unable to
+//! withdraw.
+//!
+//! A seed that has voted yes grants the member no lease until it has asked the leader, and that query cancels the
+//! ballot. A yes vote therefore holds for as long as its ballot is open. Ballots need no timeout and no "no" votes: the
+//! leader repeats the proposal to the seeds that have not voted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::message::{BallotId, Lapse, LapseProposal, SeedId, Vote};
+use coterie_common::{Instant, MemberId};
+
+use super::lease_wait;
+use super::pending_removals::PendingRemovals;
+use crate::core::Counter;
+use crate::core::ballot::BallotNumbers;
+use crate::core::context::Context;
+use crate::core::entry::Body;
+use crate::core::registry::Registry;
+
+/// The open ballots. Each concerns the leader of an election, so there are at most `ELECTIONS_MAX`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lapses(BTreeMap<MemberId, LapseBallot>);
+
+#[derive(Clone, Debug)]
+struct LapseBallot {
+    proposal: LapseProposal,
+    /// The voters when the ballot opened. A vote says nothing about the grants of other voters.
+    voters: Vec<BTreeSet<SeedId>>,
+    yes: BTreeMap<SeedId, Vote>,
+    /// When the proposal is sent next.
+    send_at: Instant,
+}
+
+impl Lapses {
+    /// Keeps one ballot open for each of `lapsed`, and closes all others. Returns the proposals that are due, each with
+    /// its receiver.
+    #[must_use]
+    pub(crate) fn poll(
+        &mut self,
+        cx: &Context,
+        numbers: &mut BallotNumbers,
+        registry: &Registry,
+        pending_removals: &PendingRemovals,
+        lapsed: &[Lapse],
+    ) -> Vec<(SeedId, LapseProposal)> {
+        self.0
+            .retain(|_, open| lapsed.contains(&open.proposal.lapse) && open.voters == registry.voter_sets());
+        let mut due = Vec::new();
+        for lapse in lapsed.iter().filter(|lapse| !pending_removals.contains(lapse.member)) {
+            let open = self.0.entry(lapse.member).or_insert_with(|| LapseBallot {
+                proposal: LapseProposal { ballot: numbers.next(), lapse: *lapse, commit: registry.applied() },
+                voters: registry.voter_sets().to_vec(),
+                yes: BTreeMap::new(),
+                send_at: cx.now,
+            });
+            if cx.now >= open.send_at {
+                open.send_at = cx.now + lease_wait::pause(cx, registry);
+                let missing = registry.voters().into_iter().filter(|seed| !open.yes.contains_key(seed));
+                due.extend(missing.map(|seed| (seed, open.proposal)));
+            }
+        }
+        due
+    }
+
+    /// Counts a yes vote on `lapse`, and proposes the entry if the vote completes a majority.
+    pub(crate) fn count_vote(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        pending_removals: &mut PendingRemovals,
+        lapse: Lapse,
+        vote: Vote,
+    ) {
+        let ballot = vote.ballot;
+        let open = self.0.get_mut(&lapse.member).filter(|open| open.is_current(registry, ballot, lapse));
+        let Some(open) = open.filter(|_| registry.is_voter(vote.seed)) else {
+            return cx.count(Counter::VotesOutOfPlace);
+        };
+        open.yes.insert(vote.seed, vote);
+        if registry.is_majority(&open.yes.keys().copied().collect()) {
+            let votes = std::mem::take(&mut open.yes).into_values().collect();
+            self.0.remove(&lapse.member);
+            pending_removals.insert(lapse.member, ballot);
+            cx.propose(Body::Lapse { ballot, lapse, votes });
+        }
+    }
+
+    /// Closes the ballot about `member` and discards its votes, because a seed is about to grant it a lease.
+    pub(crate) fn cancel(&mut self, member: MemberId) {
+        self.0.remove(&member);
+    }
+
+    /// Returns the number of open ballots.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+impl LapseBallot {
+    /// Returns whether this is the ballot with that ID and subject, and its voters are still those of the cluster.
+    fn is_current(&self, registry: &Registry, ballot: BallotId, lapse: Lapse) -> bool {
+        (self.proposal.ballot, self.proposal.lapse) == (ballot, lapse) && self.voters == registry.voter_sets()
+    }
+}
