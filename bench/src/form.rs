@@ -331,6 +331,7 @@ async fn watch(mut events: Receiver<PeerEvent>, clock: Clock, seen: Arc<Mutex<Se
             }
             Ok(
                 PeerEvent::Message(_)
+                | PeerEvent::Complete
                 | PeerEvent::Reset
                 | PeerEvent::Skipped
                 | PeerEvent::TagsRejected { .. },

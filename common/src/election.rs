@@ -3,8 +3,9 @@
 //! The seeds keep a queue of campaigns for each election, in commit order. The first campaign leads. Members receive
 //! only the [`Leaders`], because the queues of a large cluster would be too long to push at every change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +90,22 @@ impl fmt::Display for InvalidName {
 }
 
 impl std::error::Error for InvalidName {}
+
+/// A node's knowledge of the leaders.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KnownLeaders {
+    /// The leaders that the seeds last announced.
+    pub announced: Arc<Leaders>,
+    /// The elections in which the announced leader is this node, although its campaign has ended. The node does not know
+    /// who leads them.
+    pub unknown: BTreeSet<String>,
+}
+
+impl From<Arc<Leaders>> for KnownLeaders {
+    fn from(announced: Arc<Leaders>) -> Self {
+        KnownLeaders { announced, unknown: BTreeSet::new() }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -2,12 +2,11 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use coterie_common::election::check_name;
-use coterie_common::{Leaders, MemberId, RejectReason, Rejection};
+use coterie_common::{KnownLeaders, MemberId, RejectReason, Rejection};
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::CampaignHandle;
 use futures_core::Stream;
@@ -86,7 +85,8 @@ impl Election {
 
     /// Returns the leader that this member last learned of, without waiting.
     ///
-    /// The result is `None` if the election has no candidate or this member has stopped. It may lag behind the seeds,
+    /// The result is `None` if the election has no candidate or this member has stopped. It is also `None` if this
+    /// member has lost the leadership and cannot learn of its successor. It may lag behind the seeds,
     /// and a member learns the leaders shortly after it joins. Use it to find the leader. To decide whether this member
     /// may act as the leader, use [`Leadership::is_leader`].
     pub fn leader(&self) -> Option<Leader> {
@@ -122,8 +122,9 @@ pub struct Leader {
     pub token: u64,
 }
 
-fn leader_of(leaders: &Leaders, name: &str) -> Option<Leader> {
-    leaders.elections.get(name).map(|campaign| Leader { id: campaign.member, token: campaign.token })
+fn leader_of(leaders: &KnownLeaders, name: &str) -> Option<Leader> {
+    let campaign = leaders.announced.elections.get(name).filter(|_| !leaders.unknown.contains(name));
+    campaign.map(|campaign| Leader { id: campaign.member, token: campaign.token })
 }
 
 /// This member's leadership of an election, returned by [`Election::campaign`].
@@ -216,7 +217,7 @@ impl Leadership {
     }
 }
 
-type LeadersReceiver = watch::Receiver<Arc<Leaders>>;
+type LeadersReceiver = watch::Receiver<KnownLeaders>;
 
 /// A future that returns the receiver when it has new leaders, or `None` if the member has stopped.
 type Update = Pin<Box<dyn Future<Output = Option<LeadersReceiver>> + Send + Sync>>;

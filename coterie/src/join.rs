@@ -115,6 +115,8 @@ impl Join {
 
     /// Limits how long the first join waits for its address and the seeds together. By default there is no limit.
     ///
+    /// After a restore of the seeds, that includes the 10 s or more in which the other members rejoin.
+    ///
     /// When the limit expires, the join fails with [`Error::NotAdmitted`]. The limit does not apply to later rejoins.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.core.join_timeout = Some(limit);
@@ -193,7 +195,7 @@ impl IntoFuture for Join {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(spawn(async |started| {
             let startup = Startup::begin(self.core.join_timeout);
-            run_member(startup.clock(), self.prepare(&startup), started).await;
+            run_member(&startup, self.prepare(&startup), started).await;
         }))
     }
 }

@@ -22,6 +22,9 @@ impl LocalMember {
     /// The catalog is an immutable snapshot, and the call only clones an `Arc`. It is never older than
     /// [`view`](Self::view), so it has no instance of a member whose departure the view shows. While the seeds have no
     /// quorum, the member keeps its last catalog.
+    ///
+    /// A restore of the seeds is the exception. The member then keeps its last catalog, with the former member IDs, until
+    /// the members have had time to rejoin. That catalog shows no change, not even this member's own.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.services().catalog().borrow().clone().unwrap_or_default()
     }

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::clock::Clock;
+use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
+use coterie_common::rejoin::REJOIN_WARNING;
 use coterie_common::{Change, Epoch, View};
 use coterie_peer::tokio_shell::{self as peer, PeerEvent};
 #[cfg(not(coterie_simulated))]
@@ -56,10 +57,10 @@ pub(crate) async fn spawn<T: Send + 'static>(
 
 /// Joins the cluster, and runs the member until it leaves or its last handle is dropped.
 ///
-/// `prepare` binds the listener, so it must run on the member's runtime. The join timeout counts from the origin
-/// of `clock`.
+/// `prepare` binds the listener, so it must run on the member's runtime. The join timeout is the limit of
+/// `waits`.
 pub(crate) async fn run_member(
-    clock: Clock,
+    waits: &Startup,
     prepare: impl Future<Output = Result<(Bound, peer::Options), Error>>,
     mut started: Started<LocalMember>,
 ) {
@@ -68,7 +69,7 @@ pub(crate) async fn run_member(
         let address = options.address;
         let auth = options.auth.clone();
         let (handle, running) =
-            peer::start_since(clock, listener, options).map_err(|e| Error::System(e.to_string()))?;
+            peer::start_since(waits.clock(), listener, options).map_err(|e| Error::System(e.to_string()))?;
         Ok((address, auth, handle, running))
     };
     let startup = tokio::select! {
@@ -98,7 +99,7 @@ pub(crate) async fn run_member(
         has_skipped: false,
     };
     let not_admitted = tokio::select! {
-        () = forwarder.wait_for_first_view(&mut events) => None,
+        waited = forwarder.wait_for_first_view(&mut events, waits) => waited.err(),
         ended = &mut running => match ended {
             Ok(Err(failure)) => Some(Error::NotAdmitted(failure.to_string())),
             Ok(Ok(())) | Err(_) => Some(Error::Ended),
@@ -107,6 +108,11 @@ pub(crate) async fn run_member(
         () = started.closed() => return,
     };
     if let Some(error) = not_admitted {
+        if !running.is_finished() {
+            // The member was admitted. Without a leave, the cluster would record a death.
+            handle.stop().await;
+            let _ = running.await;
+        }
         return drop(started.send(Err(error)));
     }
     let (alive, abandoned) = oneshot::channel();
@@ -139,11 +145,24 @@ struct EventForwarder {
 }
 
 impl EventForwarder {
-    /// Waits for the first view, which contains this member.
-    async fn wait_for_first_view(&mut self, events: &mut Receiver<PeerEvent>) {
+    /// Waits for the first view, which contains this member. If the seeds were just restored, also waits until the other
+    /// members have had time to rejoin, because the catalog is incomplete until then.
+    async fn wait_for_first_view(
+        &mut self,
+        events: &mut Receiver<PeerEvent>,
+        waits: &Startup,
+    ) -> Result<(), Error> {
         while self.view.borrow().is_empty() {
             self.handle_event(events.recv().await).await;
         }
+        let catalog = self.handle.services().catalog();
+        let complete = async {
+            while catalog.borrow().is_none() {
+                waits.set_cause(REJOIN_WARNING.to_owned());
+                self.handle_event(events.recv().await).await;
+            }
+        };
+        waits.limited(complete).await.map_err(|cause| Error::NotAdmitted(format!("failed to join {cause}")))
     }
 
     async fn forward_events(&mut self, events: &mut Receiver<PeerEvent>) {
@@ -158,6 +177,7 @@ impl EventForwarder {
             Ok(PeerEvent::Changed { .. }) if self.view.borrow().cluster().is_none() => self.catch_up().await,
             Ok(PeerEvent::Changed { epoch, changes, .. }) => self.apply_changes(epoch, &changes),
             Ok(PeerEvent::Reset) => self.catch_up().await,
+            Ok(PeerEvent::Complete) => {}
             Ok(PeerEvent::Skipped) => self.has_skipped = true,
             Ok(PeerEvent::Message(rumor)) => {
                 let missed = std::mem::take(&mut self.lost);

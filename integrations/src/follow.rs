@@ -9,7 +9,7 @@ use std::time::Duration;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Catalog, Leaders, View};
+use coterie_common::{Catalog, KnownLeaders, View};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +23,7 @@ pub async fn follow_seed(
     auth: Authenticator,
     seed: String,
     known: Arc<watch::Sender<KnownMembers>>,
-    leaders: watch::Sender<Arc<Leaders>>,
+    leaders: watch::Sender<KnownLeaders>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
 ) {
     loop {
@@ -35,12 +35,30 @@ pub async fn follow_seed(
     }
 }
 
+/// Waits for the end of the seed's rejoin period, during which it would reject the session.
+async fn wait_for_rejoins(
+    session: &mut Observer,
+    known: &watch::Sender<KnownMembers>,
+) -> Result<(), Failure> {
+    loop {
+        let status = session.status().await?;
+        if !status.is_in_rejoin_period() {
+            return Ok(());
+        }
+        if known.borrow().withheld() != Some(status.epoch) {
+            known.send_modify(|known| known.withhold(status.epoch));
+        }
+        sleep(RECONNECT_INTERVAL).await;
+    }
+}
+
 async fn follow_session(
     session: &mut Observer,
     known: &watch::Sender<KnownMembers>,
-    leaders: &watch::Sender<Arc<Leaders>>,
+    leaders: &watch::Sender<KnownLeaders>,
     catalog: &watch::Sender<Option<Arc<Catalog>>>,
 ) -> Result<Infallible, Failure> {
+    wait_for_rejoins(session, known).await?;
     session.send(SessionMessage::Cluster(None));
     session.send(SessionMessage::Observe { linearizable: false });
     // The leaders follow the view, but only if an election was ever held. The status marks the end of both, so that
@@ -52,7 +70,11 @@ async fn follow_session(
         is_status.then_some(())
     };
     session.request(SessionMessage::StatusRequest, collect).await?;
-    leaders.send_replace(Arc::default());
+    let first_leaders = first_messages.iter().find_map(|message| match message {
+        SessionMessage::Leaders { leaders, .. } => Some(Arc::clone(leaders)),
+        _ => None,
+    });
+    leaders.send_replace(first_leaders.unwrap_or_default().into());
     let mut cluster = None;
     // The services of the next view message. The catalog is always published before that view.
     let mut services = None;
@@ -63,8 +85,9 @@ async fn follow_session(
             let view = roster.view().with_cluster(cluster);
             let mut whole = Catalog::default();
             whole.apply(&services.take().unwrap_or_default(), &view);
-            catalog.send_replace(Some(Arc::new(whole)));
-            known.send_modify(|known| known.reset(view));
+            let whole = Arc::new(whole);
+            catalog.send_replace(Some(Arc::clone(&whole)));
+            known.send_modify(|known| known.reset(view, whole));
         }
         SessionMessage::Changes { previous, epoch, changes } => {
             let known_epoch = known.borrow().view().epoch;
@@ -79,10 +102,11 @@ async fn follow_session(
                     next.apply(&update, &view);
                     catalog.send_replace(Some(Arc::new(next)));
                 }
-                known.send_modify(|known| known.apply(epoch, &changes));
+                let services = catalog.borrow().clone().unwrap_or_default();
+                known.send_modify(|known| known.apply(epoch, &changes, services));
             }
         }
-        SessionMessage::Leaders { leaders: newest, .. } => drop(leaders.send_replace(newest)),
+        SessionMessage::Leaders { leaders: newest, .. } => drop(leaders.send_replace(newest.into())),
         _ => {}
     };
     for message in first_messages {

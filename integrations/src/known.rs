@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use coterie_common::clock::entropy;
 use coterie_common::{Catalog, Change, Epoch, Event, View};
-use tokio::sync::watch;
 
 use crate::cursor::Cursor;
 
@@ -39,10 +38,10 @@ pub(crate) enum Update {
 #[derive(Clone, Debug, Default)]
 pub struct KnownMembers {
     view: Arc<View>,
-    /// The node's catalog when `view` last changed. It may be ahead of `view`, but never behind.
+    /// The services at the epoch of `view`.
     catalog: Arc<Catalog>,
-    /// The node's present catalog.
-    catalog_source: Option<watch::Receiver<Option<Arc<Catalog>>>>,
+    /// The epoch of the node's newest view, while that is withheld because members are rejoining.
+    withheld: Option<Epoch>,
     steps: VecDeque<Step>,
     /// The epoch just before the oldest kept step. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
@@ -55,21 +54,11 @@ pub struct KnownMembers {
 }
 
 impl KnownMembers {
-    /// Creates a state without a view. With each view, it records the catalog that `source` then has.
-    pub(crate) fn with_catalog(source: watch::Receiver<Option<Arc<Catalog>>>) -> Self {
-        KnownMembers { catalog_source: Some(source), ..KnownMembers::default() }
-    }
-
-    fn record_catalog(&mut self) {
-        if let Some(catalog) = self.catalog_source.as_ref().and_then(|source| source.borrow().clone()) {
-            self.catalog = catalog;
-        }
-    }
-
     /// Replaces the view and discards the steps, because the changes that led to `view` are unknown.
-    pub fn reset(&mut self, view: View) {
+    pub fn reset(&mut self, view: View, catalog: Arc<Catalog>) {
         self.is_loaded = true;
-        self.record_catalog();
+        self.withheld = None;
+        self.catalog = catalog;
         // If the view is unchanged, keep the readers' cursors valid.
         if *self.view == view && self.view.cluster() == view.cluster() {
             return;
@@ -81,21 +70,23 @@ impl KnownMembers {
             history_id,
             view: Arc::new(view),
             catalog: Arc::clone(&self.catalog),
-            catalog_source: self.catalog_source.take(),
             is_loaded: true,
             ..KnownMembers::default()
         };
     }
 
-    /// Applies the changes up to `epoch` and records them as one step.
-    pub fn apply(&mut self, epoch: Epoch, changes: &[Change]) {
+    /// Applies the changes up to `epoch` and records them as one step. `catalog` has the services at that epoch.
+    pub fn apply(&mut self, epoch: Epoch, changes: &[Change], catalog: Arc<Catalog>) {
         if self.view.epoch == Epoch(0) {
             // This is the first view. Reset, so that a reader with an earlier process's cursor gets the whole view.
             let mut view = View::default().with_cluster(self.view.cluster());
             view.apply(epoch, changes.to_vec());
-            return self.reset(view);
+            return self.reset(view, catalog);
         }
-        self.record_catalog();
+        if epoch <= self.view.epoch {
+            return;
+        }
+        self.catalog = catalog;
         let view = Arc::make_mut(&mut self.view);
         let applied = view.apply(epoch, changes.to_vec());
         if applied.is_empty() {
@@ -120,6 +111,17 @@ impl KnownMembers {
         self.skipped_after = Some(self.view.epoch);
     }
 
+    /// Records that the node has reached `epoch`, but withholds that view until the members have rejoined. Readers keep
+    /// the present view until the next [`reset`](Self::reset).
+    pub fn withhold(&mut self, epoch: Epoch) {
+        self.withheld = Some(epoch);
+    }
+
+    /// Returns the epoch of the view that the node withholds, if any.
+    pub(crate) fn withheld(&self) -> Option<Epoch> {
+        self.withheld
+    }
+
     /// Whether the node has supplied a view.
     pub(crate) fn is_loaded(&self) -> bool {
         self.is_loaded
@@ -130,7 +132,7 @@ impl KnownMembers {
         &self.view
     }
 
-    /// Returns the services of the view's members. It may also have those of members that join later.
+    /// Returns the services of the view's members.
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
@@ -144,10 +146,10 @@ impl KnownMembers {
         cursor.history_id == self.history_id && (self.floor..=self.view.epoch).contains(&cursor.epoch)
     }
 
-    /// Whether a member has died since `cursor`. Also returns `true` if steps are missing.
+    /// Whether a member has died since `cursor`. Also returns `true` if steps are missing or withheld.
     pub(crate) fn may_have_died_since(&self, cursor: Option<Cursor>) -> bool {
         let Some(cursor) = cursor.filter(|cursor| self.has_steps_since(cursor)) else { return true };
-        if self.skipped_after >= Some(cursor.epoch) {
+        if self.withheld.is_some() || self.skipped_after >= Some(cursor.epoch) {
             return true;
         }
         let later = self.steps.iter().rev().take_while(|step| step.epoch > cursor.epoch);
@@ -198,11 +200,11 @@ mod tests {
     fn reader_gets_next_step_or_whole_view() {
         let mut known = KnownMembers::default();
         assert_eq!(known.next_update(None), None, "there is no view yet");
-        known.reset(View::new(Epoch(4), []));
+        known.reset(View::new(Epoch(4), []), Arc::default());
         assert!(
             matches!(known.next_update(None), Some((_, Update::View(view, _))) if view.epoch == Epoch(4))
         );
-        (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        (5..=7).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         let next = |cursor| match known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })) {
             Some((_, Update::Step(step))) => Some(step.epoch.0),
             Some((_, Update::View(..))) => Some(0),
@@ -211,20 +213,40 @@ mod tests {
         assert_eq!([3, 4, 5, 6, 7, 8].map(next), [Some(0), Some(5), Some(6), Some(7), None, Some(0)]);
     }
 
+    /// A reader of the node's events may get the changes that led to a view after that view.
+    #[test]
+    fn view_keeps_the_catalog_of_its_epoch() {
+        let catalog = |epoch| {
+            let mut catalog = Catalog::default();
+            catalog.epoch = Epoch(epoch);
+            Arc::new(catalog)
+        };
+        let mut known = KnownMembers::default();
+        known.reset(View::new(Epoch(6), []), catalog(6));
+        known.apply(Epoch(5), &left(5), catalog(5));
+        assert_eq!(*known.catalog(), catalog(6));
+        known.apply(Epoch(7), &left(7), catalog(7));
+        assert_eq!(*known.catalog(), catalog(7));
+    }
+
     #[test]
     fn may_have_died_is_true_after_death_or_gap() {
         let mut known = KnownMembers::default();
-        known.reset(View::new(Epoch(4), []));
+        known.reset(View::new(Epoch(4), []), Arc::default());
         let before = Some(known.cursor());
-        known.apply(Epoch(5), &left(5));
+        known.apply(Epoch(5), &left(5), Arc::default());
         assert!(!known.may_have_died_since(before));
         let [Change { event: Event::Left(id), .. }] = left(6) else { panic!("expected a Left event") };
-        known.apply(Epoch(6), &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }]);
+        known.apply(
+            Epoch(6),
+            &[Change { epoch: Epoch(6), event: Event::Died(id, Certainty::Refused) }],
+            Arc::default(),
+        );
         assert!(known.may_have_died_since(before) && known.may_have_died_since(None));
         let before = Some(known.cursor());
         assert!(!known.may_have_died_since(before));
         known.mark_gap();
-        known.apply(Epoch(9), &left(9));
+        known.apply(Epoch(9), &left(9), Arc::default());
         assert!(known.may_have_died_since(before) && !known.may_have_died_since(Some(known.cursor())));
     }
 
@@ -232,14 +254,14 @@ mod tests {
     #[test]
     fn cursor_from_old_cluster_gets_whole_view() {
         let mut known = KnownMembers::default();
-        known.reset(View::new(Epoch(500), []));
+        known.reset(View::new(Epoch(500), []), Arc::default());
         let cursor = known.cursor();
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
         assert_eq!("500".parse::<Cursor>(), Err(()), "an older node's cursor has no history ID");
-        known.reset(View::new(Epoch(500), []));
+        known.reset(View::new(Epoch(500), []), Arc::default());
         assert_eq!(known.next_update(Some(cursor)), None, "an identical view keeps the cursor valid");
-        known.reset(View::new(Epoch(40), []));
-        (41..=700).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        known.reset(View::new(Epoch(40), []), Arc::default());
+        (41..=700).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         assert_eq!(
             known.next_update(Some(cursor)),
             Some((known.cursor(), Update::View(Arc::clone(known.view()), Arc::default())))
@@ -250,7 +272,7 @@ mod tests {
     fn oldest_steps_are_evicted_at_the_limit() {
         let mut known = KnownMembers::default();
         let last = STEPS_KEPT as u64 + 3;
-        (1..=last).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch)));
+        (1..=last).for_each(|epoch| known.apply(Epoch(epoch), &left(epoch), Arc::default()));
         let next =
             |cursor| known.next_update(Some(Cursor { epoch: Epoch(cursor), ..known.cursor() })).unwrap().1;
         assert!(matches!(next(2), Update::View(..)));

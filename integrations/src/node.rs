@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
-use coterie_common::{Catalog, Leaders, Rejection};
+use coterie_common::{Catalog, KnownLeaders, Rejection};
 use tokio::sync::watch;
 
 use crate::Metric;
@@ -23,10 +23,10 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()>;
 
     /// Returns a receiver of the elections' leaders. It is current while [`follow`](Self::follow) runs.
-    fn leaders(&self) -> watch::Receiver<Arc<Leaders>>;
+    fn leaders(&self) -> watch::Receiver<KnownLeaders>;
 
-    /// Returns a receiver of the catalog, which is `None` until the node has a view. While [`follow`](Self::follow)
-    /// runs, the catalog is updated no later than the view.
+    /// Returns a receiver of the catalog, which is `None` until the node has a complete view. While
+    /// [`follow`](Self::follow) runs, the catalog is updated no later than the view.
     fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>>;
 
     /// Returns the address at which this host reaches the node now, if the node can change its address.

@@ -146,7 +146,7 @@ impl Integrations {
         if self.http.is_none() && self.dns.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
             return Ok(());
         }
-        let known = Arc::new(watch::Sender::new(KnownMembers::with_catalog(node.catalog())));
+        let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let hooks = Arc::new(HookHealth::default());
         if !self.view_hooks.is_idle() {
             // Use a separate thread, so that a slow disk does not delay HTTP requests.

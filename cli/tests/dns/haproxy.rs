@@ -1,17 +1,22 @@
-//! A real HAProxy with the shipped `server-template` configuration.
+//! A real HAProxy with the shipped configurations.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, TcpListener};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use coterie_common::Instant;
+use coterie_common::clock::Clock;
+use coterie_common::net::ports;
 use coterie_local_cluster::NodeProcess;
 
-use super::dig::{dns_address, is_installed};
+use super::dig::{dig, dns_address, is_installed};
 use super::{add_peer, start_seeds};
-use crate::common::{DEADLINE, wait_for_success, wait_until};
+use crate::backup::{lose_seeds, restore, save};
+use crate::common::{DEADLINE, TestCluster, wait_for_success, wait_until};
 
 /// Starts a web server that answers with `name`, and returns its port.
 fn serve(ip: IpAddr, name: &'static str) -> u16 {
@@ -85,4 +90,115 @@ fn haproxy_follows_the_instances_over_tcp() {
     follows_the_instances(|config| {
         config.replace("local 127", "local tcp@127").replace("size 4096", "size 65535")
     });
+}
+
+/// An HAProxy that is restarted between two requests whenever its configuration has changed.
+struct Proxy {
+    source: PathBuf,
+    loaded: String,
+    front: PathBuf,
+    process: Option<NodeProcess>,
+}
+
+impl Proxy {
+    fn new(source: PathBuf) -> Self {
+        Proxy { front: source.with_extension("front"), source, loaded: String::new(), process: None }
+    }
+
+    /// Returns the distinct answers to a few requests.
+    fn pages(&mut self) -> BTreeSet<Option<String>> {
+        let text = std::fs::read_to_string(&self.source).unwrap_or_default();
+        if text != self.loaded {
+            if let Some(mut old) = self.process.take() {
+                old.kill();
+                old.wait_or_kill(DEADLINE);
+            }
+            let bind = text.lines().find(|line| line.starts_with("    bind ")).unwrap();
+            let config = self.source.with_extension("loaded");
+            std::fs::write(&config, text.replace(bind, &format!("    bind {}", self.front.display())))
+                .unwrap();
+            let mut haproxy = Command::new("haproxy");
+            self.process =
+                Some(NodeProcess::spawn(haproxy.arg("-f").arg(config).stderr(Stdio::null())).unwrap());
+            wait_until("HAProxy to listen", || UnixStream::connect(&self.front).is_ok());
+            self.loaded = text;
+        }
+        (0..4).map(|_| fetch(&self.front)).collect()
+    }
+}
+
+/// Sends requests through all four shipped configurations while the seeds are down for `outage`, while one of them runs
+/// without a quorum, and during a restore.
+fn serves_without_the_seeds(outage: Duration) {
+    if !is_installed("haproxy") || !is_installed("dig") {
+        return;
+    }
+    let mut cluster = TestCluster::prepare(3, 0, &[], &[]);
+    // A restarted seed must keep its DNS port.
+    let dns: Vec<_> = ports::free(cluster.ip, 3).unwrap().into_iter().map(|it| it.socket()).collect();
+    let start_seed = |cluster: &mut TestCluster, seed: usize| {
+        let options = ["--lease", "2s", "--dns", &dns[seed].to_string()];
+        cluster.cluster.layout.seed_args = options.map(str::to_owned).to_vec();
+        cluster.start(seed);
+    };
+    (0..3).for_each(|seed| start_seed(&mut cluster, seed));
+    for name in ["one", "two"] {
+        let port = serve(cluster.ip, name);
+        add_peer(&mut cluster, &format!("--service web:{port} --tag role=web --tag port={port}"));
+    }
+    let files = tempfile::tempdir().unwrap();
+    let sources = ["dns", "docker", "members", "services"].map(|name| files.path().join(name));
+    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
+    let (members, services) = (sources[2].display(), sources[3].display());
+    add_peer(
+        &mut cluster,
+        &format!(
+            "--template {deploy}/haproxy.j2:{members} --template {deploy}/haproxy-services.j2:{services}"
+        ),
+    );
+    let local =
+        include_str!("../../../deploy/haproxy-dns.cfg").replace("127.0.0.1:8600", &dns[0].to_string());
+    std::fs::write(&sources[0], local).unwrap();
+    let docker = (0..3).fold(include_str!("../../../docker/haproxy.cfg").to_owned(), |text, seed| {
+        text.replace(&format!("${{COTERIE_NET}}.1{}:8600", seed + 1), &dns[seed].to_string())
+    });
+    std::fs::write(&sources[1], docker).unwrap();
+    let mut proxies = sources.map(Proxy::new);
+    let both: BTreeSet<_> = ["one", "two"].map(|page| Some(page.to_owned())).into();
+    wait_until("both instances", || proxies.iter_mut().all(|proxy| proxy.pages() == both));
+    let backup = save(&cluster);
+
+    let mut send_requests = |phase: &str, time: Duration| {
+        let clock = Clock::start();
+        while clock.now() < Instant::START + time {
+            for proxy in &mut proxies {
+                assert_eq!(proxy.pages(), both, "{phase}: {}", proxy.source.display());
+            }
+            std::thread::park_timeout(Duration::from_millis(50));
+        }
+    };
+    let has_status = |status| dig(dns[0], "web.service.coterie").contains(status);
+    (0..3).for_each(|seed| cluster.kill(seed));
+    send_requests("no seed", outage);
+    start_seed(&mut cluster, 0);
+    wait_until("SERVFAIL", || has_status("SERVFAIL"));
+    send_requests("one seed", Duration::from_secs(2));
+    lose_seeds(&mut cluster);
+    restore(&mut cluster, &backup);
+    wait_until("the restored seed to answer", || {
+        send_requests("restore", Duration::from_millis(200));
+        has_status("NOERROR")
+    });
+    send_requests("restored", Duration::from_millis(500));
+}
+
+#[test]
+fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
+    serves_without_the_seeds(Duration::from_secs(1));
+}
+
+#[test]
+#[ignore = "it outlasts HAProxy's default of 30 s for `hold timeout`; `.ci/full discovery` runs it"]
+fn haproxy_fails_no_request_during_a_long_outage() {
+    serves_without_the_seeds(Duration::from_secs(35));
 }

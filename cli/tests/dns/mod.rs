@@ -3,6 +3,7 @@
 mod dig;
 mod haproxy;
 mod limits;
+mod states;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 

@@ -287,3 +287,41 @@ fn haproxy_template_serves_only_available_instances() {
     wait_for_servers(0);
     assert!(Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&config).status().unwrap().success());
 }
+
+/// The paused peer finds several changes in its socket, and applies all of them before its hooks see the first.
+#[test]
+fn each_epoch_has_its_own_catalog_on_a_peer_that_lags() {
+    let files = tempfile::tempdir().unwrap();
+    let file = files.path().join("events");
+    let hook = format!("cat >> {}", file.display());
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 1, &["--on-event", &hook]);
+    let reader = cluster.peers()[0];
+    let member = block_on(coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.address(0).to_string()]));
+    let changes = || {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let events = serde_json::Deserializer::from_str(&text).into_iter::<Value>().flatten();
+        let draining = |event: Value| {
+            Some((
+                event["epoch"].as_u64()?,
+                event["changes"].as_array()?.last()?["member"]["draining"].as_bool()?,
+            ))
+        };
+        events.filter_map(draining).collect::<Vec<_>>()
+    };
+    let mut committed = std::collections::BTreeMap::new();
+    block_on(member.advertise("web", 80));
+    for _ in 0..3 {
+        cluster.pause(reader);
+        for is_draining in [true, false, true, false] {
+            block_on(member.set_draining(is_draining));
+            committed.insert(member.catalog().epoch.0, is_draining);
+        }
+        cluster.resume(reader);
+        wait_until("the last change", || changes().last().map(|it| it.0) == Some(member.catalog().epoch.0));
+    }
+    let changes = changes();
+    assert!(changes.iter().any(|(_, is_draining)| *is_draining), "{changes:?}");
+    for (epoch, is_draining) in changes {
+        assert_eq!(committed.get(&epoch).is_some_and(|it| *it), is_draining, "epoch {epoch}");
+    }
+}

@@ -31,6 +31,7 @@ use super::{
     Cause, ClusterId, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked, SeedChange,
     SharedRoster, ViewDigest,
 };
+use crate::rejoin::REJOIN_WARNING;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past,
     PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
@@ -150,7 +151,7 @@ pub enum SessionMessage {
     SeedsChanged(Result<(), Rejection>),
     /// Observer: requests the seed's status.
     StatusRequest,
-    /// Seed: answers `StatusRequest`.
+    /// Seed: answers `StatusRequest`. During a rejoin period, it also precedes each admission.
     Status(Box<SeedStatus>),
     /// Both ends: names the sender's cluster, in the first frame.
     ///
@@ -446,6 +447,13 @@ pub struct SeedStatus {
     pub stale_for: Option<Duration>,
     /// The seed's health warnings, each with its duration.
     pub warnings: Vec<(String, Duration)>,
+}
+
+impl SeedStatus {
+    /// Returns whether the seed's view is incomplete, because members are rejoining after a restore.
+    pub fn is_in_rejoin_period(&self) -> bool {
+        self.warnings.iter().any(|(warning, _)| warning.starts_with(REJOIN_WARNING))
+    }
 }
 
 /// A seed's metrics.

@@ -16,7 +16,8 @@ use crate::known::{KnownMembers, Update};
 #[derive(Debug, Default)]
 pub(super) struct NameIndex(BTreeMap<Vec<String>, Vec<SocketAddr>>);
 
-fn key(name: &str) -> Vec<String> {
+/// Returns the labels of `name` in lower case and in reverse order.
+pub(super) fn key(name: &str) -> Vec<String> {
     name.rsplit('.').map(str::to_ascii_lowercase).collect()
 }
 

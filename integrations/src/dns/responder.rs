@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use coterie_common::{Catalog, Leaders};
+use coterie_common::{Catalog, KnownLeaders};
 use hickory_server::net::xfer::Protocol;
 use hickory_server::proto::op::{Edns, Header, MessageType, OpCode, Query, ResponseCode};
 use hickory_server::proto::rr::rdata::{A, AAAA, SOA, SRV};
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::addresses::{Endpoint, by_family, ip_label, parse_ip_label, rotated, rotated_ips};
 use super::counters::DnsCounters;
-use super::names::{LeaderNames, MemberNames};
+use super::names::{LeaderNames, MemberNames, key};
 use super::options::DEFAULT_DOMAIN;
 use super::response::{Response, TTL_SECONDS};
 use crate::KnownMembers;
@@ -65,7 +65,7 @@ pub struct Responder {
 struct Sources {
     catalog: watch::Receiver<Option<Arc<Catalog>>>,
     known: watch::Receiver<KnownMembers>,
-    leaders: watch::Receiver<Arc<Leaders>>,
+    leaders: watch::Receiver<KnownLeaders>,
     member_names: Mutex<MemberNames>,
     leader_names: Mutex<LeaderNames>,
 }
@@ -99,7 +99,7 @@ impl Responder {
         &self,
         catalog: watch::Receiver<Option<Arc<Catalog>>>,
         known: watch::Receiver<KnownMembers>,
-        leaders: watch::Receiver<Arc<Leaders>>,
+        leaders: watch::Receiver<KnownLeaders>,
     ) {
         let (member_names, leader_names) = (Mutex::default(), Mutex::default());
         self.sources.get_or_init(|| Sources { catalog, known, leaders, member_names, leader_names });
@@ -198,11 +198,12 @@ impl Responder {
     ) -> ResponseCode {
         let words: Vec<&str> = labels.iter().map(String::as_str).collect();
         let exists = match words[..] {
-            ["service", "_tcp", name] => {
-                return self.look_up_service(sources, name.strip_prefix('_').unwrap_or(""), kind, response);
+            [zone @ ("service" | "available"), "_tcp", name] => {
+                let name = name.strip_prefix('_').unwrap_or("");
+                return self.look_up_service(sources, zone, name, kind, response);
             }
-            ["service", name] if name != "_tcp" => {
-                return self.look_up_service(sources, name, kind, response);
+            [zone @ ("service" | "available"), name] if name != "_tcp" => {
+                return self.look_up_service(sources, zone, name, kind, response);
             }
             ["addr", label] => parse_ip_label(label).is_some_and(|ip| {
                 if kind != RecordType::SRV {
@@ -217,16 +218,21 @@ impl Responder {
                 }
                 true
             }
-            ["service" | "member" | "leader" | "addr"] | ["service", "_tcp"] => true,
+            ["service" | "available" | "member" | "leader" | "addr"] | ["service" | "available", "_tcp"] => {
+                true
+            }
             ["member", ..] => {
                 let mut names = sources.member_names.lock().unwrap_or_else(PoisonError::into_inner);
                 let found = names.catch_up(&sources.known.borrow()).get(&labels[1..]);
                 found.inspect(|addresses| self.add_records(addresses, kind, response)).is_some()
             }
             ["leader", ..] => {
+                let KnownLeaders { announced, unknown } = sources.leaders.borrow().clone();
+                if unknown.iter().any(|election| key(election) == labels[1..]) {
+                    return ResponseCode::ServFail;
+                }
                 let mut names = sources.leader_names.lock().unwrap_or_else(PoisonError::into_inner);
-                let leaders = Arc::clone(&sources.leaders.borrow());
-                let found = names.catch_up(leaders).get(&labels[1..]);
+                let found = names.catch_up(announced).get(&labels[1..]);
                 found.inspect(|addresses| self.add_records(addresses, kind, response)).is_some()
             }
             _ => false,
@@ -234,16 +240,23 @@ impl Responder {
         if exists { ResponseCode::NoError } else { ResponseCode::NXDomain }
     }
 
+    /// Adds the available instances of the service `name`. In the zone `available`, a name exists only with such an
+    /// instance. HAProxy needs that, because it treats an empty answer like SERVFAIL.
     fn look_up_service(
         &self,
         sources: &Sources,
+        zone: &str,
         name: &str,
         kind: RecordType,
         response: &mut Response<'_>,
     ) -> ResponseCode {
         // Cloning the `Arc` releases the channel's lock, for which the node would otherwise wait.
         let Some(catalog) = sources.catalog.borrow().clone() else { return ResponseCode::ServFail };
-        if catalog.instances(name).next().is_none() {
+        let exists = match zone {
+            "available" => !catalog.available(name).is_empty(),
+            _ => catalog.instances(name).next().is_some(),
+        };
+        if !exists {
             return ResponseCode::NXDomain;
         }
         self.add_records(catalog.available(name), kind, response);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use coterie_common::election::Campaign;
 use coterie_common::{
-    Address, Advertisement, Catalog, Change, Epoch, Event, Incarnation, Leaders, Member, MemberId, RunId,
-    Service, View, Wire,
+    Address, Advertisement, Catalog, Change, Epoch, Event, Incarnation, KnownLeaders, Leaders, Member,
+    MemberId, RunId, Service, View, Wire,
 };
 use hickory_server::proto::op::ResponseCode::{self, FormErr, NXDomain, NoError, Refused, ServFail};
 use hickory_server::proto::op::{Edns, Message, MessageType, OpCode, Query};
@@ -50,7 +50,7 @@ fn web_farm(count: usize) -> Responder {
 struct Node {
     responder: Responder,
     known: watch::Sender<KnownMembers>,
-    leaders: watch::Sender<Arc<Leaders>>,
+    leaders: watch::Sender<KnownLeaders>,
 }
 
 /// Returns a node with a view of `members`. Of its instances, `web` has four available ones and `db` has none.
@@ -65,7 +65,7 @@ fn node(members: &[Arc<Member>]) -> Node {
         .set(id("10.0.0.4:1"), Some(Advertisement { is_draining: true, ..advertisement("web", 80, true) }));
     catalog.set(id("10.0.0.5:1"), Some(advertisement("db", 5_432, false)));
     let (known, leaders) = (watch::Sender::<KnownMembers>::default(), watch::Sender::default());
-    known.send_modify(|known| known.reset(View::new(Epoch(1), members.iter().cloned())));
+    known.send_modify(|known| known.reset(View::new(Epoch(1), members.iter().cloned()), Arc::default()));
     let responder = Responder::new("coterie", Vec::new());
     responder.follow(watch::channel(Some(Arc::new(catalog))).1, known.subscribe(), leaders.subscribe());
     Node { responder, known, leaders }
@@ -118,6 +118,17 @@ fn service_has_one_record_for_each_available_address() {
 }
 
 #[test]
+fn available_name_exists_only_with_an_available_instance() {
+    let Node { responder, .. } = node(&[]);
+    let instances = ask(&responder, "web.service.coterie", SRV);
+    for name in ["web.available.coterie", "_web._tcp.available.coterie"] {
+        assert_eq!(ask(&responder, name, SRV), instances);
+    }
+    assert_eq!(ask(&responder, "_db._tcp.available.coterie", SRV).0, NXDomain);
+    assert_eq!(ask(&responder, "_tcp.available.coterie", SRV).0, NoError);
+}
+
+#[test]
 fn missing_name_differs_from_missing_data() {
     let Node { responder, .. } = node(&[member("10.0.0.1:1", "db.eu")]);
     let cases = [
@@ -154,7 +165,9 @@ fn member_names_follow_the_view() {
     let Node { responder, known, .. } = node(&[member("10.0.0.2:1", "Cache"), member("10.0.0.3:1", "a b")]);
     let addresses = |name: &str| ask(&responder, &format!("{name}.member.coterie"), A).1;
     let apply = |epoch, event| {
-        known.send_modify(|known| known.apply(Epoch(epoch), &[Change { epoch: Epoch(epoch), event }]));
+        known.send_modify(|known| {
+            known.apply(Epoch(epoch), &[Change { epoch: Epoch(epoch), event }], Arc::default())
+        });
     };
     assert_eq!([addresses("cache"), addresses("peer-10-0-0-3")], ["10.0.0.2", "10.0.0.3"]);
     apply(2, Event::Joined(member("10.0.0.1:1", "cache")));
@@ -163,7 +176,7 @@ fn member_names_follow_the_view() {
     apply(4, Event::Left(id("10.0.0.1:1")));
     apply(5, Event::Left(MemberId { incarnation: Incarnation(9), ..id("10.0.0.2:1") }));
     assert_eq!([addresses("cache"), addresses("store")], ["", "10.0.0.2"]);
-    known.send_modify(|known| known.reset(View::default()));
+    known.send_modify(|known| known.reset(View::default(), Arc::default()));
     assert_eq!(addresses("store"), "");
 }
 
@@ -173,7 +186,7 @@ fn leader_name_follows_the_election() {
     for ip in ["10.0.0.1", "10.0.0.2"] {
         let leader = Campaign { member: id(&format!("{ip}:6001")), number: 1, token: 1 };
         let elections = [("Jobs.EU_1".to_owned(), leader)].into();
-        leaders.send_replace(Arc::new(Leaders { epoch: Epoch(1), elections }));
+        leaders.send_replace(Arc::new(Leaders { epoch: Epoch(1), elections }).into());
         assert_eq!(ask(&responder, "jobs.eu_1.leader.coterie", A), (NoError, ip.into()));
     }
     assert_eq!(ask(&responder, "jobs.eu_1.leader.coterie", SRV).1, "1 1 6001 10-0-0-2.addr.coterie.");

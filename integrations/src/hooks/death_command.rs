@@ -68,7 +68,8 @@ impl DeathCommand {
         let mut seen = None;
         loop {
             let latest = known.borrow_and_update().clone();
-            let epoch = latest.view().epoch;
+            // Fencing must not wait for the members to rejoin.
+            let epoch = latest.withheld().unwrap_or(latest.view().epoch);
             let result = if epoch == Epoch(0) {
                 Ok(())
             } else if self.done.is_some() && !latest.may_have_died_since(seen) {

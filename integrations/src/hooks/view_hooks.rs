@@ -203,7 +203,7 @@ mod tests {
         let hooks = ViewHooks::new(Vec::new(), Some(format!("cd {} && {command}", directory.display())));
         let known = watch::Sender::new(KnownMembers::default());
         let health = Arc::<HookHealth>::default();
-        known.send_modify(|known| known.reset(View::new(Epoch(4), [])));
+        known.send_modify(|known| known.reset(View::new(Epoch(4), []), Arc::default()));
         tokio::spawn(hooks.follow(known.subscribe(), Arc::clone(&health)));
         (known, health)
     }
@@ -231,7 +231,9 @@ mod tests {
         wait_until(|| events().contains(r#""epoch":4"#)).await;
         let id = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(3) };
         for epoch in [Epoch(5), Epoch(6)] {
-            known.send_modify(|known| known.apply(epoch, &[Change { epoch, event: Event::Left(id) }]));
+            known.send_modify(|known| {
+                known.apply(epoch, &[Change { epoch, event: Event::Left(id) }], Arc::default())
+            });
         }
         wait_until(|| events().contains(r#""epoch":6"#) && !is_failing(&health)).await;
         assert_eq!(events().matches(r#""epoch":5"#).count(), FAILURES_BEFORE_SKIP as usize);
@@ -247,7 +249,7 @@ mod tests {
         let hooks = ViewHooks::new(vec![ManagedFile::hosts(directory.join("hosts"))], Some(command));
         let known = watch::Sender::new(KnownMembers::default());
         let following = hooks.follow(known.subscribe(), Arc::default());
-        known.send_modify(|known| known.reset(View::new(Epoch(4), [])));
+        known.send_modify(|known| known.reset(View::new(Epoch(4), []), Arc::default()));
         tokio::spawn(following);
         // Let the hook run and fail to write the file.
         tokio::task::yield_now().await;

@@ -1,7 +1,6 @@
 //! The `/v1/elections` routes.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -10,7 +9,7 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::election::check_name;
-use coterie_common::{Campaign, Epoch, Leaders, Version, View};
+use coterie_common::{Campaign, Epoch, KnownLeaders, Leaders, Version, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -170,6 +169,18 @@ enum Scope<'a> {
 }
 
 impl Scope<'_> {
+    /// Fails if this node knows that a leader in this scope is wrong. Omitting it would give one epoch two answers.
+    fn check_known(self, leaders: &KnownLeaders) -> Result<(), Problem> {
+        let unknown = match self {
+            Scope::All => leaders.unknown.first(),
+            Scope::One(name) => leaders.unknown.get(name),
+        };
+        let Some(name) = unknown else { return Ok(()) };
+        let detail =
+            format!("this peer no longer leads {name}, and does not know its successor; ask another node");
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, detail))
+    }
+
     /// Returns the ETag: the position, and a hash of the leaders because positions repeat after a restore.
     fn cursor(self, leaders: &Leaders) -> Cursor {
         let mut hasher = DefaultHasher::new();
@@ -209,7 +220,7 @@ async fn respond(
     let wait = wait.map(parse_wait).transpose()?;
     check_cluster_version(shared, &*shared.view()?).await?;
     let mut receiver = shared.node.leaders();
-    let current = scope.cursor(&receiver.borrow());
+    let current = scope.cursor(&receiver.borrow().announced);
     // The state that the client has, if this node can tell.
     let known = match position {
         Some(position) => Some(current).filter(|current| current.epoch.0 == position),
@@ -217,14 +228,17 @@ async fn respond(
     };
     if let Some(wait) = wait {
         let _reader = shared.acquire_reader_permit()?;
-        let is_newer = |leaders: &Arc<Leaders>| match known {
-            Some(known) => scope.cursor(leaders) != known,
-            None => scope.is_after(leaders, position.unwrap_or_default()),
+        let is_newer = |leaders: &KnownLeaders| match known {
+            _ if scope.check_known(leaders).is_err() => true,
+            Some(known) => scope.cursor(&leaders.announced) != known,
+            None => scope.is_after(&leaders.announced, position.unwrap_or_default()),
         };
         // A timeout is not an error. If the client's state is still current, it gets a 304 below.
         let _ = timeout(wait, receiver.wait_for(is_newer)).await;
     }
-    let leaders = Arc::clone(&receiver.borrow());
+    let leaders = receiver.borrow().clone();
+    scope.check_known(&leaders)?;
+    let leaders = leaders.announced;
     let view = shared.view()?;
     let newest = scope.cursor(&leaders);
     let tag = [(ETAG, format!("\"{newest}\""))];
@@ -237,7 +251,7 @@ async fn respond(
 
 /// Fails if a seed reports a cluster version without elections.
 async fn check_cluster_version(shared: &HttpState, view: &View) -> Result<(), Problem> {
-    if shared.node.leaders().borrow().epoch > Epoch(0) {
+    if shared.node.leaders().borrow().announced.epoch > Epoch(0) {
         return Ok(());
     }
     let detail = version_below(shared, view, Version::THIRD).await.and_then(elections_unsupported);

@@ -1,6 +1,7 @@
 //! The `/v1/view` and `/v1/members` routes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -161,11 +162,13 @@ pub(crate) async fn view(
         // A timeout is not an error. If the client's view is still current, it gets a 304 below.
         let _ = timeout(wait, known.wait_for(is_newer)).await;
     }
-    let (view, catalog) = shared.view_and_catalog()?;
-    let newest = shared.known.borrow().cursor();
+    // One borrow, because the node may change its view between two.
+    let (view, catalog, newest) = shared
+        .loaded()
+        .map(|known| (Arc::clone(known.view()), Arc::clone(known.catalog()), known.cursor()))?;
     let is_known = query
         .epoch
-        .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && !has_changed(&known.borrow()));
+        .map_or(tag == Some(newest), |epoch| epoch == view.epoch.0 && current.is_none_or(|it| it == newest));
     let tag = [(ETAG, format!("\"{newest}\""))];
     Ok(if is_known {
         (StatusCode::NOT_MODIFIED, tag).into_response()

@@ -129,8 +129,6 @@ impl FromRequestParts<HttpState> for Filter {
 
 impl Filter {
     /// Returns the matching instances of `service`, each with its member's tags.
-    ///
-    /// The catalog may be ahead of the view. An instance is listed once its member is in the view.
     pub(crate) fn instances<'a>(
         &self,
         view: &'a View,

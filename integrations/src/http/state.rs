@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use coterie_common::message::ClusterId;
 use coterie_common::net::check::check;
 use coterie_common::net::{Authenticator, Identity};
+use coterie_common::rejoin::REJOIN_WARNING;
 use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
@@ -77,17 +78,26 @@ impl HttpState {
         SeedClient { auth: &self.options.auth, node: &*self.node }
     }
 
-    /// Returns the view. Fails until the node has one, so that no client mistakes the cluster for empty.
-    pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
+    /// Returns the node's state. Fails until it has a complete view, so that no client mistakes the cluster for empty.
+    pub(crate) fn loaded(&self) -> Result<watch::Ref<'_, KnownMembers>, Problem> {
         let known = self.known.borrow();
-        let unknown =
-            || Problem(StatusCode::SERVICE_UNAVAILABLE, "this node has no view of the members".to_owned());
-        known.is_loaded().then(|| Arc::clone(known.view())).ok_or_else(unknown)
+        let detail = match known.withheld() {
+            _ if known.is_loaded() => return Ok(known),
+            Some(_) => format!("this node has no view of the members yet: {REJOIN_WARNING}; retry later"),
+            None => "this node has no view of the members".to_owned(),
+        };
+        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, detail))
     }
 
-    /// Returns the view and its members' services. Fails like [`view`](Self::view).
+    /// Returns the view. Fails like [`loaded`](Self::loaded).
+    pub(crate) fn view(&self) -> Result<Arc<View>, Problem> {
+        Ok(Arc::clone(self.loaded()?.view()))
+    }
+
+    /// Returns the view and the services at its epoch. Fails like [`loaded`](Self::loaded).
     pub(crate) fn view_and_catalog(&self) -> Result<(Arc<View>, Arc<Catalog>), Problem> {
-        Ok((self.view()?, Arc::clone(self.known.borrow().catalog())))
+        let known = self.loaded()?;
+        Ok((Arc::clone(known.view()), Arc::clone(known.catalog())))
     }
 
     /// Fails unless the node is ready, as `--check` reports it, and this server has its view.

@@ -14,14 +14,15 @@
 //! After a lost leadership, the peer therefore sends no update until the latest deadline that it has published, or until
 //! the application resigns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::election::check_name;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::{
-    Backoff, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
+    Address, Backoff, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason,
+    Rejection,
 };
 
 use crate::core::context::Context;
@@ -96,6 +97,28 @@ impl Elections {
             *elections.entry(campaign.election.clone()).or_default() |= campaign.token.is_some();
         }
         elections
+    }
+
+    /// Returns the elections whose known leader is at `me`, but is no current campaign of the member `own`.
+    ///
+    /// The result is empty while the seeds serve this member and it lacks no lease, because they correct the leaders
+    /// within one commit.
+    pub(crate) fn ended_leaderships(
+        &self,
+        me: Address,
+        own: Option<MemberId>,
+        has_lease: bool,
+        is_served: impl FnOnce() -> bool,
+    ) -> BTreeSet<String> {
+        if self.leaders.elections.is_empty() || ((has_lease || !self.needs_lease) && is_served()) {
+            return BTreeSet::new();
+        }
+        let is_current = |leader: &Campaign| {
+            Some(leader.member) == own && self.campaigns.values().any(|it| it.number == Some(leader.number))
+        };
+        let leaders = self.leaders.elections.iter();
+        let ended = leaders.filter(|(_, leader)| leader.member.address == me && !is_current(leader));
+        ended.map(|(election, _)| election.clone()).collect()
     }
 
     /// Returns whether there is neither a campaign nor an update to send, which is the case for most peers.

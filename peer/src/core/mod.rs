@@ -4,7 +4,7 @@
 //! Input --> Peer::step(now) --> [Effect]        Peer::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Seven modules each own one part of the state:
+//! Eight modules each own one part of the state:
 //!
 //! ```text
 //! seeds        sessions with seeds, and the registration
@@ -14,6 +14,7 @@
 //! gossip       broadcasts sent and received                    reads membership and overlay
 //! elections    this peer's campaigns, and the known leaders
 //! services     this peer's advertisement, and the catalog
+//! rejoin       whether the view is complete enough to serve
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -33,6 +34,7 @@ mod failure;
 mod gossip;
 mod membership;
 mod overlay;
+mod rejoin;
 mod routes;
 mod seeds;
 mod services;
@@ -43,8 +45,8 @@ use std::sync::Arc;
 
 use coterie_common::message::ClusterId;
 use coterie_common::{
-    Address, Catalog, Histogram, Incarnation, Instant, Leaders, MemberId, RunId, SecretKey, ServiceError,
-    Timestamp, View,
+    Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, RunId,
+    SecretKey, ServiceError, Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
@@ -60,6 +62,7 @@ use failure::FailureDetection;
 use gossip::Gossip;
 use membership::Membership;
 use overlay::Overlay;
+use rejoin::Rejoin;
 use seeds::SeedSessions;
 use services::Services;
 
@@ -74,6 +77,7 @@ pub struct Peer {
     gossip: Gossip,
     elections: Elections,
     services: Services,
+    rejoin: Rejoin,
     demo: Demo,
     token: token::JoinToken,
     /// The next deadline, as computed at the end of the last step.
@@ -96,6 +100,7 @@ impl Peer {
             gossip: Gossip::default(),
             elections: Elections::default(),
             services: Services::default(),
+            rejoin: Rejoin::default(),
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
             deadline: Instant::NEVER,
@@ -145,9 +150,11 @@ impl Peer {
             self.membership.deadline(&self.cx).min(self.seeds.deadline(now, own, has_to_register))
         };
         let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
+        let rejoin = if is_member { self.rejoin.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
         let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        own.min(modules).min(demo).min(warnings).min(self.elections_deadline()).min(self.services_deadline())
+        let requests = self.elections_deadline().min(self.services_deadline());
+        own.min(modules).min(demo).min(rejoin).min(warnings).min(requests)
     }
 
     /// Checks the invariants within and across modules.
@@ -192,6 +199,20 @@ impl Peer {
     /// Returns the catalog that belongs to the view, or `None` while the view is empty.
     pub fn catalog(&self) -> Option<&Arc<Catalog>> {
         (!self.view().is_empty()).then(|| self.services.catalog())
+    }
+
+    /// Returns the catalog if it and the view may be served to other programs. It is `None` before the first view, and
+    /// while members are rejoining. The caller then keeps serving what it served before.
+    pub fn complete_catalog(&self) -> Option<&Arc<Catalog>> {
+        (self.view().epoch > Epoch(0) && !self.rejoin.is_withholding()).then(|| self.services.catalog())
+    }
+
+    /// Returns the leaders, and the elections for which they wrongly name this peer.
+    pub fn known_leaders(&self) -> KnownLeaders {
+        let has_lease = self.seeds.active_until().is_some();
+        let is_served = || self.membership.is_member() && self.has_seed_quorum();
+        let unknown = self.elections.ended_leaderships(self.cx.me, self.member(), has_lease, is_served);
+        KnownLeaders { announced: Arc::clone(self.elections.leaders()), unknown }
     }
 
     /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
-use coterie_common::{Catalog, Epoch, Leaders, RejectReason, Rejection};
+use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -24,20 +24,25 @@ impl coterie_integrations::NodeApi for PeerApi {
         Box::pin(async move {
             // Read the whole view at the start, and again after a reset or after missing events.
             while let Some(status) = handle.status().await {
-                // A peer without a view has not joined yet, or is rejoining.
-                if status.view.epoch != Epoch(0) {
-                    known.send_modify(|known| known.reset(status.view));
+                match status.catalog {
+                    Some(catalog) => known.send_modify(|known| known.reset(status.view, catalog)),
+                    // The peer has not joined yet, or has discarded its view.
+                    None if status.view.epoch == Epoch(0) => {}
+                    None => known.send_modify(|known| known.withhold(status.view.epoch)),
                 }
                 loop {
                     match events.recv().await {
+                        Ok(PeerEvent::Changed { epoch, catalog: None, .. }) => {
+                            known.send_modify(|known| known.withhold(epoch));
+                        }
                         // Only the status names the cluster.
                         Ok(PeerEvent::Changed { .. }) if known.borrow().view().cluster().is_none() => break,
-                        Ok(PeerEvent::Changed { epoch, changes, .. }) => {
-                            known.send_modify(|known| known.apply(epoch, &changes));
+                        Ok(PeerEvent::Changed { epoch, changes, catalog: Some(catalog), .. }) => {
+                            known.send_modify(|known| known.apply(epoch, &changes, catalog));
                         }
                         Ok(PeerEvent::Skipped) => known.send_modify(KnownMembers::mark_gap),
                         Ok(PeerEvent::Message(_) | PeerEvent::TagsRejected { .. }) => {}
-                        Ok(PeerEvent::Reset) | Err(RecvError::Lagged(_)) => break,
+                        Ok(PeerEvent::Reset | PeerEvent::Complete) | Err(RecvError::Lagged(_)) => break,
                         Err(RecvError::Closed) => return,
                     }
                 }
@@ -45,7 +50,7 @@ impl coterie_integrations::NodeApi for PeerApi {
         })
     }
 
-    fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+    fn leaders(&self) -> watch::Receiver<KnownLeaders> {
         self.0.elections().leaders()
     }
 

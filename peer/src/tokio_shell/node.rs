@@ -158,6 +158,8 @@ struct AppChannels {
     history: Option<(Option<ClusterId>, u64)>,
     /// How often the core has discarded its view because the seeds have another history.
     epoch_resets: u64,
+    /// Whether the view could be served after the last step.
+    is_view_complete: bool,
     /// Publishes until when this peer is active.
     activity: ActivityClock,
 }
@@ -268,6 +270,7 @@ impl Node {
                 events,
                 history: None,
                 epoch_resets: 0,
+                is_view_complete: false,
                 activity,
             },
             limiter: ConnectionLimiter::default(),
@@ -411,6 +414,11 @@ impl Node {
         #[cfg(coterie_simulated)]
         let effects = super::tap::step(&mut self.core, self.options.address, now, input);
         self.services.publish(&self.core);
+        self.campaigns.set_leaders(self.core.known_leaders());
+        let is_complete = self.core.complete_catalog().is_some();
+        if !std::mem::replace(&mut self.app.is_view_complete, is_complete) && is_complete {
+            let _ = self.app.events.send(PeerEvent::Complete);
+        }
         if let Some(observer) = &mut self.observer {
             observer(&effects, self.core.view());
         }

@@ -67,7 +67,7 @@ use forwarding::Forwarding;
 use leader::Leader;
 use leadership::Leadership;
 use presence::Presence;
-use routes::Startup;
+use routes::{Rejoin, Startup};
 use sessions::Sessions;
 use voter::Voter;
 
@@ -90,6 +90,8 @@ pub struct Seed {
     presence: Presence,
     /// Whether the health check still waits for this seed to catch up and grant leases.
     startup: Startup,
+    /// Whether the view is still incomplete after a restore.
+    rejoin: Rejoin,
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
     /// Whether a disk write is stalled. The other seeds then commit without this one.
@@ -119,6 +121,7 @@ impl Seed {
             sessions: Sessions::new(&registry),
             presence: Presence::default(),
             startup: Startup::WithoutQuorum,
+            rejoin: Rejoin::Undecided,
             log_end: LogPosition::default(),
             is_disk_stalled: false,
             missed: Tally::default(),

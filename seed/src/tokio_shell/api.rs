@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Build, Catalog, Leaders, Version};
+use coterie_common::{Build, Catalog, KnownLeaders, Version};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
 use tokio::sync::watch;
 
@@ -27,7 +27,7 @@ pub(super) struct SeedApi {
     /// The highest version that the seed accepts.
     pub(super) max_version: Version,
     /// The leaders of the elections, which `follow` keeps up to date.
-    pub(super) leaders: watch::Sender<Arc<Leaders>>,
+    pub(super) leaders: watch::Sender<KnownLeaders>,
     /// The catalog, which `follow` keeps up to date.
     pub(super) catalog: watch::Sender<Option<Arc<Catalog>>>,
 }
@@ -42,7 +42,7 @@ impl coterie_integrations::NodeApi for SeedApi {
         self.catalog.subscribe()
     }
 
-    fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+    fn leaders(&self) -> watch::Receiver<KnownLeaders> {
         self.leaders.subscribe()
     }
 
@@ -50,7 +50,7 @@ impl coterie_integrations::NodeApi for SeedApi {
         let auth = self.auth.clone();
         let local = self.local.to_string();
         let build = Metric::build_info(Build::own(self.max_version));
-        let local_metrics = [build, election_leader_gauge(&self.leaders.borrow())];
+        let local_metrics = [build, election_leader_gauge(&self.leaders.borrow().announced)];
         let queried = async move {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;

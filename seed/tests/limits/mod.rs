@@ -3,6 +3,7 @@
 mod mass_failure;
 mod one_down;
 mod probes;
+mod rejoin;
 mod sessions;
 
 use std::time::Duration;

@@ -76,6 +76,9 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
         }
         SessionMessage::SilenceMax(time) => json!({"type": "COTERIE_SESSION_TIMEOUT", "ms": millis(*time)}),
         SessionMessage::PingEvery(time) => json!({"type": "COTERIE_PING_EVERY", "ms": millis(*time)}),
+        SessionMessage::Status(status) if status.is_in_rejoin_period() => {
+            json!({"type": "COTERIE_REJOINING"})
+        }
         SessionMessage::Leads(leads) => json!({"type": "COTERIE_LEADS", "leads": leads}),
         SessionMessage::Confirmed { member, epoch, is_member } => {
             with_id(json!({"type": "COTERIE_CONFIRMED", "epoch": epoch, "is_member": is_member}), *member)

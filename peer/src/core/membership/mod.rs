@@ -391,6 +391,8 @@ impl Membership {
         let former = self.cluster.replace(cluster);
         let Some(former) = former else { panic!("a peer without a cluster switches to {cluster}") };
         assert_ne!(former, cluster, "the peer already belongs to this cluster");
+        // A restore removes every member. Earlier removals must not delay this peer beyond the rejoin period.
+        self.removals = RejoinBackoff::new();
         cx.log(EventLine::new("CLUSTER_CHANGED").show("from", former).show("to", cluster));
     }
 

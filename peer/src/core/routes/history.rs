@@ -111,11 +111,26 @@ impl Peer {
         self.handle_view_delta(delta);
     }
 
+    /// Ends the rejoin period if it is due, and warns while it lasts.
+    pub(super) fn poll_rejoin(&mut self) {
+        if !self.rejoin.is_withholding() {
+            return;
+        }
+        let is_served = self.membership.is_member() && self.has_seed_quorum();
+        let (now, timeouts) = (self.cx.now, self.cx.config.timeouts());
+        self.rejoin.poll(now, timeouts, is_served, self.membership.view(), self.services.catalog());
+        let reason = || {
+            "it serves its former members and services, if any, until the members have rejoined".to_owned()
+        };
+        self.cx.set_warning("this peer's view is incomplete", self.rejoin.is_withholding().then(reason));
+    }
+
     /// Discards the view and all state derived from it, because the seeds' Raft log no longer continues that view. A
     /// member rejoins with a new incarnation. `seeds_epoch` is the epoch that the seeds reported.
     pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();
+        self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), false);
         self.elections.handle_cluster_changed(&mut self.cx);
         self.cx.count(Counter::EpochResets);
         self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));

@@ -117,6 +117,7 @@ impl Peer {
         }
         self.poll_elections();
         self.poll_services();
+        self.poll_rejoin();
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.poll_suspicions();
         self.poll_links();

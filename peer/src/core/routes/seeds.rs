@@ -144,6 +144,11 @@ impl Peer {
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }
+            SessionMessage::Status(status) if status.is_in_rejoin_period() => {
+                if !self.membership.was_member() {
+                    self.rejoin.handle_notice();
+                }
+            }
             SessionMessage::Cluster(None)
             | SessionMessage::Register(_)
             | SessionMessage::Open { .. }
@@ -231,6 +236,7 @@ impl Peer {
                 self.overlay.unblock(new.address);
             }
         }
+        self.rejoin.handle_changes(self.cx.now, delta.changes());
         self.membership.log_view(&mut self.cx, &delta);
         self.gossip.retry_early(&mut self.cx, &self.membership, &self.overlay);
         let removal = self.membership.id().and_then(|me| {
@@ -287,6 +293,7 @@ impl Peer {
     /// Moves to another cluster. If that cluster is the successor of this peer's, the peer keeps its incarnation, links
     /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
     pub(super) fn follow_cluster(&mut self, ClusterSwitch { cluster, is_successor, .. }: ClusterSwitch) {
+        self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), is_successor);
         self.elections.handle_cluster_changed(&mut self.cx);
         if is_successor {
             self.membership.switch_cluster(&mut self.cx, cluster);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use coterie_common::Leaders;
+use coterie_common::KnownLeaders;
 use tokio::sync::{mpsc, watch};
 
 use super::activity::ActiveUntil;
@@ -23,7 +23,7 @@ enum Request {
 pub struct Elections {
     requests: mpsc::UnboundedSender<Request>,
     last_id: Arc<AtomicU64>,
-    leaders: watch::Receiver<Arc<Leaders>>,
+    leaders: watch::Receiver<KnownLeaders>,
     lease: ActiveUntil,
 }
 
@@ -46,7 +46,7 @@ impl Elections {
     }
 
     /// Returns a receiver of the leaders of all elections. It closes when the peer stops.
-    pub fn leaders(&self) -> watch::Receiver<Arc<Leaders>> {
+    pub fn leaders(&self) -> watch::Receiver<KnownLeaders> {
         self.leaders.clone()
     }
 }
@@ -137,14 +137,14 @@ impl Drop for CampaignHandle {
 pub(super) struct CampaignTable {
     requests: mpsc::UnboundedReceiver<Request>,
     states: BTreeMap<CampaignId, watch::Sender<CampaignState>>,
-    leaders: watch::Sender<Arc<Leaders>>,
+    leaders: watch::Sender<KnownLeaders>,
 }
 
 impl CampaignTable {
     /// Creates both ends. Handles check their leadership against `lease`.
     pub(super) fn new(lease: ActiveUntil) -> (Self, Elections) {
         let (sender, requests) = mpsc::unbounded_channel();
-        let (leaders, receiver) = watch::channel(Arc::default());
+        let (leaders, receiver) = watch::channel(KnownLeaders::default());
         let elections = Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease };
         (CampaignTable { requests, states: BTreeMap::new(), leaders }, elections)
     }
@@ -176,8 +176,11 @@ impl CampaignTable {
         }
     }
 
-    pub(super) fn set_leaders(&self, leaders: Arc<Leaders>) {
-        self.leaders.send_replace(leaders);
+    /// Publishes `leaders` if they have changed.
+    pub(super) fn set_leaders(&self, leaders: KnownLeaders) {
+        if *self.leaders.borrow() != leaders {
+            self.leaders.send_replace(leaders);
+        }
     }
 }
 

@@ -55,13 +55,15 @@ impl Node {
                 if self.app.history.replace(history).is_some_and(|previous| previous != history) {
                     let _ = self.app.events.send(PeerEvent::Reset);
                 }
-                let _ = self.app.events.send(PeerEvent::Changed { epoch, members, changes: changes.into() });
+                let (changes, catalog) = (changes.into(), self.core.complete_catalog().cloned());
+                let _ = self.app.events.send(PeerEvent::Changed { epoch, members, changes, catalog });
             }
             Effect::ChangesSkipped => {
                 let _ = self.app.events.send(PeerEvent::Skipped);
             }
             Effect::Campaign(id, state) => self.campaigns.set_state(id, state),
-            Effect::Leaders(leaders) => self.campaigns.set_leaders(leaders),
+            // `step` publishes the leaders, because a lapsed lease changes what is known of them too.
+            Effect::Leaders(_) => {}
             Effect::ReadToken => self.read_token(),
             Effect::EpochsReset => self.app.epoch_resets += 1,
             Effect::Active(activity) => self.app.activity.set(&self.clock, activity),

@@ -10,7 +10,8 @@ use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::net::Stream;
 use coterie_common::net::tcp::Bound;
 use coterie_common::{
-    Address, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, Token, View, Wire,
+    Address, Catalog, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, Token,
+    View, Wire,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -33,7 +34,11 @@ pub enum PeerEvent {
         members: usize,
         /// The changes since the previous view.
         changes: Arc<[Change]>,
+        /// The services at this epoch. `None` while members are rejoining, when the view must not be served.
+        catalog: Option<Arc<Catalog>>,
     },
+    /// The view may be served, for the first time or after members have rejoined. The status has it.
+    Complete,
     /// The view does not continue the previous one: the cluster has another name, or its seeds were restored. A
     /// subscriber must read the view again.
     Reset,
@@ -53,6 +58,8 @@ pub enum PeerEvent {
 pub struct PeerStatus {
     /// The view.
     pub view: View,
+    /// The services of the view. `None` without a view, and while members are rejoining.
+    pub catalog: Option<Arc<Catalog>>,
     /// How often the peer has discarded its view because the seeds have another history.
     pub epoch_resets: u64,
     /// The incarnation, while the peer is a member.

@@ -37,6 +37,7 @@ impl Node {
             NodeEvent::JurorAnswered(juror, message) => self.step(Input::JurorAnswered { juror, message }),
             NodeEvent::Status(reply) => {
                 let _ = reply.send(PeerStatus {
+                    catalog: self.core.complete_catalog().cloned(),
                     view: self.core.view().clone().with_cluster(self.core.cluster()),
                     epoch_resets: self.app.epoch_resets,
                     incarnation: self.core.incarnation(),

@@ -32,8 +32,8 @@ pub struct Services {
 }
 
 impl Services {
-    /// Returns a receiver of the catalog, which is `None` until the peer has first joined. The last catalog stays while
-    /// the seeds have no quorum. The receiver closes when the peer stops.
+    /// Returns a receiver of the catalog, which is `None` until the peer first has a complete one. The last catalog
+    /// stays while the seeds have no quorum or members are rejoining. The receiver closes when the peer stops.
     pub fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
         self.catalog.clone()
     }
@@ -67,7 +67,7 @@ impl Services {
         result
     }
 
-    /// Waits without a time limit until this peer's catalog shows the desired advertisement, or a later one.
+    /// Waits without a time limit until the seeds have committed the desired advertisement, or a later one.
     ///
     /// # Errors
     ///
@@ -113,7 +113,7 @@ impl ServiceChannels {
 
     /// Publishes the state of `core`. Call it before the effects of a step, so that the catalog precedes the view.
     pub(super) fn publish(&self, core: &Peer) {
-        if let Some(catalog) = core.catalog()
+        if let Some(catalog) = core.complete_catalog()
             && !self.catalog.borrow().as_ref().is_some_and(|published| Arc::ptr_eq(published, catalog))
         {
             self.catalog.send_replace(Some(Arc::clone(catalog)));

@@ -17,6 +17,22 @@ use super::Registry;
 use super::seed_set::added_seed;
 use super::tombstones::Tombstones;
 
+impl Registry {
+    /// Returns whether the recorded epochs begin with a restore.
+    ///
+    /// The stored formats have no mark for it. A restore is the only event that both adds a seed and records an epoch at
+    /// one index.
+    pub fn is_restored(&self) -> bool {
+        let seed = self.epoch_times.front().map(|(epoch, _)| added_seed(epoch.0));
+        seed.is_some_and(|id| self.seeds.contains_key(&id) || self.removed_seeds.contains_key(&id))
+    }
+
+    /// Returns when the first member joined after the restore, on the leader's clock.
+    pub fn first_rejoin_at(&self) -> Option<Timestamp> {
+        self.epoch_times.get(1).filter(|_| self.is_restored()).map(|(_, at)| *at)
+    }
+}
+
 /// Returns the first index of a successor that starts at `now`, if the former cluster is known to have reached `known`.
 ///
 /// The gap covers the entries that only the lost seeds had. The clock, in microseconds, grows far faster than any log.

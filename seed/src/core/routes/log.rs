@@ -51,6 +51,7 @@ impl Seed {
         self.log_changes(index, &outcome.changes);
         // Record the changes before anything is answered, because an answer flushes the recorded changes.
         self.sessions.record_changes(&outcome.changes);
+        self.extend_rejoin(&outcome.changes);
         for change in &outcome.changes {
             self.update_soft_state(change);
         }

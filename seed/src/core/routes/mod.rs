@@ -12,6 +12,7 @@ mod lapse;
 mod lease;
 mod log;
 mod queries;
+mod rejoin;
 mod revocation;
 mod seed_set;
 mod services;
@@ -23,6 +24,7 @@ mod versions;
 use coterie_common::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
+pub(super) use rejoin::Rejoin;
 pub(super) use startup::Startup;
 
 use super::Seed;

@@ -13,6 +13,7 @@ use coterie_common::message::{
 };
 use coterie_common::{Address, Epoch, MemberId};
 
+use super::rejoin;
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -31,6 +32,9 @@ const FEW_CHANGES: u64 = 100;
 /// The reason why a seed does not serve queries after a restart.
 const NO_LEADER_SEEN: &str = "this seed has not seen a leader since it started";
 
+/// The reason why a seed does not serve observers while it applies the entries from before its start.
+const CATCHING_UP: &str = "this seed has not caught up with the log since it started";
+
 impl Seed {
     /// Returns the reason why this seed cannot serve a view yet, if any.
     fn unavailable_reason(&self) -> Option<&'static str> {
@@ -41,10 +45,21 @@ impl Seed {
         }
     }
 
+    /// Returns the reason why this seed knows its view to be incomplete, if any.
+    fn incomplete_reason(&self) -> Option<String> {
+        if !self.has_caught_up() {
+            return Some(CATCHING_UP.to_owned());
+        }
+        self.is_in_rejoin_period().then(rejoin::warning)
+    }
+
     /// Sends an observer the view. A rejection closes the session, so that the observer retries.
+    ///
+    /// A member gets even an incomplete view, because it needs one to rejoin.
     pub(super) fn handle_observe(&mut self, id: SessionId, linearizable: bool) {
-        if let Some(reason) = self.unavailable_reason() {
-            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        let incomplete = || self.incomplete_reason().filter(|_| !self.sessions.names_cluster(id));
+        if let Some(reason) = self.unavailable_reason().map(str::to_owned).or_else(incomplete) {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
         }
         if !linearizable {
             return self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id);
@@ -229,7 +244,7 @@ impl Seed {
                 clock: self.cx.wall_time(now),
             },
             stale_for: leadership.unready_for(now, registry),
-            warnings: self.cx.warnings.active(now).collect(),
+            warnings: self.cx.warnings.active(now).chain(self.rejoin_warning()).collect(),
         }
     }
 }

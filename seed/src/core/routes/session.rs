@@ -395,6 +395,7 @@ impl Seed {
             let ended = SessionMessage::Registered(Registration::Rejected(RejectReason::Ended.into()));
             return self.sessions.send(&mut self.cx, id, ended);
         }
+        self.announce_rejoin_period(id);
         self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
         self.grant_for_last_ping(id);
     }

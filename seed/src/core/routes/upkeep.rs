@@ -38,6 +38,7 @@ impl Seed {
         if !self.is_ready() {
             self.voter.record_outage(self.cx.now);
         }
+        self.poll_rejoin();
         self.leadership.poll_quorum(&mut self.cx, &self.registry);
         self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);

@@ -263,6 +263,13 @@ impl Sessions {
         self.all.get(&id).is_some_and(|session| session.cluster.is_some())
     }
 
+    /// Returns whether the other end is a member or has named its cluster. An observer does neither.
+    pub(crate) fn names_cluster(&self, id: SessionId) -> bool {
+        self.all
+            .get(&id)
+            .is_some_and(|session| session.member.is_some() || session.cluster.flatten().is_some())
+    }
+
     // ---- pings that wait for a lease ----
 
     /// Records a ping and returns whether it asks for a lease. A JSON client asks by a nonce on an extended session.

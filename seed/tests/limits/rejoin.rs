@@ -1,0 +1,71 @@
+//! The time for which a restored seed serves no observer.
+
+use coterie_seed::core::registry::{restored_from, successor_of};
+
+use super::*;
+
+fn time(seconds: u64) -> Timestamp {
+    Timestamp::default().after(Duration::from_secs(seconds))
+}
+
+fn record() -> SeedRecord {
+    SeedRecord { address: "10.255.0.1:5011".to_owned(), directory_id: Some(9), key: None }
+}
+
+/// Starts the only seed of `registry` at second `started` of the wall clock. Returns for how many seconds it rejects
+/// observers.
+fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u64 {
+    let id = registry.voters()[0];
+    let config = Config {
+        id,
+        address: record().address.parse().unwrap(),
+        seeds: [(id, record().address)].into(),
+        directory_id: 9,
+        cluster: registry.cluster(),
+        requests_from: 0,
+        patience: Timeouts::default(),
+        lease,
+        printed: 0,
+        max_version: Version::LATEST,
+        started: time(started),
+        keys: Keys::default(),
+    };
+    let mut seed = Seed::new(config, registry, [7; 32]);
+    seed.step(Instant::START, Input::Leader { leader: Some(id), term: 1 });
+    let is_served = |tenth: &u64| {
+        let message = Message::Session(SessionMessage::Observe { linearizable: false });
+        let input = Input::Session { session: SessionId(*tenth), wire: Wire::Native, message };
+        let effects = seed.step(Instant::START + Duration::from_millis(tenth * 100), input);
+        !effects.iter().any(|effect| matches!(effect, Effect::Close { .. }))
+    };
+    (0..1_000).find(is_served).unwrap() / 10
+}
+
+#[test]
+fn restored_seed_waits_for_leases_and_rejoins() {
+    let restored = restored_from(registry(2, 0), record(), 100, time(0));
+    assert_eq!(seconds_without_view(restored.clone(), 5_000, Duration::ZERO), 10);
+    assert_eq!(seconds_without_view(restored, 5_000, Duration::from_millis(20_500)), 30);
+}
+
+#[test]
+fn restarted_seed_waits_only_within_a_minute_of_the_first_rejoin() {
+    let mut restored = restored_from(registry(2, 0), record(), 100, time(0));
+    let mut join = admission(0, 0);
+    let Body::Join { candidate, votes, .. } = &mut join else { panic!("not a join") };
+    candidate.run_id = RunId(2);
+    votes[0].seed = restored.voters()[0];
+    votes[0].subject = Subject::admission(candidate, Incarnation::NONE);
+    restored.apply(101, &Entry::new(join).with_timestamp(time(1_000)));
+    assert_eq!(restored.members().len(), 1);
+    let waits = [1_059, 1_060].map(|started| seconds_without_view(restored.clone(), started, Duration::ZERO));
+    assert_eq!(waits, [10, 0]);
+}
+
+#[test]
+fn recovered_seed_does_not_wait() {
+    for members in [0, 2] {
+        let recovered = successor_of(registry(members, 0), record(), 1 << 50);
+        assert_eq!(seconds_without_view(recovered, 0, Duration::ZERO), 0);
+    }
+}
