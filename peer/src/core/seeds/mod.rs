@@ -500,7 +500,9 @@ impl SeedSessions {
         }
         let current: Vec<SeedSlot> = self.slots.in_use().collect();
         let by = |seeds: &[SeedSlot]| self.clusters.to_follow(now, own, seeds);
-        by(&current).or_else(|| by(&self.slots.listed()))
+        // A former seed may survive without the entry that removed it.
+        let recovered = || by(&self.slots.all()).filter(|other| other.is_successor);
+        by(&current).or_else(|| by(&self.slots.listed())).or_else(recovered)
     }
 
     /// Closes all sessions, drops the lease grants and returns to the initial seed list after a change of cluster. New
@@ -549,7 +551,7 @@ impl SeedSessions {
         for seed in opened.into_iter().chain(preferred) {
             cx.emit(Effect::OpenSession { seed, address: self.name_of(seed).to_owned() });
         }
-        let superfluous = [self.slots.former_to_close(), self.slots.surplus(self.quorum())].concat();
+        let superfluous = [self.slots.former_to_close(cx.now), self.slots.surplus(self.quorum())].concat();
         superfluous.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
         self.leases.poll(cx, own, self.slots.in_use().count());
     }

@@ -154,6 +154,11 @@ impl SeedSlots {
         (0..self.slots.len()).map(SeedSlot).filter(|seed| self.get(*seed).is_in_use)
     }
 
+    /// Returns the current and the former seeds.
+    pub(super) fn all(&self) -> Vec<SeedSlot> {
+        (0..self.slots.len()).map(SeedSlot).collect()
+    }
+
     /// Returns the seeds of the initial list.
     pub(super) fn listed(&self) -> Vec<SeedSlot> {
         (0..self.listed).map(SeedSlot).collect()
@@ -268,15 +273,17 @@ impl SeedSlots {
         self.slots.iter().filter(counts).count() < wanted
     }
 
-    /// Returns whether every current seed has failed. The peer then tries former seeds too, because its list may be
-    /// stale and no listed seed may be left to correct it.
-    pub(super) fn all_unanswered(&self) -> bool {
-        self.in_use().all(|seed| self.get(seed).is_unanswered)
+    /// Returns whether every current seed has failed or has no cluster. The peer then tries former seeds too, because its
+    /// list may be stale and no listed seed may be left to correct it.
+    fn all_unanswered(&self, now: Instant) -> bool {
+        self.in_use()
+            .map(|seed| self.get(seed))
+            .all(|slot| slot.is_unanswered || slot.is_without_cluster(now))
     }
 
     /// Returns the former seeds whose sessions are no longer needed, because a current seed answers.
-    pub(super) fn former_to_close(&self) -> Vec<SeedSlot> {
-        if self.all_unanswered() {
+    pub(super) fn former_to_close(&self, now: Instant) -> Vec<SeedSlot> {
+        if self.all_unanswered(now) {
             Vec::new()
         } else {
             let former = (0..self.slots.len()).map(SeedSlot).filter(|seed| !self.get(*seed).is_in_use);
@@ -285,8 +292,8 @@ impl SeedSlots {
     }
 
     /// Returns whether a seed is eligible for a new session.
-    fn may_open(&self, slot: &Slot) -> bool {
-        slot.is_down() && (slot.is_in_use || self.all_unanswered())
+    fn may_open(&self, now: Instant, slot: &Slot) -> bool {
+        slot.is_down() && (slot.is_in_use || self.all_unanswered(now))
     }
 
     /// Marks the missing sessions as opening, in order of preference, and returns their seeds. Opening sessions count
@@ -294,7 +301,7 @@ impl SeedSlots {
     pub(super) fn open_missing(&mut self, now: Instant, wanted: usize) -> Vec<SeedSlot> {
         let mut opened = Vec::new();
         // Usually none is missing, so avoid the sort.
-        if !self.slots.iter().any(|slot| self.may_open(slot) && self.needs_session(now, slot, wanted)) {
+        if !self.slots.iter().any(|slot| self.may_open(now, slot) && self.needs_session(now, slot, wanted)) {
             return opened;
         }
         // Current seeds go first. The sort is stable, so it keeps the order of preference.
@@ -302,7 +309,7 @@ impl SeedSlots {
         order.sort_by_key(|seed| !self.get(*seed).is_in_use);
         for seed in order {
             let slot = self.get(seed);
-            if self.needs_session(now, slot, wanted) && self.may_open(slot) && now >= slot.not_before {
+            if self.needs_session(now, slot, wanted) && self.may_open(now, slot) && now >= slot.not_before {
                 self.get_mut(seed).state = SessionState::Opening;
                 opened.push(seed);
             }
@@ -382,7 +389,7 @@ impl SeedSlots {
     /// Returns when a session must next be opened, pinged or closed.
     pub(super) fn deadline(&self, now: Instant, wanted: usize) -> Instant {
         let of_slot = |slot: &Slot| match slot.state {
-            SessionState::Down if self.needs_session(now, slot, wanted) && self.may_open(slot) => {
+            SessionState::Down if self.needs_session(now, slot, wanted) && self.may_open(now, slot) => {
                 slot.not_before
             }
             SessionState::Down | SessionState::Opening => Instant::NEVER,
