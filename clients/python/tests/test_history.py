@@ -193,6 +193,8 @@ class RosterTest(unittest.TestCase):
             (5, {}, True),
             (12, {"unknown": (9, 1)}, True),
             (12, {"a": (3, 2)}, True),
+            (500_009, {"unknown": (9, 1)}, True),
+            (500_010, {"unknown": (9, 1)}, False),
         ]:
             with self.subTest(epoch=epoch, others=others):
                 self.assertEqual(Roster(epoch, 2, others).contradicts(held), expected)

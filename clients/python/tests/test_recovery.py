@@ -1,4 +1,4 @@
-"""A member follows real seeds through a recovery and a restore. test_conformance.py has many more such cases."""
+"""A member follows real seeds through recoveries, restores and cuts. test_conformance.py has more such cases."""
 
 import asyncio
 import shutil
@@ -6,9 +6,10 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from support import FaultTest, until
+from support import FaultTest, until, within_deadline
 from test_member import DEADLINE
 
+import coterie.aio
 from coterie import wire
 from coterie.secure import Authenticator
 from coterie.seed_table import SeedTable
@@ -86,6 +87,40 @@ class RecoveryTest(FaultTest):
             server._connect = connect
             await until(lambda: client.catalog() != before, "the catalog of the restored cluster")
         self.assertEqual([instance.member for instance in client.catalog().available("web")], [server.id()])
+
+    async def test_join_after_restore_waits_for_other_members(self):
+        self.set("rejoin.PERIOD", 600.0)
+        self.set("rejoin.PERIOD_MAX", 600.0)
+        nodes = self.nodes(1)
+        await (await self.join(nodes.seeds)).leave()
+        self.start_again(nodes, await self.restore(nodes))
+        member = coterie.aio.Member(nodes.seeds, None)
+        self.addAsyncCleanup(member.leave)
+        joining = asyncio.create_task(member._join("127.0.0.1:0"))
+        self.addCleanup(joining.cancel)
+        await until(lambda: member.id() and member._extension.is_settled(), "the admission")
+        self.assertFalse(joining.done())
+        self.set("rejoin.PERIOD_MAX", 0.0)
+        await within_deadline(joining)
+
+    async def test_candidate_campaigns_again_after_seeds_end_its_campaign(self):
+        nodes = self.nodes(1, seed_options=("--lease", "1s"))
+        member, other = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds, leases=True)
+        own, first = member.id(), await other.election("jobs").campaign(DEADLINE)
+        waiting = asyncio.create_task(member.election("jobs").campaign())
+        self.addCleanup(waiting.cancel)
+        await until(lambda: member._extension.elections.confirmed, "the campaign to commit")
+        # The member still answers probes, so it stays in the cluster. It cannot withdraw.
+        member._connect, connect = self.refuse, member._connect
+        member._sessions[nodes.seeds[0]].connection.close()
+        await first.resign(DEADLINE)
+        async with await other.election("jobs").campaign(DEADLINE) as second:
+            member._connect = connect
+            await until(member.is_active, "a new lease")
+            self.assertFalse(waiting.done())
+        leadership = await within_deadline(waiting)
+        self.assertEqual(leadership.id, own)
+        self.assertGreater(leadership.token, second.token)
 
     async def refuse(self, *_, **__):
         raise ConnectionRefusedError

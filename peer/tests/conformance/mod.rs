@@ -1,0 +1,231 @@
+//! Runs the peer's core through the cases that the Python client runs too. `cases.txt` explains their steps.
+
+mod log;
+mod seeds;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coterie_common::{Catalog, Epoch, Event, Instant, MemberId};
+use coterie_peer::core::{CampaignId, CampaignState, Config, DialFailure, Effect, Input, Peer};
+
+use log::{ELECTION, address, numbers, seed_names, web};
+use seeds::Seeds;
+
+const OWN_PORT: u16 = 6001;
+
+/// The number of runs of each case. The RNG decides with which seeds the peer has sessions.
+const RNG_SEEDS: u8 = 4;
+
+/// One line of a case.
+#[derive(Clone)]
+struct Step {
+    line: usize,
+    words: Vec<&'static str>,
+}
+
+impl Step {
+    fn has(&self, word: &str) -> bool {
+        self.words.contains(&word)
+    }
+
+    fn options(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        self.words.iter().filter_map(|word| word.split_once('='))
+    }
+
+    fn option(&self, key: &str) -> Option<&'static str> {
+        self.options().find(|(name, _)| *name == key).map(|(_, value)| value)
+    }
+}
+
+fn read_cases() -> BTreeMap<&'static str, Vec<Step>> {
+    let mut cases: BTreeMap<&str, Vec<Step>> = BTreeMap::new();
+    let mut name = "";
+    for (index, line) in include_str!("cases.txt").lines().enumerate() {
+        let step = Step { line: index + 1, words: line.split_whitespace().collect() };
+        match step.words.first() {
+            None | Some(&"#") => {}
+            Some(&"case") => {
+                name = step.words[1];
+                let inherited = step.option("from").map_or(Vec::new(), |base| cases[base].clone());
+                assert!(cases.insert(name, inherited).is_none(), "two cases are named {name}");
+            }
+            Some(&"repeat") => {
+                for _ in 0..step.words[1].parse().unwrap() {
+                    let parts = step.words[2..].split(|word| *word == ";");
+                    let steps = parts.map(|words| Step { line: step.line, words: words.to_vec() });
+                    cases.get_mut(name).unwrap().extend(steps);
+                }
+            }
+            Some(_) => cases.get_mut(name).unwrap().push(step),
+        }
+    }
+    cases
+}
+
+#[test]
+fn peer_meets_every_case() {
+    let cases = read_cases();
+    assert!(!cases.is_empty());
+    let failures: Vec<String> = cases
+        .iter()
+        .filter_map(|(name, steps)| {
+            let error = (0..RNG_SEEDS).find_map(|rng_seed| play(steps, rng_seed).err())?;
+            Some(format!("{name}, {error}"))
+        })
+        .collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
+    let mut seeds = Seeds::default();
+    let mut program = None;
+    for step in steps {
+        match (step.words[0], &mut program) {
+            ("member", _) => {
+                program = Some(Program::new(&numbers(step.option("seeds").unwrap()), rng_seed));
+                seeds.inputs.push_back(Input::Start);
+            }
+            ("campaign", Some(program)) => {
+                program.campaign = (CampaignId(program.campaign.0.0 + 1), CampaignState::Waiting);
+                seeds.inputs.push_back(Input::Campaign(program.campaign.0, ELECTION.to_owned()));
+            }
+            ("resign", Some(program)) => seeds.inputs.push_back(Input::Resign(program.campaign.0)),
+            ("advertise", _) => seeds.inputs.push_back(Input::SetServices(web())),
+            ("after", Some(program)) => {
+                let end = program.now + humantime::parse_duration(step.words[1]).unwrap();
+                program.run_until(end, &mut seeds);
+                for (key, expected) in step.options() {
+                    let found = program.observe(key, &seeds);
+                    if found != expected {
+                        return Err(format!("line {}, RNG seed {rng_seed}: {key}={found}", step.line));
+                    }
+                }
+                program.changes.clear();
+            }
+            _ => seeds.run(step),
+        }
+    }
+    Ok(())
+}
+
+/// A peer, and what its application has seen.
+struct Program {
+    peer: Peer,
+    now: Instant,
+    resets: usize,
+    is_active: bool,
+    campaign: (CampaignId, CampaignState),
+    /// The catalog that the shell serves, or `None` until the join returns.
+    catalog: Option<Arc<Catalog>>,
+    /// The changes of other members since the last check, each with the epoch of its view.
+    changes: Vec<(Epoch, String)>,
+}
+
+impl Program {
+    fn new(seeds: &[u16], rng_seed: u8) -> Self {
+        let config = Config { seeds: seed_names(seeds), ..Config::default() };
+        Program {
+            peer: Peer::new(address(OWN_PORT), config, [rng_seed; 32]),
+            now: Instant::START,
+            resets: 0,
+            is_active: false,
+            campaign: (CampaignId(0), CampaignState::Waiting),
+            catalog: None,
+            changes: Vec::new(),
+        }
+    }
+
+    fn run_until(&mut self, end: Instant, seeds: &mut Seeds) {
+        for _ in 0..100_000 {
+            if seeds.inputs.is_empty() {
+                if self.peer.next_deadline() > end {
+                    self.now = end;
+                    return;
+                }
+                self.now = self.now.max(self.peer.next_deadline());
+            }
+            let effects = self.peer.step(self.now, seeds.inputs.pop_front().unwrap_or(Input::Wake));
+            self.peer.verify();
+            effects.into_iter().for_each(|effect| self.perform(effect, seeds));
+            self.catalog = self.peer.complete_catalog().cloned().or(self.catalog.take());
+        }
+        panic!("the peer does not come to rest at {:?}", self.now);
+    }
+
+    fn perform(&mut self, effect: Effect, seeds: &mut Seeds) {
+        match effect {
+            Effect::OpenSession { seed, address } => seeds.open(seed, &address),
+            Effect::CloseSession(seed) => seeds.close(seed),
+            Effect::SendToSeed { seed, message } => seeds.handle(seed, message),
+            Effect::Dial { address, .. } => {
+                seeds.inputs.push_back(Input::DialFailed { address, failure: DialFailure::Other });
+            }
+            Effect::Changed { epoch, changes } => {
+                let changes = changes.iter().map(|change| describe(&change.event));
+                let of_others = changes.filter(|(_, id)| id.address.port() != OWN_PORT);
+                self.changes.extend(of_others.map(|(what, id)| (epoch, format!("{what}:{}", short(id)))));
+            }
+            Effect::EpochsReset => self.resets += 1,
+            Effect::Active(activity) => self.is_active = activity.is_some(),
+            Effect::Campaign(id, state) if id == self.campaign.0 => self.campaign.1 = state,
+            Effect::Exit(result) => panic!("the peer exits with {result:?}"),
+            _ => {}
+        }
+    }
+
+    fn observe(&self, key: &str, seeds: &Seeds) -> String {
+        let Some(catalog) = &self.catalog else { return "none".to_owned() };
+        let view = self.peer.view();
+        let items: Vec<String> = match key {
+            "cluster" => self.peer.cluster().iter().map(|id| char::from(id.0[0]).to_string()).collect(),
+            "epoch" => vec![view.epoch.to_string()],
+            "members" => {
+                let tag = |role: &String| format!("+{role}");
+                view.members()
+                    .map(|it| short(it.id) + &it.tags.values().map(tag).collect::<String>())
+                    .collect()
+            }
+            "id" => self.peer.incarnation().iter().map(|it| it.0.to_string()).collect(),
+            "resets" => vec![self.resets.to_string()],
+            "services" => catalog.instances("web").map(|instance| short(instance.member)).collect(),
+            "active" => vec![if self.is_active { "yes" } else { "no" }.to_owned()],
+            "leader" => {
+                let leaders = self.peer.known_leaders();
+                let leader = leaders.announced.elections.get(ELECTION);
+                let known = leader.filter(|_| !leaders.unknown.contains(ELECTION));
+                known.iter().map(|campaign| campaign.member.address.port().to_string()).collect()
+            }
+            "campaign" => vec![match &self.campaign.1 {
+                CampaignState::Waiting => "waiting".to_owned(),
+                CampaignState::Leading { .. } => "leading".to_owned(),
+                CampaignState::Lost(reason) => reason.to_string(),
+                CampaignState::Rejected(rejection) => rejection.to_string(),
+            }],
+            "changes" => {
+                let mut changes: Vec<String> =
+                    self.changes.iter().map(|(_, change)| change.clone()).collect();
+                changes.sort();
+                changes
+            }
+            "views" => self.changes.chunk_by(|a, b| a.0 == b.0).map(|batch| batch[0].0.to_string()).collect(),
+            "queue" => seeds.first_log().unwrap().queue.iter().map(|(port, _)| port.to_string()).collect(),
+            _ => panic!("unknown key {key:?}"),
+        };
+        if items.is_empty() { "none".to_owned() } else { items.join(",") }
+    }
+}
+
+fn short(id: MemberId) -> String {
+    format!("{}#{}", id.address.port(), id.incarnation.0)
+}
+
+fn describe(event: &Event) -> (&'static str, MemberId) {
+    match event {
+        Event::Joined(member) => ("joined", member.id),
+        Event::Replaced { new, .. } => ("replaced", new.id),
+        Event::Updated(member) => ("updated", member.id),
+        Event::Left(id) => ("left", *id),
+        Event::Died(id, _) => ("died", *id),
+    }
+}
