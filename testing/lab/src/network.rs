@@ -49,6 +49,14 @@ impl Lab {
         self.iptables(to, &["-A", "INPUT", "-s", &source, "-j", "DROP"])
     }
 
+    /// Drops what `from` sends on the connections that it opens to the node at `to`. The connections that `to` opens
+    /// keep working.
+    pub fn cut_outgoing(&mut self, from: usize, to: usize) -> io::Result<()> {
+        let target = self.hosts[to].address;
+        let (ip, port) = (target.ip().to_string(), target.port().to_string());
+        self.iptables(from, &["-A", "OUTPUT", "-d", &ip, "-p", "tcp", "--dport", &port, "-j", "DROP"])
+    }
+
     /// Drops all packets between two hosts, in both directions.
     pub fn partition(&mut self, a: usize, b: usize) -> io::Result<()> {
         self.cut(a, b)?;

@@ -23,6 +23,9 @@ const QUIET_MS: std::ops::Range<u64> = 300..2_500;
 /// The time limit for each step of a seed change.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(40);
 
+/// The number of turns after which the nemesis stops waiting for a fault that the cluster keeps rejecting.
+const TURNS_MAX: u32 = 6;
+
 /// A fault that the nemesis can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -81,18 +84,24 @@ impl<'a> Nemesis<'a> {
         Nemesis { lab, history, client_host, rng: StdRng::seed_from_u64(number), done: Vec::new() }
     }
 
-    /// Injects faults for `time`, and leaves the cluster healthy. It uses every fault once before it repeats any.
+    /// Injects faults until `time` has passed and each has run, and leaves the cluster healthy. It tries every fault
+    /// once before it repeats any.
     pub(crate) fn run(&mut self, time: Duration) {
         let clock = Clock::start();
         let mut turn: Vec<Fault> = Vec::new();
-        while clock.now() < Instant::START + time {
+        let mut turns = 0;
+        while clock.now() < Instant::START + time
+            || (turns < TURNS_MAX && FAULTS.iter().any(|fault| !self.done.contains(fault)))
+        {
             if turn.is_empty() {
+                turns += 1;
                 turn = FAULTS.to_vec();
                 turn.shuffle(&mut self.rng);
             }
             let Some(fault) = turn.pop() else { continue };
-            self.inject(fault);
-            self.done.push(fault);
+            if self.inject(fault) {
+                self.done.push(fault);
+            }
             let quiet = random_duration(&mut self.rng, QUIET_MS);
             std::thread::park_timeout(quiet);
         }
@@ -107,8 +116,9 @@ impl<'a> Nemesis<'a> {
         self.history.note(description);
     }
 
-    /// Injects one fault and undoes it.
-    fn inject(&mut self, fault: Fault) {
+    /// Injects one fault and undoes it. Returns false if the cluster rejected it.
+    fn inject(&mut self, fault: Fault) -> bool {
+        let mut has_run = true;
         let seeds = self.lab.with_role(Role::Seed);
         let seed = *seeds.choose(&mut self.rng).unwrap();
         let name = self.lab.hosts[seed].name.clone();
@@ -168,9 +178,10 @@ impl<'a> Nemesis<'a> {
                 self.lab.kill(peer).unwrap();
                 self.hold_fault();
             }
-            Fault::Exchange => self.exchange(seed),
+            Fault::Exchange => has_run = self.exchange(seed),
         }
         self.heal(fault, seed);
+        has_run
     }
 
     /// Heals the network and restarts the nodes that this fault may have ended. Panics if any other node has exited.
@@ -197,8 +208,8 @@ impl<'a> Nemesis<'a> {
         self.note("healed");
     }
 
-    /// Replaces a seed with a new one at the same address. Does nothing if the cluster rejects the removal.
-    fn exchange(&mut self, seed: usize) {
+    /// Replaces a seed with a new one at the same address. Returns false if the cluster rejects the removal.
+    fn exchange(&mut self, seed: usize) -> bool {
         let own = self.lab.hosts[seed].address.to_string();
         let others: Vec<usize> =
             self.lab.with_role(Role::Seed).into_iter().filter(|other| *other != seed).collect();
@@ -208,7 +219,7 @@ impl<'a> Nemesis<'a> {
         }
         let through = self.lab.hosts[*others.choose(&mut self.rng).unwrap()].address.to_string();
         if !self.remove(&own, &through) {
-            return;
+            return false;
         }
         self.note("removed");
         if self.rng.random_range(0..2) == 0 {
@@ -230,6 +241,7 @@ impl<'a> Nemesis<'a> {
         self.note("added");
         self.lab.start(seed).unwrap();
         self.wait("the new seed's vote", |nemesis| nemesis.seeds(&through).contains(&own));
+        true
     }
 
     /// Removes a seed, and returns false if the seeds reject that. It repeats an undecided request, because the entry

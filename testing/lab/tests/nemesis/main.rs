@@ -3,7 +3,7 @@
 //! Seeds and peers run in their own network namespaces, and each seed has its own disk. Clients register, leave, exit
 //! and read through any seed, while the nemesis kills, pauses, partitions and fills disks. The test records every call
 //! and answer. It then checks each address for linearizability, and the epochs across all addresses. The
-//! module `elections` has its own clusters, faults and checks.
+//! modules `elections` and `mixed` have their own clusters, faults and checks.
 //!
 //! Run `cargo test --profile optimized -p coterie-lab --features hosts --test nemesis` as root.
 //! `COTERIE_NEMESIS_SECONDS` sets the duration for each cluster (default 60).
@@ -19,6 +19,7 @@ mod elections;
 mod faults;
 mod history;
 mod key;
+mod mixed;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -132,9 +133,10 @@ impl Trial {
         let done = std::mem::take(&mut nemesis.done);
         clients.finish();
         self.assert_no_panic_or_false_death();
-        let kinds = FAULTS.iter().filter(|fault| done.contains(fault)).count();
+        let missing: Vec<_> = FAULTS.iter().filter(|fault| !done.contains(fault)).collect();
+        assert!(missing.is_empty(), "these faults never ran: {missing:?}");
         let tally = self.history.tally();
-        println!("{} faults of {kinds} kinds; {tally:?}", done.len());
+        println!("{} faults; {tally:?}", done.len());
         let got_through = tally.admitted > 10 && tally.left > 3 && tally.linearizable_reads > 50;
         assert!(got_through, "too few calls succeeded: {tally:?}");
         self.check();

@@ -1,0 +1,66 @@
+//! Checks safety and liveness while a nemesis injects faults into a cluster that uses many features together.
+//!
+//! The members are two peers with a checked service, two `coterie lead` wrappers, and a Python program with a service.
+//! The wrappers and the Python program campaign in one election. Besides crashes and network faults, the nemesis changes
+//! the seeds, recovers the cluster from one seed, and restores it from a backup.
+//!
+//! - `cluster` runs the processes, and `operator` follows the manual's procedures.
+//! - `observer` collects what the nodes show and when each leader acts. `record` checks that for safety.
+//! - `convergence` checks after each fault that every node shows the truth again.
+
+mod cluster;
+mod convergence;
+mod faults;
+mod observer;
+mod operator;
+mod record;
+mod record_tests;
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use coterie_lab::{enter, may_make_namespaces};
+
+use super::duration_and_number;
+use cluster::Cluster;
+use faults::Nemesis;
+use observer::Observer;
+use record::Record;
+
+#[test]
+fn features_stay_safe_and_live_with_leases() {
+    run_trial(Some("2s"), Record::check_exclusion);
+}
+
+#[test]
+fn features_stay_safe_and_live_without_leases() {
+    // The command of a paused wrapper keeps running, which shows that a trial can detect an overlap.
+    run_trial(None, |record| match record.check_exclusion() {
+        Ok(()) => Err("no leaders overlapped, although the cluster has no leases".to_owned()),
+        Err(_) => Ok(()),
+    });
+}
+
+/// Runs a cluster under faults. Applies the common checks and `check` to what it recorded.
+fn run_trial(lease: Option<&'static str>, check: fn(&Record) -> Result<(), String>) {
+    if !may_make_namespaces() {
+        // Write to stderr directly, because the harness captures the output of passing tests.
+        let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
+        return;
+    }
+    let (seconds, number) = duration_and_number();
+    let mut lab = cluster::create_lab();
+    let trial = || {
+        // The operator's commands and the observer's threads inherit the namespace. No fault affects it.
+        enter(&lab.network(cluster::OPERATOR_HOST).unwrap()).expect("entering a namespace requires root");
+        let cluster = Cluster::start(&mut lab, lease);
+        let observer = Observer::start(&cluster);
+        let record = Nemesis::new(cluster, observer, number).run(Duration::from_secs(seconds));
+        println!("{}", record.summary());
+        record.check_safety().and_then(|()| record.check_coverage()).and_then(|()| check(&record)).unwrap();
+    };
+    if let Err(failure) = std::thread::scope(|scope| scope.spawn(trial).join()) {
+        println!("the logs are in {}", lab.keep_files().display());
+        std::panic::resume_unwind(failure);
+    }
+}
