@@ -202,13 +202,18 @@ impl View {
     /// `backup restore` always count as consistent, because the lost seeds may have committed more entries.
     pub fn is_consistent_with(&self, other: &View, ended: &[Ended]) -> bool {
         let (older, newer) = if self.epoch <= other.epoch { (self, other) } else { (other, self) };
-        if newer.epoch.0 - older.epoch.0 >= SUCCESSOR_INDEX_GAP / 2 {
+        if newer.may_be_of_successor(older) {
             return true;
         }
         // In one history every difference belongs to a later epoch, and `apply` ignores all others.
         let mut replayed = older.clone();
         replayed.apply(newer.epoch, older.difference(newer, ended));
         replayed == *newer
+    }
+
+    /// Returns whether this view is so far ahead of `older` that a recovery or a restore may lie between them.
+    fn may_be_of_successor(&self, older: &View) -> bool {
+        self.epoch.0.saturating_sub(older.epoch.0) >= SUCCESSOR_INDEX_GAP / 2
     }
 
     /// Returns a hash of the epoch and of every member with its run ID and tags, as 32 hexadecimal digits.
@@ -227,6 +232,9 @@ impl View {
     ///
     /// `ended` gives the epoch and the kind of each departure. A member that is in neither `next` nor `ended` is
     /// reported as dead with [`Certainty::Forgotten`], so that callers release its resources.
+    ///
+    /// A recovery from a seed that lags undoes changes. Such a difference gets the epoch of `next`, so that
+    /// [`apply`](Self::apply) does not skip it.
     pub fn difference(&self, next: &View, ended: &[Ended]) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut gone = BTreeSet::new();
@@ -253,9 +261,15 @@ impl View {
             };
             changes.push(Change { epoch, event });
         }
-        let updated =
-            next.members.values().filter(|m| self.get(m.id).is_some_and(|old| old.updated < m.updated));
+        let may_undo = next.may_be_of_successor(self);
+        let is_updated = |new: &Member| {
+            self.get(new.id).is_some_and(|old| old.updated < new.updated || may_undo && old != new)
+        };
+        let updated = next.members.values().filter(|m| is_updated(m));
         changes.extend(updated.map(|m| Change { epoch: m.updated, event: Event::Updated(m.clone()) }));
+        for undone in changes.iter_mut().filter(|change| may_undo && change.epoch <= self.epoch) {
+            undone.epoch = next.epoch;
+        }
         changes
     }
 }
@@ -362,6 +376,18 @@ mod tests {
         let mut replayed = before;
         replayed.apply(after.epoch, changes);
         assert_eq!(replayed, after);
+    }
+
+    /// The survivor has missed a change of tags, a death and a rejoin, and has an uncommitted departure.
+    #[test]
+    fn difference_undoes_the_changes_that_a_recovery_has_lost() {
+        let retagged =
+            Member { tags: [("a".into(), "b".into())].into(), updated: Epoch(9), ..(*member(1, 4)).clone() };
+        let mut view = View::new(Epoch(11), [Arc::new(retagged), member(3, 11), member(4, 7)]);
+        let next = View::new(Epoch(8 + SUCCESSOR_INDEX_GAP), [member(1, 4), member(2, 5), member(3, 6)]);
+        let ended = [Ended { id: member(4, 7).id, epoch: Epoch(8), how: Ending::Left }];
+        view.apply(next.epoch, view.difference(&next, &ended));
+        assert_eq!(view, next);
     }
 
     #[test]
