@@ -16,15 +16,15 @@ use coterie_simulator::run::{run, run_traced};
 use coterie_simulator::sink::Sink;
 
 const MS: Duration = Duration::from_millis(1);
-const LEASE: Duration = Duration::from_secs(1);
-const SEEDS: usize = 3;
+pub(crate) const LEASE: Duration = Duration::from_secs(1);
+pub(crate) const SEEDS: usize = 3;
 const PEERS: usize = 3;
 
 /// The time of the first fault in milliseconds. By then all campaigns are committed.
-const AT: u64 = 3_000;
+pub(crate) const AT: u64 = 3_000;
 
 /// Returns a plan without leases in which peers 0, 1 and 2 campaign in this order, and `faults` follow.
-fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+pub(crate) fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let campaigns = (0..PEERS).map(|peer| (2_000 + 200 * peer as u64, Fault::Campaign(peer, 0)));
     let faults: Vec<_> = campaigns.chain(faults).collect();
     let last = faults.iter().map(|(at, _)| *at).max().unwrap();
@@ -37,14 +37,14 @@ fn fenced(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
 }
 
 /// Returns the plan of [`fenced`] with leases.
-fn exclusive(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
+pub(crate) fn exclusive(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
     let mut plan = fenced(faults);
     plan.swarm.lease = LEASE;
     plan
 }
 
 /// Runs a plan under all invariants. Returns the peers that began to lead, in order, and the marks.
-fn leaders(plan: &Plan) -> (Vec<usize>, Marks) {
+pub(crate) fn leaders(plan: &Plan) -> (Vec<usize>, Marks) {
     let leaders = Rc::new(RefCell::new(Vec::new()));
     let seen = Rc::clone(&leaders);
     let sink = Sink::to(move |line| {
@@ -57,12 +57,12 @@ fn leaders(plan: &Plan) -> (Vec<usize>, Marks) {
 }
 
 /// Asserts that `invariant` finds `bug` and that its message contains `message`.
-fn assert_found(plan: &Plan, bug: InjectedBug, invariant: &str, message: &str) {
+pub(crate) fn assert_found(plan: &Plan, bug: InjectedBug, invariant: &str, message: &str) {
     let violation = run(&Plan { injected_bug: Some(bug), ..plan.clone() }, Some(invariant)).unwrap_err();
     assert!(violation.invariant == invariant && violation.message.contains(message), "{violation}");
 }
 
-fn assert_overlap(plan: &Plan, bug: InjectedBug) {
+pub(crate) fn assert_overlap(plan: &Plan, bug: InjectedBug) {
     assert_found(plan, bug, "leaders_exclusive", "both lead e0");
 }
 
@@ -71,7 +71,7 @@ fn long_pause(peer: usize) -> [(u64, Fault); 2] {
     [(AT, Fault::Pause(Host::Peer(peer), 7_000 * MS)), (AT + 7_000, Fault::Heal)]
 }
 
-fn cut_off(peer: usize) -> Fault {
+pub(crate) fn cut_off(peer: usize) -> Fault {
     Fault::Partition((0..SEEDS).map(Host::Seed).collect(), vec![Host::Peer(peer)])
 }
 

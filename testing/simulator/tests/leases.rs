@@ -76,6 +76,32 @@ fn revocation_that_keeps_the_token_waits_for_the_lease() {
     assert_lease_holds(plan, "revoked_peers_rejected", InjectedBug::RevocationsIgnoreLeases, "a revocation");
 }
 
+/// Leases are enabled after the seeds' last snapshot. The seeds then restart without `--lease` and cut off from each
+/// other, so they know the member but not its lease when the revocation arrives.
+#[test]
+fn revocation_waits_for_a_lease_of_an_earlier_run() {
+    let seeds = || (0..3).map(Host::Seed);
+    let restart =
+        |lease| [Fault::KillAllSeeds, Fault::SetLease(lease)].into_iter().chain(seeds().map(Fault::Start));
+    let partitions =
+        seeds().map(|seed| Fault::Partition(vec![seed], seeds().filter(|it| *it != seed).collect()));
+    let mut plan = plan(restart(Duration::ZERO).chain(partitions).chain([Fault::Revoke(1)]));
+    let fill_snapshot = (0..20).map(|change| (1_500 + 50 * change, Fault::Carry(0)));
+    plan.faults.extend(fill_snapshot.chain(restart(LEASE).map(|fault| (2_500, fault))));
+    plan.faults.push((AT + 600, Fault::Heal));
+    plan.swarm.lease = Duration::ZERO;
+    plan.swarm.is_secure = true;
+    assert_lease_holds(plan, "leases_disabled", InjectedBug::ReadsSkipTheLeader, "a revocation");
+}
+
+/// A restarted seed must honour the longer grants of its earlier run.
+#[test]
+fn lowered_lease_does_not_shorten_a_grant() {
+    let lower = [Fault::KillAllSeeds, Fault::SetLease(LEASE / 10), Fault::Darken(Host::Peer(0))];
+    let plan = plan(lower.into_iter().chain((0..3).map(Host::Seed).map(Fault::Start)));
+    assert_lease_holds(plan, "leases_lowered", InjectedBug::RestartsIgnoreLeases, "its death");
+}
+
 /// Kills a peer, and returns the time until the first node logs its death.
 fn time_to_remove(lease: Duration) -> Duration {
     let mut plan = plan([Fault::Kill(Host::Peer(0))]);

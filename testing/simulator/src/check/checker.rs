@@ -96,6 +96,13 @@ impl Checker {
         }
     }
 
+    /// Returns the name and message of the first invariant that a cut of outgoing connections still blocks.
+    pub fn find_blocked(&self, now: Instant) -> Option<(&'static str, String)> {
+        let find =
+            |invariant: &dyn Invariant| Some((invariant.name(), invariant.find_blocked(now, &self.truth)?));
+        self.invariants.iter().find_map(|invariant| find(invariant.as_ref()))
+    }
+
     /// Returns the name and message of the first invariant for which the cluster has not converged.
     pub fn find_unconverged(&self, processes: &Processes<'_>) -> Option<(&'static str, String)> {
         self.invariants.iter().find_map(|invariant| {

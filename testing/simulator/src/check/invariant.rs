@@ -1,6 +1,6 @@
 //! The trait that every invariant implements.
 //!
-//! An invariant can check three things. [`Invariant::observe`] sees every observation. [`Invariant::check_state`]
+//! An invariant has three main checks. [`Invariant::observe`] sees every observation. [`Invariant::check_state`]
 //! periodically sees all processes. After all faults are healed, the simulator polls [`Invariant::find_unconverged`]
 //! until every invariant returns `None` or the time limit passes.
 
@@ -28,6 +28,12 @@ pub trait Invariant {
         _truth: &Truth,
     ) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Describes what a peer blocks whose outgoing connections are cut, or returns `None`. If such cuts are active when
+    /// fault injection ends, the simulator heals all other faults first and polls this until it returns `None`.
+    fn find_blocked(&self, _now: Instant, _truth: &Truth) -> Option<String> {
+        None
     }
 
     /// Describes what has not converged after all faults were healed, or returns `None`.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 95] = [
+pub const MARKS: [&str; 105] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -98,7 +98,18 @@ pub const MARKS: [&str; 95] = [
     "campaigns_lost_cluster_changed",
     "leaders_paused",
     "leaders_killed",
+    "leaders_cut_outgoing",
+    "campaigns_ended",
+    // recoveries and changes of the lease
     "clusters_recovered",
+    "recoveries_with_lost_entries",
+    "recoveries_without_latest_lease",
+    "recoveries_of_a_successor",
+    "recoveries_by_second_survivor",
+    "leases_enabled",
+    "leases_raised",
+    "leases_lowered",
+    "leases_disabled",
     // elections and fault sequences
     "elections_without_winner",
     "sequence_mass_return",

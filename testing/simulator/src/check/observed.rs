@@ -2,6 +2,8 @@
 //!
 //! Both this simulator and the one that runs real nodes produce them. An observation borrows its data for one call.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
@@ -87,7 +89,16 @@ pub enum Observed<'a> {
     /// All seeds were restored to the latest backup, which has this many committed entries. The ground truth is already
     /// reset.
     SeedsRestored { entries: u64 },
-    /// A running peer had the given view when all seeds were restored.
+    /// The survivor of a recovery has only this many of the committed entries. The ground truth is already reset. The
+    /// survivor's other entries are committed next.
+    EntriesLost { entries: u64 },
+    /// A recovery has ended. The ground truth has the registry of the successor cluster.
+    Recovered,
+    /// A seed starts with this `--lease`. Zero disables leases.
+    LeaseConfigured { lease: Duration },
+    /// Some outgoing connections of a peer are cut, until the network is healed.
+    OutgoingCut { peer: Address },
+    /// A running peer had the given view when all seeds were restored, or when a recovery lost entries.
     SurvivedRestore { peer: Address, view: &'a View },
     /// A peer has discarded its view, because it found that the seeds have another history.
     EpochsReset { peer: Address, start: u64 },

@@ -22,7 +22,8 @@ pub fn member_version(member: &Member) -> MemberVersion {
     (member.id.incarnation, member.updated)
 }
 
-/// Everything that follows from the committed log. A restore of all seeds sets it back.
+/// Everything that follows from the committed log. A restore of all seeds sets it back, and so does a recovery from a
+/// seed that lags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     /// The registry with every committed entry applied.
@@ -43,14 +44,25 @@ pub(crate) struct History {
     catalogs: BTreeMap<Epoch, Catalog>,
 }
 
+impl History {
+    /// Returns the history of a log that has these commits.
+    pub(crate) fn of(commits: impl Iterator<Item = Commit>) -> History {
+        let mut truth = Truth::default();
+        commits.for_each(|commit| drop(truth.commit(&commit)));
+        truth.history
+    }
+}
+
 /// The ground truth against which invariants compare the nodes.
 #[derive(Debug, Default)]
 pub struct Truth {
     history: History,
-    /// The peers that ran during a restore of all seeds and may still act on the discarded history.
+    /// The peers that ran when the history was set back, and may still act on the discarded part.
     stale: BTreeSet<Address>,
     /// The run ID at each peer's address, and the time since which each seed can reach that process.
     reached: BTreeMap<Address, (RunId, BTreeMap<SeedId, Instant>)>,
+    /// The run ID of each peer that nothing keeps from getting a lease, and the time since which that holds.
+    unhindered: BTreeMap<Address, (RunId, Instant)>,
     /// The time since which the network has no faults and no node is paused or down.
     calm_since: Option<Instant>,
 }
@@ -247,6 +259,22 @@ impl Truth {
         let Some((known_run_id, since)) = self.reached.get(&address) else { return BTreeSet::new() };
         let long = |(seed, since): (&SeedId, &Instant)| (now.since(*since) >= time).then_some(*seed);
         if *known_run_id == run_id { since.iter().filter_map(long).collect() } else { BTreeSet::new() }
+    }
+
+    /// Returns the time since which this process runs, is not being revoked, and has working paths to all seeds.
+    pub fn unhindered_since(&self, address: Address, run_id: RunId) -> Option<Instant> {
+        self.unhindered.get(&address).filter(|(known, _)| *known == run_id).map(|(_, since)| *since)
+    }
+
+    /// Records the run ID at `peer` if nothing keeps that process from getting a lease, and otherwise `None`.
+    pub(crate) fn set_unhindered(&mut self, now: Instant, peer: Address, run_id: Option<RunId>) {
+        match run_id {
+            Some(run_id) => {
+                let since = self.unhindered_since(peer, run_id).unwrap_or(now);
+                self.unhindered.insert(peer, (run_id, since));
+            }
+            None => drop(self.unhindered.remove(&peer)),
+        }
     }
 
     /// Records that `seed` failed to reach the process at `peer`.

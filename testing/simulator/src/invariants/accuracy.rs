@@ -80,7 +80,7 @@ impl Invariant for Accuracy {
                 self.committing.clear();
                 Ok(())
             }
-            Observed::SeedsRestored { .. } => {
+            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.discarded = self.wrong.keys().copied().collect();
                 Ok(())
             }

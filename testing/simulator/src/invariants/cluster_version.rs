@@ -48,7 +48,9 @@ impl Invariant for ClusterVersion {
                     ));
                 }
             }
-            Observed::SeedsRestored { entries } => self.raised_at.retain(|index, _| index < entries),
+            Observed::SeedsRestored { entries } | Observed::EntriesLost { entries } => {
+                self.raised_at.retain(|index, _| index < entries)
+            }
             _ => {}
         }
         Ok(())

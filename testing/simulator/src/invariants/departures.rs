@@ -42,7 +42,7 @@ impl Invariant for Departures {
                 }
             }
             // The restored seeds list those members again, so finding them dead is right.
-            Observed::SeedsRestored { .. } => {
+            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.left.retain(|member, _| truth.removal_of(*member).is_some());
             }
             _ => {}

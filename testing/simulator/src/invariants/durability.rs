@@ -61,7 +61,7 @@ impl Invariant for Durability {
                     Err(format!("{by} announced the death of {dead}, which is not in any committed entry"))
                 }
             }
-            Observed::SeedsRestored { entries } => {
+            Observed::SeedsRestored { entries } | Observed::EntriesLost { entries } => {
                 self.decided.retain(|index, _| index < entries);
                 self.admitted.retain(|_, index| *index < *entries);
                 Ok(())

@@ -1,6 +1,8 @@
 //! A view's epoch is the index of the entry that produced it. A node may skip epochs but never goes back.
 //!
 //! An incarnation is the index of the entry that admitted the member, so incarnations rise and are never reused.
+//!
+//! A recovered cluster starts above every index that was committed before, even in an earlier successor.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,8 @@ pub(super) struct Epochs {
     peers: BTreeMap<(Address, u64), Epoch>,
     seeds: BTreeMap<(SeedId, u64), (u64, Epoch)>,
     last: Incarnation,
+    /// The highest index that was committed since the last restore of all seeds.
+    highest: u64,
 }
 
 impl Invariant for Epochs {
@@ -23,7 +27,10 @@ impl Invariant for Epochs {
         "epochs"
     }
 
-    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        if let Observed::Committed { index, .. } = observed {
+            self.highest = self.highest.max(*index);
+        }
         match observed {
             Observed::ViewChanged { peer, start, view, .. } => {
                 let before = self.peers.insert((*peer, *start), view.epoch).unwrap_or_default();
@@ -64,10 +71,18 @@ impl Invariant for Epochs {
                 self.peers.remove(&(*peer, *start));
                 Ok(())
             }
-            Observed::SeedsRestored { entries } => {
+            Observed::Recovered if truth.registry().epoch() <= Epoch(self.highest) => Err(format!(
+                "the recovered cluster starts at epoch {}, but entry {} was committed before",
+                truth.registry().epoch(),
+                self.highest
+            )),
+            Observed::SeedsRestored { entries } | Observed::EntriesLost { entries } => {
+                if matches!(observed, Observed::SeedsRestored { .. }) {
+                    self.highest = 0;
+                }
                 // Every seed process has ended, and another host may get the ID of a discarded seed.
                 self.seeds.clear();
-                self.last = self.last.min(Incarnation(entries - 1));
+                self.last = self.last.min(Incarnation(entries.saturating_sub(1)));
                 Ok(())
             }
             _ => Ok(()),

@@ -65,8 +65,12 @@ impl Invariant for Followers {
                     match effect {
                         Effect::EpochsReset => *follower = Follower::default(),
                         Effect::Changed { epoch, changes } => {
-                            follower.epoch = *epoch;
-                            changes.iter().for_each(|change| follower.apply(change));
+                            // The library and the integrations skip the changes that are not newer than their view.
+                            let known = std::mem::replace(&mut follower.epoch, *epoch);
+                            changes
+                                .iter()
+                                .filter(|change| change.epoch > known)
+                                .for_each(|change| follower.apply(change));
                         }
                         _ => {}
                     }

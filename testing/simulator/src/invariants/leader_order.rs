@@ -1,12 +1,13 @@
-//! The log makes candidates lead in the order of their commits. A campaign ends only when its member ends it or is
-//! removed, so a later campaign never displaces a leader. Each new leader has a higher token than the previous one.
+//! The log makes candidates lead in the order of their commits. A campaign ends only when its member ends it, is removed
+//! or has long had no lease, so a later campaign never displaces a leader. Each new leader has a higher token than the
+//! previous one, also after a recovery that loses entries.
 //!
 //! The ground truth runs the seeds' own registry, so this checks each change of that registry against these rules.
 
 use std::collections::BTreeMap;
 
 use coterie_common::message::{OwnAction, OwnRequest};
-use coterie_common::{Campaign, CampaignUpdate, Instant};
+use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload, Registry};
 
@@ -20,8 +21,12 @@ pub(super) struct LeaderOrder {
     before: BTreeMap<String, Vec<Campaign>>,
     /// The update in that entry, if it has one.
     update: Option<CampaignUpdate>,
+    /// The member whose campaigns that entry ends, because it has had no lease.
+    lapsed: Option<MemberId>,
     /// The latest leader of each election, which may be vacant by now.
     latest: BTreeMap<String, Campaign>,
+    /// `latest` before the current recovery lost entries. The successor's tokens must exceed these too.
+    lost: BTreeMap<String, Campaign>,
     /// Whether all seeds were restored. A member then repeats its lost campaigns in one entry, so they share a token.
     is_restored: bool,
 }
@@ -36,7 +41,11 @@ impl LeaderOrder {
             Some(update.campaigns.contains_key(&campaign.number))
         };
         let (kept, ended): (Vec<Campaign>, Vec<Campaign>) = before.iter().partition(|it| after.contains(it));
-        let may_end = |it: &&Campaign| registry.member(it.member).is_none() || is_listed(it) == Some(false);
+        let may_end = |it: &&Campaign| {
+            registry.member(it.member).is_none()
+                || self.lapsed == Some(it.member)
+                || is_listed(it) == Some(false)
+        };
         if let Some(campaign) = ended.iter().find(|it| !may_end(it)) {
             return Err(format!("entry {index} ended {campaign:?} in {election} without cause"));
         }
@@ -71,6 +80,10 @@ impl Invariant for LeaderOrder {
         match observed {
             Observed::Committing { payload, .. } => {
                 self.before.clone_from(registry.campaigns());
+                self.lapsed = match payload {
+                    Payload::Entry(Entry { body: Body::Lapse { lapse, .. }, .. }) => Some(lapse.member),
+                    _ => None,
+                };
                 self.update = match payload {
                     Payload::Entry(Entry {
                         body: Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }),
@@ -84,6 +97,16 @@ impl Invariant for LeaderOrder {
                     self.check_queue(election, *index, registry)?;
                 }
                 self.check_tokens(registry)?;
+            }
+            Observed::EntriesLost { .. } => {
+                self.lost = std::mem::replace(&mut self.latest, registry.leaders().elections);
+            }
+            Observed::Recovered => {
+                for (election, lost) in std::mem::take(&mut self.lost) {
+                    if self.latest.get(&election).is_none_or(|kept| kept.token < lost.token) {
+                        self.latest.insert(election, lost);
+                    }
+                }
             }
             Observed::SeedsRestored { .. } => {
                 self.latest = registry.leaders().elections;

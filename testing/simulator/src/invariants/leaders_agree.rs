@@ -1,7 +1,8 @@
 //! All nodes name the same leaders at the same epoch of the leaders. A peer leads only with a campaign that the log has
 //! put first, and no two campaigns lead with one token.
 //!
-//! A peer that ran during a restore of all seeds may still act on the leaders of the discarded history.
+//! A peer that ran during a restore of all seeds may still act on the leaders of the discarded history. After a
+//! recovery that loses entries, it may do so only until it has followed the successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,8 @@ pub(super) struct LeadersAgree {
     holders: BTreeMap<(String, u64), CampaignId>,
     /// The peers whose present process ran during a restore of all seeds.
     survivors: BTreeSet<Address>,
+    /// Whether all seeds were restored in this run.
+    is_restored: bool,
 }
 
 fn compare(node: &str, leaders: &Leaders, truth: &Truth) -> Result<(), String> {
@@ -42,7 +45,7 @@ impl LeadersAgree {
         let campaign =
             self.campaigns.get(id).ok_or_else(|| format!("{member} leads with an ended campaign"))?;
         let election = &campaign.election;
-        if self.survivors.contains(&campaign.peer) {
+        if self.survivors.contains(&campaign.peer) || truth.may_be_stale(campaign.peer) {
             return Ok(());
         }
         if member.address != campaign.peer || !truth.has_led(election, member, token) {
@@ -74,8 +77,11 @@ impl Invariant for LeadersAgree {
             Observed::CampaignChanged { id, state: &CampaignState::Leading { member, token, .. } } => {
                 return self.check_leader(id, member, token, truth);
             }
-            Observed::SeedsRestored { .. } => self.holders.clear(),
-            Observed::SurvivedRestore { peer, .. } => drop(self.survivors.insert(peer)),
+            Observed::SeedsRestored { .. } => {
+                self.holders.clear();
+                self.is_restored = true;
+            }
+            Observed::SurvivedRestore { peer, .. } if self.is_restored => drop(self.survivors.insert(peer)),
             Observed::Started { host } => drop(self.survivors.remove(&host.address())),
             _ => {}
         }

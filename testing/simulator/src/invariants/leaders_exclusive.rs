@@ -4,7 +4,8 @@
 //! resigns, or the lease ends on the peer's own clock. That also holds while the process is paused. Only a report or a
 //! renewed lease can make `is_leader()` true, so it is enough to check at those instants.
 //!
-//! A leadership that a restore of all seeds has discarded does not count, because the seeds know nothing of it.
+//! A leadership that a restore of all seeds has discarded does not count, because the seeds know nothing of it. One that
+//! a recovery has lost does count. If a seed has run without `--lease`, only leaderships that need a lease count.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,10 @@ pub(super) struct LeadersExclusive {
     campaigns: OpenCampaigns,
     /// The true time at which each member's own clock shows the end of its lease.
     active_until: BTreeMap<MemberId, Instant>,
+    /// Whether a seed has run without `--lease`.
+    ran_without_leases: bool,
+    /// Whether all seeds were restored in this run.
+    is_restored: bool,
 }
 
 impl LeadersExclusive {
@@ -28,7 +33,8 @@ impl LeadersExclusive {
     fn leadership(&self, campaign: &OpenCampaign, now: Instant) -> Option<(MemberId, u64)> {
         let CampaignState::Leading { member, token, needs_lease } = campaign.state else { return None };
         let has_lease = self.active_until.get(&member).is_some_and(|until| now < *until);
-        (!campaign.has_resigned && (has_lease || !needs_lease)).then_some((member, token))
+        let counts = if needs_lease { has_lease } else { !self.ran_without_leases };
+        (!campaign.has_resigned && counts).then_some((member, token))
     }
 
     fn check(&self, now: Instant, truth: &Truth) -> Result<(), String> {
@@ -36,7 +42,7 @@ impl LeadersExclusive {
         for campaign in self.campaigns.iter() {
             let election = campaign.election.as_str();
             if let Some((member, token)) = self.leadership(campaign, now)
-                && truth.has_led(election, member, token)
+                && (!self.is_restored || truth.has_led(election, member, token))
                 && let Some(other) = leaders.insert(election, member)
             {
                 return Err(format!("{other} and {member} both lead {election}"));
@@ -58,8 +64,16 @@ impl Invariant for LeadersExclusive {
                 self.active_until.insert(member, until).is_none_or(|before| before <= now)
             }
             Observed::CampaignChanged { state, .. } => matches!(state, CampaignState::Leading { .. }),
+            Observed::LeaseConfigured { lease } => {
+                self.ran_without_leases |= lease.is_zero();
+                false
+            }
+            Observed::SeedsRestored { .. } => {
+                self.is_restored = true;
+                false
+            }
             _ => false,
         };
-        if may_have_begun && !truth.registry().lease().is_zero() { self.check(now, truth) } else { Ok(()) }
+        if may_have_begun { self.check(now, truth) } else { Ok(()) }
     }
 }

@@ -65,7 +65,7 @@ impl Invariant for Leases {
                     }
                 }
             }
-            Observed::SeedsRestored { .. } => {
+            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.removed.retain(|member| truth.removal_of(*member).is_some());
             }
             _ => {}

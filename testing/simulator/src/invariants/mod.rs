@@ -19,10 +19,12 @@ mod epochs;
 mod evidence;
 mod followers;
 mod frame_versions;
+mod lapses;
 mod leader_order;
 mod leaders_agree;
 mod leaders_elected;
 mod leaders_exclusive;
+mod leaders_replaced;
 mod leases;
 mod limits;
 mod no_resurrection;
@@ -85,6 +87,8 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<leaders_agree::LeadersAgree>::default(),
         Box::<leaders_exclusive::LeadersExclusive>::default(),
         Box::<leaders_elected::LeadersElected>::default(),
+        Box::<leaders_replaced::LeadersReplaced>::default(),
+        Box::<lapses::Lapses>::default(),
         Box::<catalogs::Catalogs>::default(),
     ]
 }

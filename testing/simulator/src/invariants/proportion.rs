@@ -39,6 +39,9 @@ const BALLOTS_PER_SECOND_MAX: u64 = 8;
 /// wait, so this is added for each further member that dies at the same address.
 const BALLOTS_PER_LEASE: u64 = 8;
 
+/// The ballots per second with which the leader polls for the end of a lease whose length it does not know.
+const BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE: u64 = 40;
+
 /// The registrations and ballots per address within the current second.
 #[derive(Default)]
 struct Second {
@@ -47,6 +50,8 @@ struct Second {
     ballots: BTreeMap<Address, u64>,
     /// The members that the ballots were about.
     subjects: BTreeSet<MemberId>,
+    /// The highest addition to the limit on ballots that has applied in this second.
+    more_ballots: u64,
 }
 
 /// The start time and link count of each active cut. The two ends suspect each other repeatedly, with exponential
@@ -72,22 +77,25 @@ pub(super) struct Proportion {
     /// The budget units accumulated so far.
     budget: f64,
     cuts: Cuts,
+    /// The longest `--lease` that a seed has had.
+    longest_lease: Duration,
     /// The costs so far, in the order of [`COST_PER_UNIT`].
     costs: [u64; 4],
 }
 
 impl Second {
-    /// Checks the per-second limits, which no fault raises.
+    /// Checks the per-second limits, which no fault raises. `more_ballots` is added to that of the ballots.
     fn observe(
         &mut self,
         now: Instant,
         observed: &Observed<'_>,
-        peers: u64,
+        more_ballots: u64,
         has_leases: bool,
     ) -> Result<(), String> {
         if now.since(self.began) >= Duration::from_secs(1) {
             *self = Second { began: now, ..Second::default() };
         }
+        self.more_ballots = self.more_ballots.max(more_ballots);
         let (address, kind, counts, limit) = match observed {
             Observed::Registering { peer } => {
                 (*peer, "registrations", &mut self.registrations, REGISTRATIONS_PER_SECOND_MAX)
@@ -96,7 +104,12 @@ impl Second {
                 self.subjects.insert(*dead);
                 let others = self.subjects.iter().filter(|id| id.address == dead.address && *id != dead);
                 let for_leases = if has_leases { others.count() as u64 * BALLOTS_PER_LEASE } else { 0 };
-                (dead.address, "ballots", &mut self.ballots, BALLOTS_PER_SECOND_MAX + peers + for_leases)
+                (
+                    dead.address,
+                    "ballots",
+                    &mut self.ballots,
+                    BALLOTS_PER_SECOND_MAX + self.more_ballots + for_leases,
+                )
             }
             _ => return Ok(()),
         };
@@ -128,7 +141,10 @@ impl Invariant for Proportion {
     }
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        // A seed with a longer lease than the log records withholds its votes for that time after its start.
+        let has_unknown_lease = self.longest_lease > truth.registry().lease();
         match observed {
+            Observed::LeaseConfigured { lease } => self.longest_lease = self.longest_lease.max(*lease),
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
             Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
             Observed::LinksCut { links } => self.cuts.0.push((now, *links)),
@@ -141,11 +157,20 @@ impl Invariant for Proportion {
                 self.costs[0] += 1;
                 self.costs[1] += *connections as u64;
             }
-            Observed::Ballot { .. } => self.costs[2] += 1,
+            Observed::Ballot { .. } => {
+                self.costs[2] += 1;
+                self.budget += f64::from(has_unknown_lease);
+            }
             Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
         }
-        self.second.observe(now, observed, self.population.len() as u64, !truth.registry().lease().is_zero())
+        let polls = if has_unknown_lease { BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE } else { 0 };
+        self.second.observe(
+            now,
+            observed,
+            self.population.len() as u64 + polls,
+            !truth.registry().lease().is_zero(),
+        )
     }
 
     fn check_state(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {
@@ -162,6 +187,29 @@ impl Invariant for Proportion {
                 ))
             }
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::Incarnation;
+
+    use super::*;
+
+    /// Counts `count` ballots about one incarnation at a fixed address, all at one instant.
+    fn ballots(second: &mut Second, incarnation: u64, count: u64, has_leases: bool) -> Result<(), String> {
+        let dead = MemberId { address: Host::Peer(0).address(), incarnation: Incarnation(incarnation) };
+        (0..count).try_for_each(|_| second.observe(Instant::START, &Observed::Ballot { dead }, 0, has_leases))
+    }
+
+    #[test]
+    fn each_dead_member_at_an_address_may_wait_for_its_lease() {
+        for has_leases in [true, false] {
+            let mut second = Second::default();
+            assert_eq!(ballots(&mut second, 1, BALLOTS_PER_SECOND_MAX, has_leases), Ok(()));
+            assert_eq!(ballots(&mut second, 2, BALLOTS_PER_LEASE, has_leases).is_ok(), has_leases);
+            assert!(ballots(&mut second, 2, 1, has_leases).is_err());
         }
     }
 }

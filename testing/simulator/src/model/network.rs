@@ -24,6 +24,8 @@ pub(crate) struct Network {
     latency: Latency,
     /// The (source, target) pairs between which all packets are dropped.
     cuts: BTreeSet<(Address, Address)>,
+    /// The (source, target) pairs for which the connections that the source opens are dropped.
+    outgoing_cuts: BTreeSet<(Address, Address)>,
     /// The hosts whose inbound packets are dropped.
     drop_inbound: BTreeSet<Address>,
     /// The hosts whose outbound packets are dropped.
@@ -46,6 +48,7 @@ impl Network {
         Network {
             latency,
             cuts: BTreeSet::new(),
+            outgoing_cuts: BTreeSet::new(),
             drop_inbound: BTreeSet::new(),
             drop_outbound: BTreeSet::new(),
             loss: 0.0,
@@ -62,6 +65,14 @@ impl Network {
 
     pub(crate) fn cut(&mut self, from: Address, to: Address) {
         self.cuts.insert((from, to));
+    }
+
+    pub(crate) fn cut_outgoing(&mut self, from: Address, to: Address) {
+        self.outgoing_cuts.insert((from, to));
+    }
+
+    pub(crate) fn outgoing_cuts(&self) -> &BTreeSet<(Address, Address)> {
+        &self.outgoing_cuts
     }
 
     pub(crate) fn drop_inbound(&mut self, host: Address) {
@@ -106,6 +117,7 @@ impl Network {
 
     pub(crate) fn heal(&mut self, now: Instant) {
         self.cuts.clear();
+        self.outgoing_cuts.clear();
         self.drop_inbound.clear();
         self.drop_outbound.clear();
         self.loss = 0.0;
@@ -154,14 +166,15 @@ impl Network {
         self.impostors.get(&host).copied()
     }
 
-    /// Returns whether packets pass in both directions, which opening a connection requires.
-    pub(crate) fn connects(&self, a: Address, b: Address) -> bool {
-        self.passes(a, b) && self.passes(b, a)
+    /// Returns whether a connection that `from` opens to `to` works. That requires packets to pass in both directions.
+    pub(crate) fn connects(&self, from: Address, to: Address) -> bool {
+        self.passes(from, to) && self.passes(to, from) && !self.outgoing_cuts.contains(&(from, to))
     }
 
     /// Returns whether no network fault is active.
     pub(crate) fn is_healthy(&self) -> bool {
         self.cuts.is_empty()
+            && self.outgoing_cuts.is_empty()
             && self.drop_inbound.is_empty()
             && self.drop_outbound.is_empty()
             && self.loss == 0.0

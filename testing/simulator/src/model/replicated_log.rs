@@ -33,7 +33,7 @@ impl LogSlot {
     }
 }
 
-/// The Raft state of one seed. An entry's index is its position in `entries`.
+/// The Raft state of one seed. Every count of entries includes the `discarded` ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicatedLog {
     /// The highest term that this seed has seen.
@@ -42,6 +42,8 @@ pub(crate) struct ReplicatedLog {
     pub(crate) leader: Option<SeedId>,
     /// The term whose leader this seed knows to be dead.
     pub(crate) dead_leader_term: u64,
+    /// The index of the first of `entries`. It is 0 unless the cluster was recovered.
+    discarded: usize,
     entries: Vec<Rc<LogSlot>>,
     /// The number of entries on disk.
     written: usize,
@@ -58,11 +60,23 @@ pub(crate) struct ReplicatedLog {
 
 impl ReplicatedLog {
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.discarded + self.entries.len()
     }
 
-    pub(crate) fn entries(&self) -> &[Rc<LogSlot>] {
-        &self.entries
+    /// Returns the index of the first entry that the log holds.
+    pub(crate) fn first_index(&self) -> usize {
+        self.discarded
+    }
+
+    /// Returns the entries from index `from` on, each with its index.
+    pub(crate) fn entries_from(&self, from: usize) -> impl Iterator<Item = (usize, &Rc<LogSlot>)> {
+        let from = from.clamp(self.discarded, self.len());
+        (from..).zip(&self.entries[from - self.discarded..])
+    }
+
+    /// Returns the term of the last of the first `len` entries.
+    pub(crate) fn term_at_len(&self, len: usize) -> Option<u64> {
+        Some(self.entries.get(len.checked_sub(self.discarded + 1)?)?.term)
     }
 
     fn last_term(&self) -> u64 {
@@ -71,14 +85,13 @@ impl ReplicatedLog {
 
     /// Returns the last term and the length of the log on disk. Elections compare this pair.
     pub(crate) fn freshness(&self) -> (u64, usize) {
-        let last = self.written.checked_sub(1).and_then(|last| self.entries.get(last));
-        (last.map_or(0, |slot| slot.term), self.written)
+        (self.term_at_len(self.written).unwrap_or(0), self.written)
     }
 
     /// Returns the position of the last of the first `len` entries.
     fn position(&self, len: usize) -> LogPosition {
-        let last = len.checked_sub(1).and_then(|last| Some((last as u64, self.entries.get(last)?.term)));
-        last.map_or_else(LogPosition::default, |(index, term)| LogPosition { term, index })
+        let position = |term| LogPosition { term, index: len as u64 - 1 };
+        self.term_at_len(len).map_or_else(LogPosition::default, position)
     }
 
     /// Returns the state on disk, without the run and process counters.
@@ -112,19 +125,24 @@ impl ReplicatedLog {
         self.history.as_ref()
     }
 
-    /// Returns the highest version that an entry needs, committed or not. The model keeps the entries that a snapshot
-    /// covers, so this includes the snapshot.
+    /// Returns the highest version that the snapshot or an entry needs, committed or not.
     pub(crate) fn version(&self) -> Version {
         let version = |slot: &Rc<LogSlot>| match &slot.payload {
             Payload::Entry(entry) => Some(entry.version),
             Payload::Seeds(_) | Payload::Blank => None,
         };
-        self.entries.iter().filter_map(version).max().unwrap_or_default()
+        self.entries
+            .iter()
+            .filter_map(version)
+            .chain(self.snapshot().map(Registry::version))
+            .max()
+            .unwrap_or_default()
     }
 
     fn update_history(&mut self, payload: &Payload) {
         if let Payload::Entry(entry) = payload {
-            update_history_with(&mut self.history, self.entries.len() as u64, entry);
+            let index = self.len() as u64;
+            update_history_with(&mut self.history, index, entry);
         }
     }
 
@@ -135,16 +153,17 @@ impl ReplicatedLog {
 
     fn truncate(&mut self, len: usize) {
         assert!(len >= self.committed, "a committed entry would be truncated");
-        self.entries.truncate(len);
+        self.entries.truncate(len - self.discarded);
         self.written = self.written.min(len);
         // No entry leads from a cluster to its successor, so the history of a successor starts at its snapshot.
         let successor = self.snapshot.as_ref().filter(|(_, registry)| !registry.predecessors().is_empty());
-        self.history = successor.and_then(|(_, registry)| history_of(registry));
-        for (index, slot) in self.entries.iter().enumerate().skip(successor.map_or(0, |(len, _)| *len)) {
+        let mut history = successor.and_then(|(_, registry)| history_of(registry));
+        for (index, slot) in self.entries_from(successor.map_or(0, |(len, _)| *len)) {
             if let Payload::Entry(entry) = &slot.payload {
-                update_history_with(&mut self.history, index as u64, entry);
+                update_history_with(&mut history, index as u64, entry);
             }
         }
+        self.history = history;
     }
 
     /// Returns the voter sets of the last configuration entry. A joint configuration has two.
@@ -161,7 +180,7 @@ impl ReplicatedLog {
         let names = |slot: &Rc<LogSlot>| matches!(slot.payload, Payload::Seeds(_));
         let last = self.entries.iter().rposition(names);
         let Some(last) = last else { panic!("a log without voters") };
-        last
+        self.discarded + last
     }
 
     /// Returns whether the last configuration entry is committed.
@@ -196,7 +215,7 @@ impl ReplicatedLog {
     }
 
     pub(crate) fn lags(&self, seed: SeedId) -> bool {
-        self.matched.get(&seed).copied().unwrap_or(0) < self.entries.len()
+        self.matched.get(&seed).copied().unwrap_or(0) < self.len()
     }
 
     /// At the leader, returns the number of entries that can be committed. Only an entry of its own term advances it.
@@ -210,7 +229,7 @@ impl ReplicatedLog {
             lens.get(majority(lens.len()) - 1).copied().unwrap_or(0)
         };
         let len = self.voters().iter().map(in_set).min().unwrap_or(0);
-        let own_term = len > 0 && self.entries.get(len - 1).is_some_and(|slot| slot.term == self.term);
+        let own_term = self.term_at_len(len) == Some(self.term);
         if own_term { len.max(self.committed) } else { self.committed }
     }
 
@@ -224,6 +243,7 @@ impl ReplicatedLog {
         from: usize,
         entries: &[Rc<LogSlot>],
     ) -> usize {
+        assert_eq!(self.discarded, 0, "the seed of a recovered cluster has no other leader");
         self.term = term;
         self.leader = Some(leader);
         if self.entries.len() < from {
@@ -243,21 +263,20 @@ impl ReplicatedLog {
 
     /// At the leader, returns the first index that `seed` has not written, and the entries from there on.
     pub(crate) fn missing_at(&self, seed: SeedId) -> (usize, Vec<Rc<LogSlot>>) {
-        let from = self.matched.get(&seed).copied().unwrap_or(0).min(self.entries.len());
-        (from, self.entries[from..].to_vec())
+        let from = self.matched.get(&seed).copied().unwrap_or(0).min(self.len());
+        (from, self.entries_from(from).map(|(_, slot)| Rc::clone(slot)).collect())
     }
 
     /// Records that the first `len` entries are on disk, unless they have been replaced since the write began.
     pub(crate) fn mark_written(&mut self, term: u64, len: usize) {
-        let same = len > 0 && self.entries.get(len - 1).is_some_and(|slot| slot.term == term);
-        if same {
+        if self.term_at_len(len) == Some(term) {
             self.written = self.written.max(len);
         }
     }
 
     /// If some entries are unwritten, returns the arguments for `mark_written` once they are on disk.
     pub(crate) fn pending_write(&self) -> Option<(u64, usize)> {
-        (self.written < self.entries.len()).then(|| (self.last_term(), self.entries.len()))
+        (self.written < self.len()).then(|| (self.last_term(), self.len()))
     }
 
     pub(crate) fn written(&self) -> usize {
@@ -266,18 +285,14 @@ impl ReplicatedLog {
 
     /// Advances the commit point to `len` entries.
     pub(crate) fn commit(&mut self, len: usize) {
-        self.committed = self.committed.max(len.min(self.entries.len()));
+        self.committed = self.committed.max(len.min(self.len()));
     }
 
     /// Returns the committed entries that the core has not received yet, and marks them as applied.
     pub(crate) fn take_committed(&mut self) -> Vec<Commit> {
         let from = std::mem::replace(&mut self.applied, self.committed);
-        let commit = |(index, slot): (usize, &Rc<LogSlot>)| slot.committed_at(index);
-        self.entries[from.min(self.committed)..self.committed]
-            .iter()
-            .enumerate()
-            .map(|(i, s)| commit((from + i, s)))
-            .collect()
+        let committed = self.entries_from(from).take_while(|(index, _)| *index < self.committed);
+        committed.map(|(index, slot)| slot.committed_at(index)).collect()
     }
 
     /// Stores a snapshot on disk.
@@ -285,15 +300,23 @@ impl ReplicatedLog {
         self.snapshot = Some((registry.applied() as usize + 1, registry));
     }
 
-    /// Continues the log in a new term with a snapshot of the `successor` cluster. Blank entries fill the gap.
+    /// Replaces the log with a snapshot of the `successor` cluster, in a new term.
     pub(crate) fn continue_with(&mut self, successor: Registry) {
         self.term += 1;
-        let blank = Rc::new(LogSlot { term: self.term, payload: Payload::Blank });
-        self.entries.resize(successor.applied() as usize, blank);
+        self.discarded = successor.applied() as usize;
+        self.entries.clear();
         self.append(Payload::Seeds(successor.voter_sets().to_vec()));
         self.store_snapshot(successor);
         self.written = self.len();
         self.crash();
+    }
+
+    /// Returns the registry with every entry applied, committed or not.
+    pub(crate) fn replay(&self) -> Registry {
+        let (applied, mut registry) = self.snapshot.clone().unwrap_or_default();
+        self.entries_from(applied)
+            .for_each(|(index, slot)| apply(&mut registry, index as u64, &slot.payload));
+        registry
     }
 
     /// Returns the snapshot on disk.
@@ -303,8 +326,7 @@ impl ReplicatedLog {
 
     /// Discards the unwritten entries and volatile state. Returns the registry with which the next process starts.
     pub(crate) fn crash(&mut self) -> Registry {
-        let written =
-            self.written.max(self.snapshot.as_ref().map_or(0, |(len, _)| *len)).min(self.entries.len());
+        let written = self.written.max(self.snapshot.as_ref().map_or(0, |(len, _)| *len)).min(self.len());
         self.committed = self.committed.min(written);
         self.truncate(written);
         self.leader = None;
@@ -316,11 +338,15 @@ impl ReplicatedLog {
         registry
     }
 
-    /// Returns a copy of the committed log that belongs to a foreign cluster, or `None` before bootstrap.
+    /// Returns a copy of the committed log that belongs to a foreign cluster, or `None` before bootstrap and
+    /// after a recovery.
     ///
     /// The copy has the same seeds but other cluster and directory IDs. One member has left in it, so its views are
     /// newer.
     pub(crate) fn to_foreign_cluster(&self) -> Option<ReplicatedLog> {
+        if self.discarded > 0 {
+            return None;
+        }
         let mut registry = Registry::default();
         let mut other = ReplicatedLog { term: self.term, ..ReplicatedLog::default() };
         let payloads = self.entries[..self.committed].iter().map(|slot| (slot.term, slot.payload.clone()));
@@ -336,11 +362,7 @@ impl ReplicatedLog {
                     _ => {}
                 }
             }
-            match &payload {
-                Payload::Entry(entry) => drop(registry.apply(index, entry)),
-                Payload::Seeds(sets) => registry.set_voter_sets(index, sets.clone()),
-                Payload::Blank => registry.skip(index),
-            }
+            apply(&mut registry, index, &payload);
             other.push(Rc::new(LogSlot { term, payload }));
         }
         registry.cluster()?;
@@ -369,6 +391,14 @@ impl ReplicatedLog {
     }
 }
 
+fn apply(registry: &mut Registry, index: u64, payload: &Payload) {
+    match payload {
+        Payload::Entry(entry) => drop(registry.apply(index, entry)),
+        Payload::Seeds(sets) => registry.set_voter_sets(index, sets.clone()),
+        Payload::Blank => registry.skip(index),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -386,7 +416,7 @@ mod tests {
         log.crash();
         log.bootstrap(seeds.clone());
 
-        let payloads: Vec<&Payload> = log.entries().iter().map(|slot| &slot.payload).collect();
+        let payloads: Vec<&Payload> = log.entries_from(0).map(|(_, slot)| &slot.payload).collect();
         assert_eq!(payloads, [&Payload::Seeds(vec![seeds]), &Payload::Blank]);
     }
 }

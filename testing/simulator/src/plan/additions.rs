@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use coterie_common::Version;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -30,7 +29,7 @@ const HAS_RESTORE: f64 = 0.2;
 type Faults = Vec<(u64, Fault)>;
 
 /// Returns the additional faults of the plan with this RNG seed, unsorted.
-pub(super) fn generate(rng_seed: u64, swarm: &Swarm, latest: Version) -> Faults {
+pub(super) fn generate(rng_seed: u64, swarm: &Swarm) -> Faults {
     let mut faults = Vec::new();
     let mut add = |stream: u64, share: f64, generate: fn(&mut ChaCha8Rng, &Swarm) -> Faults| {
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed.rotate_left(32) ^ stream);
@@ -41,7 +40,7 @@ pub(super) fn generate(rng_seed: u64, swarm: &Swarm, latest: Version) -> Faults 
     add(3, if swarm.lease.is_zero() { HAS_MIDDLEBOXES.1 } else { HAS_MIDDLEBOXES.0 }, middleboxes);
     add(4, if swarm.is_secure { HAS_REVOCATIONS } else { 0.0 }, revocations);
     add(5, HAS_RESTORE, restore);
-    add(8, if swarm.is_secure && latest >= Version::FOURTH { HAS_TOKENS } else { 0.0 }, tokens);
+    add(8, if swarm.is_secure { HAS_TOKENS } else { 0.0 }, tokens);
     faults.retain(|(at, _)| *at < chaos_ms(swarm));
     faults
 }

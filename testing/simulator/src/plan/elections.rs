@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use coterie_common::limits::LEASES_UNTIL_LAPSE;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -16,17 +17,17 @@ use crate::model::host::Host;
 /// The share of plans with elections, among those with leases and among the others.
 const HAS_ELECTIONS: (f64, f64) = (0.7, 0.35);
 
-/// The share of plans with `--force-new-cluster`, among those with elections and without a restore of all seeds.
-const HAS_RECOVERY: f64 = 0.15;
+/// The share of plans in which a candidate's outgoing connections are cut, among those with elections.
+const HAS_OUTGOING_CUT: f64 = 0.5;
 
 /// The maximum number of peers that campaign. With few candidates, a fault often hits a leader.
-const CANDIDATES_MAX: usize = 5;
+pub(super) const CANDIDATES_MAX: usize = 5;
 
 /// Returns the additional faults of `plan`, unsorted.
 pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
     let swarm = &plan.swarm;
     let rng = &mut ChaCha8Rng::seed_from_u64(plan.rng_seed.rotate_left(32) ^ 7);
-    if !rng.random_bool(if swarm.lease.is_zero() { HAS_ELECTIONS.1 } else { HAS_ELECTIONS.0 }) {
+    if !rng.random_bool(if plan.has_leases() { HAS_ELECTIONS.0 } else { HAS_ELECTIONS.1 }) {
         return Vec::new();
     }
     let until = swarm.chaos.as_millis() as u64;
@@ -51,9 +52,11 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
         let (at, peer) = (rng.random_range(1_000..until), rng.random_range(0..candidates));
         faults.extend(failure(rng, swarm, at, peer));
     }
-    let has_restore = plan.faults.iter().any(|(_, fault)| *fault == Fault::BackUpSeeds);
-    if !has_restore && rng.random_bool(HAS_RECOVERY) {
-        faults.push((rng.random_range(until / 2..until), Fault::ForceNewCluster));
+    if rng.random_bool(HAS_OUTGOING_CUT) {
+        for _ in 0..rng.random_range(1..=3) {
+            let peer = rng.random_range(0..candidates);
+            faults.extend(outgoing_cut(rng, swarm, peer));
+        }
     }
     faults.retain(|(at, _)| *at < until);
     faults
@@ -78,4 +81,25 @@ fn failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Vec<(u6
         _ => return vec![(at, Fault::Pause(host, Duration::from_millis(time)))],
     };
     vec![(at, begin), (at + time, end)]
+}
+
+/// Generates a cut of the outgoing connections of `peer`: to all hosts, to the seeds, or to some of them. Half of the
+/// cuts end at about the time at which the seeds end the peer's campaigns. The others last until the next `Heal`.
+fn outgoing_cut(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Vec<(u64, Fault)> {
+    let seeds = (0..swarm.seeds + SPARE_SEEDS).map(Host::Seed);
+    let targets = match rng.random_range(0..3) {
+        0 => seeds.chain((0..swarm.peers).map(Host::Peer)).collect(),
+        1 => seeds.collect(),
+        _ => seeds.filter(|_| rng.random_bool(0.6)).collect(),
+    };
+    let at = rng.random_range(1_000..swarm.chaos.as_millis() as u64);
+    let mut faults = vec![(at, Fault::CutOutgoing(peer, targets))];
+    if rng.random_bool(0.5) {
+        let lease = swarm.lease.as_millis() as u64;
+        faults.push((
+            at + u64::from(LEASES_UNTIL_LAPSE) * lease + rng.random_range(0..lease + 1_000),
+            Fault::Heal,
+        ));
+    }
+    faults
 }

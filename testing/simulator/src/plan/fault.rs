@@ -48,6 +48,9 @@ pub enum Fault {
     RestoreInbound(Host),
     /// All packets from a host are dropped.
     DropOutbound(Host),
+    /// The connections that a peer opens to these hosts are dropped, whether open or new. The peer still accepts
+    /// connections, so it answers probes.
+    CutOutgoing(usize, Vec<Host>),
     /// This percentage of all packets is lost.
     PacketLoss(u32),
     /// This percentage of the packets to and from a host is lost.
@@ -80,6 +83,11 @@ pub enum Fault {
     /// All seeds fail, and an operator recovers the cluster from the one with the longest log, as with
     /// `--force-new-cluster`. That seed starts one lease later and remains the only one.
     ForceNewCluster,
+    /// Like `ForceNewCluster`, from this seed, whatever it has missed. After an earlier recovery, that seed has either
+    /// the successor's log or still that of the first cluster.
+    RecoverFrom(usize),
+    /// An operator changes `--lease` on all hosts. Zero removes it. Each seed uses it from its next start on.
+    SetLease(Duration),
     /// An operator revokes the member at a peer's address. Does nothing in an insecure cluster.
     Revoke(usize),
     /// An operator revokes the member at a peer's address with `--keep-token`. Does nothing below cluster version 4.
@@ -136,8 +144,9 @@ impl Fault {
             | Fault::Install(host, _)
             | Fault::PacketLossAt(host, _) => vec![*host],
             Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
-            // A firewall's sources need not exist, so the fault survives shrinking to fewer peers.
+            // The other hosts of a firewall or a cut need not exist, so the fault survives shrinking to fewer peers.
             Fault::Firewall(peer, ..)
+            | Fault::CutOutgoing(peer, _)
             | Fault::Impostor(peer)
             | Fault::Revoke(peer)
             | Fault::RevokeKeepingToken(peer) => {
@@ -146,13 +155,16 @@ impl Fault {
             Fault::Campaign(peer, _) | Fault::Resign(peer, _) | Fault::Advertise(peer, _) => {
                 vec![Host::Peer(*peer)]
             }
-            Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster => Vec::new(),
+            Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::SetLease(_) => {
+                Vec::new()
+            }
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),
             Fault::CopyDirectory(seed, _)
             | Fault::RestoreDirectory(seed)
             | Fault::UseForeignDirectory(seed, _)
             | Fault::Upgrade(seed, _)
+            | Fault::RecoverFrom(seed)
             | Fault::UseOwnDirectory(seed) => {
                 vec![Host::Seed(*seed)]
             }

@@ -137,6 +137,18 @@ pub enum InjectedBug {
     ResignsBeforeStopping,
     /// `--force-new-cluster` does not wait for the leases of the lost seeds to end.
     RecoveryIgnoresLeases,
+    /// `--force-new-cluster` waits only for the lease that the survivor's log records.
+    RecoveryIgnoresConfiguredLease,
+    /// `--force-new-cluster` raises the log index by a fixed amount.
+    RecoveryIgnoresClock,
+    /// A seed answers a linearizable read at once, so it handles a revocation before it has caught up.
+    ReadsSkipTheLeader,
+    /// The seeds end the campaigns of the leaders as soon as a peer's outgoing connections are cut.
+    LapsesIgnoreLeases,
+    /// A new leader of the seeds ends the campaigns of the leaders.
+    LapsesIgnoreOutages,
+    /// The entries that end the campaigns of a member without a lease are dropped.
+    LapsesDropped,
     /// Updates that end the last campaign of a member are dropped.
     ResignationsDropped,
     /// Seeds omit the last member from the services that belong to a push.
@@ -228,6 +240,16 @@ impl InjectedBug {
     pub const HANDOVER_RULES: [InjectedBug; 2] =
         [InjectedBug::ResignsBeforeStopping, InjectedBug::RecoveryIgnoresLeases];
 
+    /// The bugs that each omit one rule of a recovery. The scenarios in `testing/simulator/tests/recoveries.rs` detect
+    /// them.
+    pub const RECOVERY_RULES: [InjectedBug; 2] =
+        [InjectedBug::RecoveryIgnoresConfiguredLease, InjectedBug::RecoveryIgnoresClock];
+
+    /// The bugs that each omit one rule for ending the campaigns of a member without a lease. The scenarios in
+    /// `testing/simulator/tests/lapses.rs` detect them.
+    pub const LAPSE_RULES: [InjectedBug; 3] =
+        [InjectedBug::LapsesIgnoreLeases, InjectedBug::LapsesIgnoreOutages, InjectedBug::LapsesDropped];
+
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
     /// `testing/simulator/tests/long/suspicions.rs` detect them.
     pub const MECHANISMS: [InjectedBug; 8] = [
@@ -243,7 +265,7 @@ impl InjectedBug {
 
     /// The bugs that each omit one lease rule. The scenarios in `testing/simulator/tests/long/leases.rs` and
     /// `testing/simulator/tests/leases.rs` detect them.
-    pub const LEASE_RULES: [InjectedBug; 8] = [
+    pub const LEASE_RULES: [InjectedBug; 9] = [
         InjectedBug::VotesIgnoreLeases,
         InjectedBug::GrantsIgnoreVotes,
         InjectedBug::RestartsIgnoreLeases,
@@ -252,6 +274,7 @@ impl InjectedBug {
         InjectedBug::RefusalsEndLeases,
         InjectedBug::JoinsIgnoreLeases,
         InjectedBug::RevocationsIgnoreLeases,
+        InjectedBug::ReadsSkipTheLeader,
     ];
 
     /// The bugs that each omit one part of the history check. The scenarios in `testing/simulator/tests/restores.rs`
@@ -315,6 +338,8 @@ impl FromStr for InjectedBug {
                 .chain(InjectedBug::LEASE_RULES)
                 .chain(InjectedBug::HISTORY_CHECK)
                 .chain(InjectedBug::HANDOVER_RULES)
+                .chain(InjectedBug::RECOVERY_RULES)
+                .chain(InjectedBug::LAPSE_RULES)
         };
         let all = || InjectedBug::ALL.into_iter().map(|(bug, _)| bug).chain(scenario_bugs());
         all().find(|bug| bug.to_string() == text).ok_or_else(|| {

@@ -6,6 +6,8 @@ pub mod fault;
 pub mod fault_sequence;
 pub mod file;
 pub mod injected_bug;
+mod leases;
+mod recoveries;
 pub(crate) mod script;
 mod services;
 pub mod swarm;
@@ -69,32 +71,25 @@ pub struct Restriction {
 impl Plan {
     /// Generates the plan for an RNG seed.
     pub fn generate(rng_seed: u64) -> Self {
-        let mut plan = Plan::without_services(rng_seed);
+        let mut plan = Plan::of_membership(rng_seed);
         if plan.swarm.cpu_model.is_none() {
-            plan.faults.extend(services::generate(&plan));
-            plan.faults.sort_by_key(|(at, _)| *at);
+            for generate in [leases::generate, elections::generate, recoveries::generate, services::generate]
+            {
+                plan.faults.extend(generate(&plan));
+                plan.faults.sort_by_key(|(at, _)| *at);
+            }
         }
         plan
     }
 
-    /// Generates the plan for an RNG seed without the changes of services.
-    pub fn without_services(rng_seed: u64) -> Self {
-        let mut plan = Plan::without_elections(rng_seed);
-        if plan.swarm.cpu_model.is_none() {
-            plan.faults.extend(elections::generate(&plan));
-            plan.faults.sort_by_key(|(at, _)| *at);
-        }
-        plan
+    /// Returns whether a seed may run with `--lease` at some time.
+    pub fn has_leases(&self) -> bool {
+        let enables = |(_, fault): &(u64, Fault)| matches!(fault, Fault::SetLease(lease) if !lease.is_zero());
+        !self.swarm.lease.is_zero() || self.faults.iter().any(enables)
     }
 
-    /// Generates the plan for an RNG seed without the services, the campaigns and the faults that accompany them.
-    pub fn without_elections(rng_seed: u64) -> Self {
-        Plan::up_to_version(rng_seed, Version::LATEST)
-    }
-
-    /// Like [`without_elections`](Self::without_elections), but with only the faults of the cluster versions up to
-    /// `latest`. A new version therefore does not change the plan.
-    pub fn up_to_version(rng_seed: u64, latest: Version) -> Self {
+    /// Generates the options for an RNG seed, and the faults that concern processes, the network and versions.
+    fn of_membership(rng_seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
         let mut swarm = Swarm::generate(&mut rng);
         let mut faults = Fault::generate(&mut rng, &swarm);
@@ -110,8 +105,8 @@ impl Plan {
         let sequences =
             if rng.random_bool(HAS_SEQUENCES) { FaultSequence::generate(&mut rng) } else { Vec::new() };
         faults.extend(sequences.iter().flat_map(|sequence| sequence.faults(&mut rng, &swarm)));
-        faults.extend(additions::generate(rng_seed, &swarm, latest));
-        faults.extend(versions::generate(rng_seed, &mut swarm, latest));
+        faults.extend(additions::generate(rng_seed, &swarm));
+        faults.extend(versions::generate(rng_seed, &mut swarm, Version::LATEST));
         faults.sort_by_key(|(at, _)| *at);
         Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
     }

@@ -92,7 +92,10 @@ impl Simulation {
             self.tally.marks.hit("connections_reset");
             self.send_reset(id, side, from, to);
         }
-        let passes = self.traffic.network.passes(here, there) && !self.is_powered_off(to);
+        let opened = if side == 0 { (here, there) } else { (there, here) };
+        let passes = self.traffic.network.passes(here, there)
+            && !self.traffic.network.outgoing_cuts().contains(&opened)
+            && !self.is_powered_off(to);
         let delay = self.traffic.network.delay(here, there, &mut self.rng);
         let now = self.now;
         let Some(connection) = self.traffic.connections.get_mut(id) else { return };
@@ -124,7 +127,8 @@ impl Simulation {
         let Some(connection) = self.traffic.connections.get(id) else { return };
         let here = connection.ends[side];
         let there = connection.ends[1 - side];
-        let reaches = self.traffic.network.connects(here.host.address(), there.host.address());
+        let [from, to] = connection.ends.map(|end| end.host.address());
+        let reaches = self.traffic.network.connects(from, to);
         // A restarted host does not keep the connection alive, because it does not know it.
         let is_reachable =
             reaches && !self.is_powered_off(there.host) && there.start == self.start_of(there.host);

@@ -46,6 +46,7 @@ impl Simulation {
                 self.release_stalled();
             }
             Fault::DropOutbound(host) => self.traffic.network.drop_outbound(host.address()),
+            Fault::CutOutgoing(peer, targets) => self.cut_outgoing(*peer, targets),
             Fault::PacketLoss(percent) => self.traffic.network.set_loss(f64::from(*percent) / 100.0),
             Fault::PacketLossAt(host, percent) => {
                 self.traffic.network.set_loss_at(host.address(), f64::from(*percent) / 100.0);
@@ -60,7 +61,9 @@ impl Simulation {
             Fault::Heal => self.heal_network(),
             Fault::BackUpSeeds => self.back_up_seeds(),
             Fault::RestoreSeeds(downtime) => self.restore_seeds(*downtime),
-            Fault::ForceNewCluster => self.force_new_cluster(),
+            Fault::ForceNewCluster => self.recover_without_loss(),
+            Fault::RecoverFrom(index) => self.begin_recovery(*index),
+            Fault::SetLease(lease) => self.set_lease(*lease),
             Fault::Advertise(peer, state) => self.advertise(*peer, *state),
             Fault::Campaign(peer, election) => self.add_candidate(*peer, *election),
             Fault::Resign(peer, election) => self.resign(*peer, *election),
@@ -121,6 +124,14 @@ impl Simulation {
         }
     }
 
+    fn cut_outgoing(&mut self, peer: usize, targets: &[Host]) {
+        self.mark_if_leader(peer, "leaders_cut_outgoing");
+        let peer = Host::Peer(peer).address();
+        targets.iter().for_each(|target| self.traffic.network.cut_outgoing(peer, target.address()));
+        self.observe(&Observed::OutgoingCut { peer });
+        self.tamper_with_leaderships(InjectedBug::LapsesIgnoreLeases);
+    }
+
     /// Reports the extent of a fault to the invariants.
     fn observe_fault(&mut self, fault: &Fault) {
         match fault {
@@ -131,10 +142,8 @@ impl Simulation {
                 self.observe(&Observed::LinksCut { links });
             }
             Fault::Cut(..) => self.observe(&Observed::LinksCut { links: 1 }),
-            Fault::Firewall(_, _, sources) => {
-                self.observe(&Observed::LinksCut {
-                    links: sources.len().min(self.plan.swarm.max_neighbours),
-                });
+            Fault::Firewall(_, _, others) | Fault::CutOutgoing(_, others) => {
+                self.observe(&Observed::LinksCut { links: others.len().min(self.plan.swarm.max_neighbours) });
             }
             other => self.observe(&Observed::HostsAffected { hosts: self.affected_hosts(other) }),
         }
@@ -144,7 +153,10 @@ impl Simulation {
     fn affected_hosts(&self, fault: &Fault) -> usize {
         match fault {
             Fault::KillAllSeeds | Fault::DeposeLeader => self.seeds.len(),
-            Fault::PacketLoss(_) | Fault::RestoreSeeds(_) | Fault::ForceNewCluster => self.peers.len(),
+            Fault::PacketLoss(_)
+            | Fault::RestoreSeeds(_)
+            | Fault::ForceNewCluster
+            | Fault::RecoverFrom(_) => self.peers.len(),
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Say(_) | Fault::Carry(_) | Fault::Upgrade(..) => 0,
@@ -252,6 +264,20 @@ impl Simulation {
         self.release_stalled();
     }
 
+    /// Heals the network except for the cuts of outgoing connections.
+    pub(super) fn heal_all_but_outgoing(&mut self) {
+        let cuts = self.traffic.network.outgoing_cuts().clone();
+        self.observe(&Observed::Healed);
+        self.traffic.network.heal(self.now);
+        for (peer, target) in cuts {
+            self.traffic.network.cut_outgoing(peer, target);
+            self.observe(&Observed::OutgoingCut { peer });
+            self.observe(&Observed::LinksCut { links: 1 });
+        }
+        self.release_stalled();
+        self.arm_keepalive();
+    }
+
     /// Makes a peer send a broadcast if it is a member, and returns the content.
     pub(super) fn broadcast(&mut self, index: usize) -> Option<Bytes> {
         self.peers[index].core.as_ref()?.incarnation()?;
@@ -263,7 +289,7 @@ impl Simulation {
 
     // ---- ground truth ----
 
-    /// Records which seeds can reliably reach a peer.
+    /// Records which seeds can reliably reach a peer, and whether anything keeps the peer from getting a lease.
     pub(super) fn update_reached(&mut self, index: usize) {
         let process = &self.peers[index];
         let run_id = process.core.as_ref().filter(|_| process.is_running() && !self.load.can_starve());
@@ -277,7 +303,14 @@ impl Simulation {
         let seeds = self.seeds.iter().enumerate().filter(|(seed, _)| reaches(&Host::Seed(*seed)));
         let seeds: BTreeSet<SeedId> = seeds.map(|(_, seed)| seed.id).collect();
         let address = process.address;
-        self.checker.truth_mut().set_reachable(self.now, address, run_id.map(|run_id| (run_id, seeds)));
+        let network = &self.traffic.network;
+        let is_connected = |seed: Host| reaches(&seed) && network.connects(address, seed.address());
+        let is_unhindered = network.loss_at(address) == 0.0
+            && !self.operator.has_revoked(index)
+            && (0..self.seeds.len()).map(Host::Seed).all(is_connected);
+        let truth = self.checker.truth_mut();
+        truth.set_reachable(self.now, address, run_id.map(|run_id| (run_id, seeds)));
+        truth.set_unhindered(self.now, address, run_id.filter(|_| is_unhindered));
     }
 
     pub(super) fn update_calm(&mut self) {

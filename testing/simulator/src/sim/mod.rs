@@ -107,7 +107,7 @@ impl Simulation {
             traffic: Traffic::new(Network::new(swarm.latency)),
             load: Load::new(swarm.cpu_model.as_ref()),
             raft: GlobalRaftState::default(),
-            operator: Operator::new(swarm.seeds + SPARE_SEEDS),
+            operator: Operator::new(swarm.seeds + SPARE_SEEDS, swarm.lease),
             broadcasts: Broadcasts::default(),
             applications: Applications::default(),
             checker,
@@ -200,6 +200,7 @@ impl Simulation {
             SimEvent::TriggerEnds(trigger) => self.end_trigger(&trigger),
             SimEvent::DrainCheck { deadline } => self.poll_drained(deadline),
             SimEvent::RecoveryDue => self.check_recovered(),
+            SimEvent::RecoveryEnds { survivor } => self.end_recovery(survivor),
             SimEvent::ImpostorRegisters { peer, run_id } => self.register_impostor(peer, run_id),
             SimEvent::RevocationDue { revoked, run_id } => self.request_revocation(revoked, run_id),
             SimEvent::TokenRead { peer, start } => self.finish_token_read(peer, start),
@@ -261,6 +262,10 @@ impl Simulation {
             self.broadcasts.finals(),
             &self.plan,
         ))
+    }
+
+    fn find_blocked(&self) -> Option<(&'static str, String)> {
+        self.checker.find_blocked(self.now)
     }
 
     /// Returns the report of the run so far.

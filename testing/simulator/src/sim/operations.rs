@@ -1,5 +1,5 @@
-//! The operator's actions: it changes the set of seeds, replaces data directories, restores backups and revokes
-//! members.
+//! The operator's actions: it changes the set of seeds, replaces data directories, restores backups, changes the
+//! lease and revokes members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use super::operator::Backup;
 use super::queue::SimEvent;
 use super::seed_host::SeedHost;
 use crate::check::observed::Observed;
+use crate::check::truth::History;
 use crate::model::host::Host;
 use crate::model::tcp::TcpEnd;
 use crate::plan::fault::Fault;
@@ -91,7 +92,8 @@ impl Simulation {
     pub(super) fn replace_seed(&mut self, index: usize) {
         let address = Host::Seed(index).address().to_string();
         let is_seed = self.checker.truth().registry().seeds().values().any(|seed| seed.address == address);
-        if !self.seeds[index].is_lost || self.seeds[index].has_foreign_directory() || !is_seed {
+        let seed = &self.seeds[index];
+        if !seed.is_lost || seed.has_foreign_directory() || !is_seed || self.operator.has_recovered() {
             return;
         }
         self.seeds[index].is_lost = false;
@@ -228,9 +230,9 @@ impl Simulation {
 
     // ---- backups of all seeds ----
 
-    /// Backs up the disks of all seeds, unless the cluster does not exist yet.
+    /// Backs up the disks of all seeds, unless the cluster does not exist yet or is being recovered.
     pub(super) fn back_up_seeds(&mut self) {
-        if self.checker.truth().registry().cluster().is_none() {
+        if self.checker.truth().registry().cluster().is_none() || self.operator.is_recovering() {
             return;
         }
         let hosts = self.seeds.iter().map(SeedHost::back_up).collect();
@@ -251,10 +253,16 @@ impl Simulation {
                 self.after(downtime, SimEvent::Fault(Fault::Start(Host::Seed(index))));
             }
         }
-        self.raft.set_committed(backup.committed);
+        let restored = Observed::SeedsRestored { entries: backup.committed as u64 };
+        self.go_back(backup.committed, backup.history, &restored);
+    }
+
+    /// Goes back to the `history` of the first `committed` entries, and reports the `cause` to the invariants.
+    pub(super) fn go_back(&mut self, committed: usize, history: History, cause: &Observed<'_>) {
+        self.raft.set_committed(committed);
         let running = self.peers.iter().filter(|peer| peer.core.is_some()).map(|peer| peer.address);
-        self.checker.truth_mut().restore(backup.history, running);
-        self.observe(&Observed::SeedsRestored { entries: backup.committed as u64 });
+        self.checker.truth_mut().restore(history, running);
+        self.observe(cause);
         for core in self.peers.iter().filter_map(|peer| peer.core.as_ref()) {
             let survived = Observed::SurvivedRestore { peer: core.address(), view: core.view() };
             self.checker.observe(self.now, &survived);
@@ -268,12 +276,36 @@ impl Simulation {
         let truth = self.checker.truth();
         let Some(core) = peer.core.as_ref().filter(|_| truth.may_be_stale(peer.address)) else { return };
         let is_former = |end: TcpEnd| match end.host {
-            Host::Seed(seed) => self.seeds[seed].started_before_restore(end.start),
+            Host::Seed(seed) => self.seeds[seed].is_discarded_start(end.start),
             Host::Peer(_) => false,
         };
         let has_former_session = self.traffic.seed_ends(index).any(is_former);
-        if !has_former_session && peer.waiting() == 0 && truth.has_view(core.view()) {
+        let has_former_cluster = core.cluster().is_some_and(|own| Some(own) != truth.registry().cluster());
+        if !has_former_session && !has_former_cluster && peer.waiting() == 0 && truth.has_view(core.view()) {
             self.checker.truth_mut().set_current(peer.address);
+        }
+    }
+
+    // ---- the lease ----
+
+    /// Changes the `--lease` with which seeds start.
+    pub(super) fn set_lease(&mut self, lease: Duration) {
+        let before = self.operator.lease();
+        self.tally.marks.hit(match (before.is_zero(), lease.is_zero()) {
+            (_, true) => "leases_disabled",
+            (true, false) => "leases_enabled",
+            (false, false) if lease > before => "leases_raised",
+            (false, false) => "leases_lowered",
+        });
+        self.operator.set_lease(lease);
+    }
+
+    /// Ends the seeds that still run with an earlier `--lease`.
+    pub(super) fn end_seeds_with_former_lease(&mut self) {
+        for index in 0..self.seeds.len() {
+            if self.seeds[index].lease != self.operator.lease() {
+                self.end_process(Host::Seed(index));
+            }
         }
     }
 
@@ -288,7 +320,8 @@ impl Simulation {
         let run_id = member.life;
         let member = member.id;
         let revoked = kind(member);
-        // A restore can undo an upgrade, and the seeds would then reject the request for good.
+        self.operator.record_revocation(peer);
+        // A restore or a recovery can undo an upgrade, and the seeds would then reject the request for good.
         if revoked.version() <= self.lowest_restorable_version() {
             self.observe(&Observed::Revoking { member, run_id });
         }
@@ -297,8 +330,9 @@ impl Simulation {
 
     /// Returns the lowest cluster version that this run can still have.
     fn lowest_restorable_version(&self) -> Version {
-        let restores =
-            |(_, fault): &(u64, Fault)| matches!(fault, Fault::RestoreSeeds(_) | Fault::ForceNewCluster);
+        let restores = |(_, fault): &(u64, Fault)| {
+            matches!(fault, Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::RecoverFrom(_))
+        };
         if self.plan.faults.iter().any(restores) {
             Version::FIRST
         } else {

@@ -5,12 +5,17 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::knob::max_scaled;
+use coterie_common::message::ClusterId;
 
 use super::seed_host::HostBackup;
 use crate::check::truth::History;
 
 /// The minimum time between two removals. It exceeds the time for which seeds retry an operator's request.
 const REMOVED_EVERY: Duration = Duration::from_secs(12);
+
+/// The minimum time between two recoveries. In it, the clock in microseconds passes the jump of the log index. A real
+/// recovery takes at least 6 s.
+const RECOVERED_EVERY: Duration = Duration::from_secs(2);
 
 /// The disks of all seeds, and the history that was committed on them.
 #[derive(Clone, Debug)]
@@ -33,16 +38,26 @@ pub(super) struct Operator {
     backup: Option<Backup>,
     /// The peers at whose address a second process was started.
     impersonated: BTreeSet<usize>,
-    /// The time at which the latest `--force-new-cluster` ends.
+    /// Whether a `--force-new-cluster` waits for the leases to end.
+    is_recovering: bool,
+    /// The time at which the latest `--force-new-cluster` ended.
     recovered_at: Option<Instant>,
+    /// The clusters that recoveries have created.
+    successors: Vec<ClusterId>,
+    /// The `--lease` with which a seed starts.
+    lease: Duration,
+    /// The longest `--lease` so far.
+    longest_lease: Duration,
+    /// The peers at whose address a member was revoked.
+    revoked: BTreeSet<usize>,
     /// The token in the peers' file.
     pub(super) token: Option<coterie_common::Token>,
 }
 
 impl Operator {
     /// Creates the operator of `seed_hosts` hosts, whose data directories have the IDs from 1 to `seed_hosts`.
-    pub(super) fn new(seed_hosts: usize) -> Self {
-        Operator { directory_ids: seed_hosts as u64, ..Operator::default() }
+    pub(super) fn new(seed_hosts: usize, lease: Duration) -> Self {
+        Operator { directory_ids: seed_hosts as u64, lease, longest_lease: lease, ..Operator::default() }
     }
 
     pub(super) fn next_directory_id(&mut self) -> u64 {
@@ -77,19 +92,57 @@ impl Operator {
         self.backup.as_ref()
     }
 
-    /// Records a `--force-new-cluster` that ends at `at`. An earlier backup belongs to the former cluster.
-    pub(super) fn record_recovery(&mut self, at: Instant) {
-        self.recovered_at = Some(at);
+    /// Returns whether the start of the run, or else the last recovery, is long enough ago for another.
+    pub(super) fn may_recover(&self, now: Instant) -> bool {
+        !self.is_recovering && now.since(self.recovered_at.unwrap_or(Instant::START)) >= RECOVERED_EVERY
+    }
+
+    /// Records the start of a `--force-new-cluster`. An earlier backup belongs to the former cluster.
+    pub(super) fn begin_recovery(&mut self) {
+        self.is_recovering = true;
         self.backup = None;
     }
 
+    pub(super) fn end_recovery(&mut self, now: Instant, successor: Option<ClusterId>) {
+        self.is_recovering = false;
+        self.recovered_at = Some(now);
+        self.successors.extend(successor);
+    }
+
+    /// Returns whether a recovery has begun in this run.
     pub(super) fn has_recovered(&self) -> bool {
-        self.recovered_at.is_some()
+        self.is_recovering || self.recovered_at.is_some()
+    }
+
+    /// Returns whether a recovery has created `cluster`.
+    pub(super) fn has_created(&self, cluster: ClusterId) -> bool {
+        self.successors.contains(&cluster)
     }
 
     /// Returns whether `--force-new-cluster` still waits for the leases to end.
-    pub(super) fn is_recovering(&self, now: Instant) -> bool {
-        self.recovered_at.is_some_and(|at| now < at)
+    pub(super) fn is_recovering(&self) -> bool {
+        self.is_recovering
+    }
+
+    pub(super) fn set_lease(&mut self, lease: Duration) {
+        self.lease = lease;
+        self.longest_lease = self.longest_lease.max(lease);
+    }
+
+    pub(super) fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    pub(super) fn longest_lease(&self) -> Duration {
+        self.longest_lease
+    }
+
+    pub(super) fn record_revocation(&mut self, peer: usize) {
+        self.revoked.insert(peer);
+    }
+
+    pub(super) fn has_revoked(&self, peer: usize) -> bool {
+        self.revoked.contains(&peer)
     }
 
     pub(super) fn record_impostor(&mut self, peer: usize) {

@@ -42,6 +42,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 pub(super) enum RunPhase {
     /// Faults are being injected.
     Chaos,
+    /// Only the cuts of outgoing connections remain. They must stop blocking the other peers by `until`.
+    OutgoingCut { until: Instant },
     /// All faults are healed, and the cluster must converge by `until`. This phase runs twice: before and after the
     /// final broadcasts.
     Converging { until: Instant, has_broadcast: bool },
@@ -64,10 +66,11 @@ impl Simulation {
         }
     }
 
-    /// Heals the network, resumes paused processes and restarts seeds. Outdated seeds get a newer program. Dead peers
-    /// stay dead.
-    fn heal_everything(&mut self) {
-        self.heal_network();
+    /// Heals the network except for the cuts of outgoing connections, resumes paused processes and restarts seeds.
+    /// Outdated seeds get a newer program, and all get the latest `--lease`. Dead peers stay dead.
+    fn end_chaos(&mut self) {
+        self.heal_all_but_outgoing();
+        self.end_seeds_with_former_lease();
         (0..self.seeds.len()).for_each(|index| self.use_own_directory(index));
         self.upgrade_outdated_seeds();
         (0..self.seeds.len()).for_each(|index| self.start_seed(index));
@@ -92,11 +95,20 @@ impl Simulation {
                 let end = Instant::START + self.plan.swarm.chaos;
                 self.run_until((self.now + SLICE).min(end))?;
                 if self.now >= end {
-                    self.heal_everything();
-                    self.phase = RunPhase::Converging {
-                        until: self.now + self.converges_within(),
-                        has_broadcast: false,
+                    self.end_chaos();
+                    let until = self.now + self.converges_within();
+                    self.phase = if self.traffic.network.outgoing_cuts().is_empty() {
+                        RunPhase::Converging { until, has_broadcast: false }
+                    } else {
+                        RunPhase::OutgoingCut { until }
                     };
+                }
+            }
+            RunPhase::OutgoingCut { until } => {
+                if self.poll_until(until, "all other faults", Self::find_blocked)? {
+                    self.apply_fault(&Fault::Heal);
+                    let until = self.now + self.converges_within();
+                    self.phase = RunPhase::Converging { until, has_broadcast: false };
                 }
             }
             RunPhase::Converging { until, has_broadcast } => {
@@ -117,10 +129,11 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns the time limit for convergence. With leases, a removal first waits for the member's lease to end.
+    /// Returns the time limit for convergence. With leases, a recovery and a removal first wait for one to end.
     fn converges_within(&self) -> Duration {
-        let swarm = &self.plan.swarm;
-        swarm.lease + if swarm.has_random_knobs { CONVERGES_WITHIN_RANDOM_KNOBS } else { CONVERGES_WITHIN }
+        let has_random_knobs = self.plan.swarm.has_random_knobs;
+        2 * self.operator.longest_lease()
+            + if has_random_knobs { CONVERGES_WITHIN_RANDOM_KNOBS } else { CONVERGES_WITHIN }
     }
 
     /// Returns whether the run has finished.
@@ -149,12 +162,27 @@ impl Simulation {
 
     /// Runs one slice and returns whether the cluster has converged. Fails if it has not converged by `until`.
     fn poll_converged(&mut self, until: Instant) -> Result<bool, Violation> {
+        self.poll_until(until, "all faults", Self::find_unconverged)
+    }
+
+    /// Runs one slice and returns whether `find` finds no problem. Fails if it still finds one at `until`. `healed`
+    /// names the faults that have ended.
+    fn poll_until(
+        &mut self,
+        until: Instant,
+        healed: &str,
+        find: fn(&Self) -> Option<(&'static str, String)>,
+    ) -> Result<bool, Violation> {
         self.run_until(self.now + SLICE)?;
-        match self.find_unconverged() {
+        if self.operator.is_recovering() {
+            return Ok(false);
+        }
+        self.restart_abandoned_peers();
+        match find(self) {
             None => Ok(true),
             Some((invariant, message)) if self.now >= until => {
                 let message = format!(
-                    "not converged {:?} after all faults were healed: {message}",
+                    "not converged {:?} after {healed} were healed: {message}",
                     self.converges_within()
                 );
                 Err(Violation { invariant, at: self.now, message })

@@ -95,6 +95,10 @@ pub(super) enum SimEvent {
         start: u64,
         entry: Box<Entry>,
     },
+    /// `--force-new-cluster` has waited for the leases.
+    RecoveryEnds {
+        survivor: usize,
+    },
     ImpostorRegisters {
         peer: usize,
         run_id: RunId,

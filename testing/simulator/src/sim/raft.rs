@@ -17,7 +17,7 @@ use super::queue::{Append, SimEvent};
 use super::seed_host::SeedHost;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
-use crate::model::replicated_log::LogSlot;
+use crate::model::replicated_log::{LogSlot, ReplicatedLog};
 use crate::plan::injected_bug::InjectedBug;
 
 /// The interval of the Raft tick, which drives bootstrap, elections and retransmissions.
@@ -40,6 +40,8 @@ const READ_INDEX_TIME_MAX: Duration = Duration::from_secs(2);
 pub(super) struct GlobalRaftState {
     /// The number of committed entries.
     committed: usize,
+    /// The terms of the committed entries of the first cluster, before any recovery.
+    terms: Vec<u64>,
     leaderless_since: Option<Instant>,
     /// The time of the last successful election.
     elected: Instant,
@@ -53,6 +55,25 @@ impl GlobalRaftState {
     /// Sets the number of committed entries, when all seeds are restored or the cluster is recovered.
     pub(super) fn set_committed(&mut self, committed: usize) {
         self.committed = committed;
+        self.terms.truncate(committed);
+    }
+
+    /// Commits the next entry, which is `slot` in `log`.
+    pub(super) fn commit_next(&mut self, log: &ReplicatedLog, slot: &LogSlot) -> Commit {
+        if log.first_index() == 0 {
+            self.terms.truncate(self.committed);
+            self.terms.push(slot.term);
+        }
+        self.committed += 1;
+        slot.committed_at(self.committed - 1)
+    }
+
+    /// Returns the number of committed entries that `log` has.
+    pub(super) fn committed_in(&self, log: &ReplicatedLog) -> usize {
+        if log.first_index() > 0 {
+            return self.committed;
+        }
+        log.entries_from(0).zip(&self.terms).take_while(|((_, slot), term)| slot.term == **term).count()
     }
 
     fn record_election(&mut self, now: Instant) {
@@ -221,6 +242,7 @@ impl Simulation {
         }
         self.write(winner);
         self.replicate(winner);
+        self.tamper_with_leaderships(InjectedBug::LapsesIgnoreOutages);
     }
 
     // ---- replication ----
@@ -370,13 +392,12 @@ impl Simulation {
             return;
         }
         seed.replica.commit(has);
-        let latest: Vec<Rc<LogSlot>> = seed.replica.entries()[self.raft.committed.min(has)..has].to_vec();
-        for slot in latest {
-            let commit = slot.committed_at(self.raft.committed);
+        let latest = seed.replica.entries_from(self.raft.committed).take_while(|(index, _)| *index < has);
+        for slot in latest.map(|(_, slot)| Rc::clone(slot)).collect::<Vec<_>>() {
+            let commit = self.raft.commit_next(&self.seeds[index].replica, &slot);
             if let Payload::Entry(entry) = &slot.payload {
                 self.note_entry(entry);
             }
-            self.raft.committed += 1;
             self.checker.commit(self.now, &commit);
         }
         self.deliver_committed(index);
@@ -524,6 +545,10 @@ impl Simulation {
         let host = Host::Seed(index);
         let seed = &self.seeds[index];
         let start = seed.process.start;
+        if self.plan.injected_bug == Some(InjectedBug::ReadsSkipTheLeader) {
+            let ready = Input::ReadReady { read, index: Some(0) };
+            return self.after(Duration::ZERO, SimEvent::Seed(index, start, Box::new(ready)));
+        }
         let leader = self.leader().filter(|leader| {
             let SeedHost { id, replica, .. } = &self.seeds[*leader];
             seed.replica.leader == Some(*id)

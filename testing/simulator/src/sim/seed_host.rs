@@ -1,5 +1,7 @@
 //! A seed's host: its process, its data directory, and the copies that an operator keeps there.
 
+use std::time::Duration;
+
 use coterie_common::Instant;
 use coterie_common::limits::{DIRECTORY_INTERVAL_MIN, directory_interval_max};
 use coterie_common::message::{DirectoryState, SeedId};
@@ -41,8 +43,10 @@ pub(super) struct SeedHost {
     /// Whether the seed runs on an old copy. It exits when it meets a seed that saw a newer state, so the operator does
     /// not rely on it.
     is_restored: bool,
-    /// The number of the seed's last start before the latest restore of all seeds; 0 without a restore.
-    last_start_before_restore: u64,
+    /// The number of the seed's last start in a history that was discarded since; 0 if there is none.
+    last_discarded_start: u64,
+    /// The `--lease` of the latest process.
+    pub(super) lease: Duration,
 }
 
 /// A copy of a seed's data directory.
@@ -84,7 +88,8 @@ impl SeedHost {
             copy: None,
             own_directory: None,
             is_restored: false,
-            last_start_before_restore: 0,
+            last_discarded_start: 0,
+            lease: Duration::ZERO,
         }
     }
 
@@ -110,10 +115,12 @@ impl SeedHost {
 
     /// Returns whether the seed has its own up-to-date data directory, so that an operator can rely on it.
     pub(super) fn is_intact(&self) -> bool {
-        !self.is_lost
-            && !self.is_restored
-            && !self.has_foreign_directory()
-            && self.replica.history().is_some()
+        !self.is_lost && self.has_own_log()
+    }
+
+    /// Returns whether the disk has a log of the seed's own cluster that is not an old copy.
+    pub(super) fn has_own_log(&self) -> bool {
+        !self.is_restored && !self.has_foreign_directory() && self.replica.history().is_some()
     }
 
     /// Returns whether the seed runs and participates in its own cluster, so that it can handle a request.
@@ -125,9 +132,14 @@ impl SeedHost {
         self.is_restored
     }
 
-    /// Returns whether the process with this start number ran before the latest restore of all seeds.
-    pub(super) fn started_before_restore(&self, start: u64) -> bool {
-        start <= self.last_start_before_restore
+    /// Returns whether the process with this start number belongs to a history that a restore or a recovery discarded.
+    pub(super) fn is_discarded_start(&self, start: u64) -> bool {
+        start <= self.last_discarded_start
+    }
+
+    /// Records that the history of all processes so far is discarded.
+    pub(super) fn discard_starts(&mut self) {
+        self.last_discarded_start = self.process.start;
     }
 
     // ---- the shell ----
@@ -155,9 +167,7 @@ impl SeedHost {
     /// only after it has applied an entry of its own term.
     pub(super) fn poll_leader_change(&mut self) -> Option<SeedInput> {
         let term = self.replica.term;
-        let last_applied =
-            self.replica.applied.checked_sub(1).and_then(|last| self.replica.entries().get(last));
-        let is_caught_up = last_applied.is_some_and(|slot| slot.term == term);
+        let is_caught_up = self.replica.term_at_len(self.replica.applied) == Some(term);
         let leader = self.replica.leader.filter(|leader| *leader != self.id || is_caught_up);
         let has_changed = self.notified_leader.replace((leader, term)) != Some((leader, term));
         has_changed.then_some(SeedInput::Leader { leader, term })
@@ -275,6 +285,6 @@ impl SeedHost {
         self.is_listed = backup.is_listed;
         self.is_lost = backup.is_lost;
         self.is_restored = backup.is_restored;
-        self.last_start_before_restore = self.process.start;
+        self.discard_starts();
     }
 }

@@ -21,11 +21,7 @@ const MEMBERS_VERIFIED_PER_STEP: u64 = 64;
 impl Simulation {
     pub(super) fn start_seed(&mut self, index: usize) {
         let host = &self.seeds[index];
-        if host.process.core.is_some()
-            || host.is_lost
-            || !host.is_listed
-            || self.operator.is_recovering(self.now)
-        {
+        if host.process.core.is_some() || host.is_lost || !host.is_listed {
             return;
         }
         let registry = self.seeds[index].replica.crash();
@@ -40,7 +36,9 @@ impl Simulation {
         let seeds =
             (0..self.plan.swarm.seeds).map(name).chain([(self.seeds[index].id, name(index).1)]).collect();
         let keys = self.keys_for(index);
+        let lease = self.operator.lease();
         let seed = &mut self.seeds[index];
+        seed.lease = lease;
         let config = Config {
             id: seed.id,
             address: seed.process.address,
@@ -49,7 +47,7 @@ impl Simulation {
             cluster: seed.replica.history().map(|history| history.cluster),
             requests_from,
             patience: self.plan.swarm.network.patience(),
-            lease: self.plan.swarm.lease,
+            lease,
             printed: (seed.replica.len() as u64).saturating_sub(1),
             max_version,
             started: Timestamp::default().after(self.now.since(Instant::START)),
@@ -63,6 +61,7 @@ impl Simulation {
             self.reset_old_connections(host);
         }
         self.observe(&Observed::Started { host });
+        self.observe(&Observed::LeaseConfigured { lease });
         if self.seeds[index].participates {
             self.observe_participation(index);
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::message::{
-    CloseReason, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId, SessionMessage, Subject,
-    Vote,
+    BallotId, CloseReason, Lapse, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId,
+    SessionMessage, Subject, Vote,
 };
 use coterie_common::{
     Address, Build, Change, Event, Finding, MemberId, Message, RejectReason, Version, VersionRange,
@@ -280,6 +280,7 @@ impl Simulation {
                     std::mem::swap(&mut record.stages.opened, &mut record.stages.proposed);
                 }
             }
+            (Some(InjectedBug::LapsesDropped), Body::Lapse { .. }) => return None,
             (Some(InjectedBug::AbsenceIsIgnored), Body::Deaths(records)) => {
                 records.retain(|record| record.reporter.is_some());
                 if records.is_empty() {
@@ -289,6 +290,27 @@ impl Simulation {
             _ => {}
         }
         Some(entry)
+    }
+
+    /// If `bug` is injected, has the leader of the seeds end the campaigns of each election's leader without a ballot.
+    pub(super) fn tamper_with_leaderships(&mut self, bug: InjectedBug) {
+        let Some(leader) = self.leader().filter(|_| self.plan.injected_bug == Some(bug)) else { return };
+        let registry = self.checker.truth().registry();
+        let ballot = BallotId { term: self.seeds[leader].replica.term, number: 0 };
+        let entry = |member| {
+            let lapse = Lapse { member, sequence: registry.campaign_sequence(member)? };
+            let vote = |seed| Vote::new(seed, ballot, Subject::Lapse(lapse), Finding::CannotProbe);
+            Some(Entry::new(Body::Lapse {
+                ballot,
+                lapse,
+                votes: registry.voters().into_iter().map(vote).collect(),
+            }))
+        };
+        let entries: Vec<Entry> =
+            registry.leaders().elections.values().filter_map(|it| entry(it.member)).collect();
+        if registry.version() >= Version::FIFTH {
+            entries.into_iter().for_each(|entry| self.propose(leader, entry));
+        }
     }
 
     // ---- corruption ----
