@@ -6,12 +6,27 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Returns the path of a file that describes release ca2e877.
+/// The releases whose lists apply together. Each lists what it added to the one before.
+pub(crate) const RELEASES: [&str; 2] = ["ca2e877", "5f91e979"];
+
+/// Returns the path of a file in `released`.
 pub(crate) fn path(file: &str) -> PathBuf {
-    let mut candidates =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("released/ca2e877"));
-    let directory = candidates.find(|directory| directory.exists());
-    directory.unwrap_or_else(|| panic!("released/ca2e877 is missing")).join(file)
+    let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("released"));
+    let directory = candidates.find(|directory| directory.join("SHA256SUMS").exists());
+    directory.unwrap_or_else(|| panic!("the directory `released` is missing")).join(file)
+}
+
+/// Returns the lines of a list, without comments.
+///
+/// A name such as `log.txt` stands for that list of every release, and `ca2e877/log.txt` for one release's.
+pub(crate) fn lines(file: &str) -> Vec<String> {
+    let mut paths = vec![path(file)];
+    if !file.contains('/') {
+        paths = RELEASES.iter().map(|release| path(release).join(file)).filter(|it| it.exists()).collect();
+    }
+    let read = |path| std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{file}: {error}"));
+    let text = paths.iter().map(read).collect::<Vec<_>>().join("\n");
+    text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// Returns the entries of a list that start with `prefix`, with each `{a,b}` expanded.
@@ -19,9 +34,8 @@ pub(crate) fn path(file: &str) -> PathBuf {
 /// # Panics
 /// If there is no such entry, because a check of an empty list would always pass.
 pub(crate) fn entries(file: &str, prefix: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(path(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let entries: Vec<String> = lines.flat_map(expand).filter(|entry| entry.starts_with(prefix)).collect();
+    let mut entries: Vec<String> = lines(file).iter().flat_map(|line| expand(line)).collect();
+    entries.retain(|entry| entry.starts_with(prefix));
     assert!(!entries.is_empty(), "{file} has no entry that starts with {prefix:?}");
     entries
 }
@@ -55,7 +69,8 @@ pub(crate) fn assert_accepts_released_arguments(program: &str, name: &str) {
 /// Checks that `program` accepts `arguments`, without running the command.
 pub(crate) fn assert_accepts(program: &str, arguments: &[String]) {
     // The parser rejects an unknown flag or a bad value before it reaches `--help`.
-    let output = Command::new(program).args(arguments).arg("--help").output();
+    let options = arguments.iter().take_while(|argument| *argument != "--");
+    let output = Command::new(program).args(options).arg("--help").output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -63,7 +78,7 @@ pub(crate) fn assert_accepts(program: &str, arguments: &[String]) {
 /// Returns the argument lists that b7a2f8a accepted after `coterie` and `command`.
 pub(crate) fn b7a2f8a_arguments(command: &str) -> Vec<Vec<String>> {
     let prefix = format!("coterie {command}");
-    entries("../b7a2f8a/commands.txt", &prefix).iter().map(|line| words(&line[prefix.len()..])).collect()
+    entries("b7a2f8a/commands.txt", &prefix).iter().map(|line| words(&line[prefix.len()..])).collect()
 }
 
 fn words(text: &str) -> Vec<String> {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import subprocess
 import sys
@@ -32,6 +33,9 @@ HTTP_PORT_OFFSET = 2000
 DEADLINE_SECONDS = 60
 # A seed takes a snapshot every 5,000 entries and keeps the last 1,000 of those in its log.
 ENTRIES_FOR_SNAPSHOT = 5300
+# The first cluster versions with elections and with services.
+ELECTIONS_VERSION = 3
+SERVICES_VERSION = 4
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
@@ -48,11 +52,11 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
 class Cluster:
     """Seeds and peers that run in one directory with their default file names."""
 
-    def __init__(self, program: Path, directory: Path) -> None:
+    def __init__(self, program: Path, directory: Path, seeds: int) -> None:
         self.program = program
         self.directory = directory
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        self.seeds = list(SEED_PORTS)
+        self.seeds = SEED_PORTS[-seeds:]
         self.list = directory / "config.csv"
         self.list.write_text("".join(f"{IP},{port}\n" for port in self.seeds))
 
@@ -60,7 +64,7 @@ class Cluster:
         subprocess.run([self.program, *arguments], cwd=self.directory, check=True)
 
     def start(self, role: str, port: int, *arguments: str) -> None:
-        command = [str(self.program), role, IP, str(port), "--log-file", "none", *arguments]
+        command = [str(self.program), role, IP, str(port), "--log-file", "none", "--failure-timeout", "4s", *arguments]
         self.processes[port] = subprocess.Popen(
             command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
         )
@@ -73,22 +77,36 @@ class Cluster:
         with urllib.request.urlopen(f"http://{IP}:{port}{path}", timeout=DEADLINE_SECONDS) as response:
             return json.load(response)
 
+    def version(self) -> int:
+        return int(self.get("/v1/versions")["cluster_version"] or 0)
+
     def wait_for_members(self, count: int) -> None:
         wait_until(f"{count} members", lambda: len(self.get("/v1/members")) == count)
 
     def add_history(self, with_tokens: bool = False) -> None:
-        """Five peers join with tags. One dies and one leaves."""
+        """Five peers join with tags, and with what else the cluster version allows. One dies and one leaves."""
+        wait_until("a cluster", self.version)
+        version = self.version()
         for port in PEER_PORTS:
-            tags = ["--tag", f"name=p{port}", "--tag", "zone=zürich"]
+            options = ["--messages", "0", "--tag", f"name=p{port}", "--tag", "zone=zürich"]
+            if version >= ELECTIONS_VERSION:
+                options += ["--campaign", "scheduler", "--campaign", f"own-{port}"]
+            if version >= SERVICES_VERSION:
+                options += ["--service", f"web:{port + HTTP_PORT_OFFSET}"]
             # Revoking a member also revokes its token, so that peer has one of its own.
             token = "revoked-member.token" if port == PEER_PORTS[2] else "join.token"
-            self.start("peer", port, "--messages", "0", *tags, *(["--token-file", token] if with_tokens else []))
+            self.start("peer", port, *options, *(["--token-file", token] if with_tokens else []))
         self.wait_for_members(5)
         wait_until("links", lambda: all(self.get("/v1/overlay").get(f"{IP}:{port}") for port in PEER_PORTS))
         self.processes[PEER_PORTS[0]].kill()
         self.wait_for_members(4)
         self.processes[PEER_PORTS[1]].terminate()
         self.wait_for_members(3)
+        if version >= ELECTIONS_VERSION:
+            wait_until("the leaders", lambda: len(self.get("/v1/elections")["elections"]) == 4)
+        if version >= SERVICES_VERSION:
+            wait_until("the instances", lambda: len(self.get("/v1/services/web")["instances"]) == 3)
+            self.run("drain", f"{IP}:{PEER_PORTS[-1]}")
 
     def keep_one_seed(self) -> None:
         """A single voter can be started again without the other seeds."""
@@ -111,7 +129,7 @@ class Cluster:
             process.wait()
 
     def archive(self, target: Path) -> None:
-        """Writes down what the cluster answers, kills it, and packs its files."""
+        """Writes down what the cluster answers, saves a backup, kills the cluster, and packs its files."""
         wait_until(
             "all seeds to have applied the same log",
             lambda: len({seed["status"]["applied"] for seed in self.get("/v1/seeds")["seeds"]}) == 1,
@@ -121,7 +139,12 @@ class Cluster:
             path = f"/v1/deaths/{death['incarnation']}"
             # Running nodes supply `confirmed`; it is not stored.
             history[path] = {key: value for key, value in self.get(path).items() if key != "confirmed"}
+        version = self.version()
+        features = {"/v1/elections": ELECTIONS_VERSION, "/v1/services": SERVICES_VERSION}
+        self.run("backup", "save", "cluster.backup")
         expected = {
+            "cluster_version": version,
+            "features": {path: self.get(path) for path, since in features.items() if version >= since},
             "cluster": self.get("/v1/seeds")["cluster"],
             "seeds": [f"{IP}:{port}" for port in self.seeds],
             "view": self.get("/v1/view"),
@@ -129,7 +152,7 @@ class Cluster:
         }
         self.kill_all()
         (self.directory / "expected.json").write_text(json.dumps(expected, indent=1))
-        names = ["config.csv", "expected.json", *(f"data/seed_{IP}_{port}" for port in self.seeds)]
+        names = ["config.csv", "expected.json", "cluster.backup", *(f"data/seed_{IP}_{port}" for port in self.seeds)]
         names += [path.name for pattern in ("*.key", "*.token") for path in self.directory.glob(pattern)]
         with tarfile.open(target, "x:gz") as archive:
             for name in names:
@@ -142,29 +165,38 @@ def record_open(cluster: Cluster) -> None:
     cluster.add_history()
 
 
-def record_secure(cluster: Cluster) -> None:
+def record_secure(cluster: Cluster, *seed_options: str) -> None:
     cluster.run("keygen")
     key = f"seed_{IP}_{SEED_PORTS[-1]}.key"
     for name in ("join.token", "revoked.token", "revoked-member.token"):
         cluster.run("token", "--key-file", key, "--for", "200years", "--uses", "100", "--to", name)
     for port in cluster.seeds:
-        cluster.start_seed(port, "--lease", "500ms")
+        cluster.start_seed(port, "--lease", "500ms", *seed_options)
     cluster.add_history(with_tokens=True)
     cluster.run("revoke", f"{IP}:{PEER_PORTS[2]}")
     cluster.wait_for_members(2)
     cluster.run("revoke", "--token", "revoked.token")
 
 
+def record_version(cluster: Cluster, version: int) -> None:
+    """A secure cluster stays at a version. From version 4, a reusable token outlasts the revocation of a member."""
+    record_secure(cluster, "--max-cluster-version", str(version))
+    if version >= SERVICES_VERSION:
+        key = f"seed_{IP}_{SEED_PORTS[-1]}.key"
+        cluster.run("token", "--key-file", key, "--for", "200years", "--reusable", "--to", "reusable.token")
+        cluster.start("peer", PEER_PORTS[0], "--messages", "0", "--token-file", "reusable.token")
+        cluster.wait_for_members(3)
+        cluster.run("revoke", "--keep-token", f"{IP}:{PEER_PORTS[0]}")
+        cluster.wait_for_members(2)
+
+
 async def fill_log(cluster: Cluster) -> None:
-    """Members join and die until the log is long enough for a snapshot."""
-
-    async def join_and_die() -> None:
-        seeds = [f"{IP}:{port}" for port in cluster.seeds]
-        member = await coterie.aio.join(f"{IP}:0", seeds=seeds, timeout=DEADLINE_SECONDS)
-        await member.leave()
-
-    while cluster.get("/v1/view")["epoch"] < ENTRIES_FOR_SNAPSHOT:
-        await asyncio.gather(*(join_and_die() for _ in range(10)))
+    """Members change their tags until the log is long enough for a snapshot."""
+    seeds = [f"{IP}:{port}" for port in cluster.seeds]
+    members = [await coterie.aio.join(f"{IP}:0", seeds=seeds, timeout=DEADLINE_SECONDS) for _ in range(10)]
+    while (epoch := members[0].view().epoch) < ENTRIES_FOR_SNAPSHOT:
+        await asyncio.gather(*(member.set_tags({"after": str(epoch)}, DEADLINE_SECONDS) for member in members))
+    await asyncio.gather(*(member.leave() for member in members))
 
 
 def record_snapshot(cluster: Cluster) -> None:
@@ -182,9 +214,9 @@ def record_snapshot(cluster: Cluster) -> None:
 
 
 @contextlib.contextmanager
-def temporary_cluster(program: Path) -> Iterator[Cluster]:
+def temporary_cluster(program: Path, seeds: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(program, Path(directory))
+        cluster = Cluster(program, Path(directory), seeds)
         try:
             yield cluster
         finally:
@@ -195,12 +227,18 @@ def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     program, output = (Path(argument).resolve() for argument in sys.argv[1:])
-    for name, record in (("open", record_open), ("secure", record_secure), ("snapshot", record_snapshot)):
+    archives: list[tuple[str, int, Callable[[Cluster], None]]] = [
+        ("open", 3, record_open),
+        ("secure", 3, record_secure),
+        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in (2, 3, 4)),
+        ("snapshot", 3, record_snapshot),
+    ]
+    for name, seeds, record in archives:
         target = output / f"{name}.tar.gz"
         if target.exists():
             print(f"{target} exists and is left as it is")
             continue
-        with temporary_cluster(program) as cluster:
+        with temporary_cluster(program, seeds) as cluster:
             record(cluster)
             cluster.archive(target)
 

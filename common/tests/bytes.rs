@@ -1,7 +1,7 @@
 //! The bytes of every message in binary protocol 5, which ca2e877 released.
 //!
-//! Nodes of two releases talk to each other during an upgrade, so `bytes/messages.txt` is never rewritten. The
-//! messages of later versions have their bytes in this file.
+//! Nodes of two releases talk to each other during an upgrade, so `bytes/messages.txt` is never rewritten. Neither is
+//! `released/5f91e979/messages.txt`, which has versions 2 to 4. The messages of version 5 have their bytes in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -416,90 +416,70 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Returns the messages that version 2 adds, each with its bytes. These are never rewritten either.
-fn second_version() -> Vec<(Message, &'static str)> {
+/// Returns the messages that version 2 adds.
+fn second_version() -> Vec<Message> {
     let digest = ViewDigest { epoch: Epoch(9), hash: 8 };
     let build = Build { versions: VersionRange::up_to(Version(2)), release: "0.1.1".to_owned() };
     let report = MemberReport { member: id(6001), build: Some(build), digest: Some(digest) };
     let sessions = [
-        (SessionMessage::ClusterVersion(Version(2)), "05042a02"),
-        (SessionMessage::Upgrade(Version(2)), "05042b02"),
-        (SessionMessage::Upgraded(Ok(Version(2))), "05042c0002"),
-        (SessionMessage::ViewDigest(digest), "05042d0908"),
-        (SessionMessage::ReportsRequest, "05042e"),
-        (SessionMessage::Reports(vec![report]), "05042f01007f000001fb7117fb711701010205302e312e31010908"),
-        (SessionMessage::BackupRequest { linearizable: true }, "05043001"),
-        (SessionMessage::Backup(Ok(Bytes::from_static(b"part"))), "050431000470617274"),
+        SessionMessage::ClusterVersion(Version(2)),
+        SessionMessage::Upgrade(Version(2)),
+        SessionMessage::Upgraded(Ok(Version(2))),
+        SessionMessage::ViewDigest(digest),
+        SessionMessage::ReportsRequest,
+        SessionMessage::Reports(vec![report]),
+        SessionMessage::BackupRequest { linearizable: true },
+        SessionMessage::Backup(Ok(Bytes::from_static(b"part"))),
     ];
     let request = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Upgrade(Version(2)) };
-    let sessions = sessions.into_iter().map(|(message, bytes)| (Message::Session(message), bytes));
-    sessions.chain([(Message::Mesh(request), "050501030502")]).collect()
+    sessions.into_iter().map(Message::Session).chain([Message::Mesh(request)]).collect()
 }
 
-/// Returns the messages that version 3 adds, each with its bytes. These are never rewritten either.
-fn third_version() -> Vec<(Message, &'static str)> {
+/// Returns the messages that version 3 adds.
+fn third_version() -> Vec<Message> {
     let leader = Campaign { member: id(6001), number: 3, token: 8 };
     let leaders = Arc::new(Leaders { epoch: Epoch(9), elections: [("jobs".to_owned(), leader)].into() });
     let update = CampaignUpdate { member: id(6001), sequence: 4, campaigns: [(3, "jobs".to_owned())].into() };
     let campaigns = own(OwnAction::Campaigns(update));
-    let session_bytes = "05040c02007f000001fb7117fb7117040103046a6f6273fd1724385aa0c75b64fb78cd602fa1d991\
-        fdebf76b13c58ed702eac835e9f61823cbaa5c3fa0b3a4fefac353f0e8e96e082094f4e1846c30d5\
-        c365f84e34937d6565901d9ecd0c99071d4045aa253386a164a9aecd93b6a9e89cbfab4bee2c0e";
-    let mesh_bytes = "050501030102007f000001fb7117fb7117040103046a6f6273fd1724385aa0c75b64fb78cd602fa1\
-        d991fdebf76b13c58ed702eac835e9f61823cbaa5c3fa0b3a4fefac353f0e8e96e082094f4e1846c\
-        30d5c365f84e34937d6565901d9ecd0c99071d4045aa253386a164a9aecd93b6a9e89cbfab4bee2c\
-        0e";
     let sessions = [
-        (
-            SessionMessage::Leaders { leaders, needs_lease: true },
-            "0504320901046a6f6273007f000001fb7117fb7117030801",
-        ),
-        (SessionMessage::CampaignsUpdated { sequence: 4, result: Ok(()) }, "0504330400"),
-        (
-            SessionMessage::CampaignsUpdated { sequence: 4, result: Err(rejection()) },
-            "0504330401020673696c656e74",
-        ),
-        (SessionMessage::Own(campaigns.clone()), session_bytes),
+        SessionMessage::Leaders { leaders, needs_lease: true },
+        SessionMessage::CampaignsUpdated { sequence: 4, result: Ok(()) },
+        SessionMessage::CampaignsUpdated { sequence: 4, result: Err(rejection()) },
+        SessionMessage::Own(campaigns.clone()),
     ];
     let request = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(campaigns) };
-    let sessions = sessions.into_iter().map(|(message, bytes)| (Message::Session(message), bytes));
-    sessions.chain([(Message::Mesh(request), mesh_bytes)]).collect()
+    sessions.into_iter().map(Message::Session).chain([Message::Mesh(request)]).collect()
 }
 
-/// Returns the messages that version 4 adds, each with its bytes.
-fn fourth_version() -> Vec<(Message, &'static str)> {
-    let revoke = SessionMessage::Revoke(Revoked::MemberOnly(id(6001)));
+/// Returns the messages that version 4 adds.
+fn fourth_version() -> Vec<Message> {
     let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
     let update = ServiceUpdate { member: id(6001), sequence: 4, advertisement };
     let catalog = Arc::new(CatalogUpdate { epoch: Epoch(9), members: vec![Arc::new(update.clone())] });
     let services = own(OwnAction::Services(update));
     let forwarded = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(services.clone()) };
-    let services_bytes = "05040c03007f000001fb7117fb7117040103776562500100fd1724385aa0c75b64fb78cd602fa1d9\
-        91fdebf76b13c58ed702eac835e9f618f78dc635536ddb4ca003957bab68960b743bc126d108867a\
-        1f51908b5620b7bce8273a486f439016294531c50ec9239eb7098b1c620a804f8a014120f7796401";
-    let forwarded_bytes = "050501030103007f000001fb7117fb7117040103776562500100fd1724385aa0c75b64fb78cd602f\
-        a1d991fdebf76b13c58ed702eac835e9f618f78dc635536ddb4ca003957bab68960b743bc126d108\
-        867a1f51908b5620b7bce8273a486f439016294531c50ec9239eb7098b1c620a804f8a014120f779\
-        6401";
     let request = |change| Message::Link(LinkMessage::ChangeRequest(change));
     let edits = [("a".to_owned(), Some("b".to_owned())), ("c".to_owned(), None)];
     vec![
-        (Message::Session(revoke), "05042702007f000001fb7117fb7117"),
-        (Message::Session(SessionMessage::Own(services)), services_bytes),
-        (Message::Mesh(forwarded), forwarded_bytes),
-        (
-            Message::Session(SessionMessage::Catalog(catalog)),
-            "0504340901007f000001fb7117fb7117040103776562500100",
-        ),
-        (
-            Message::Session(SessionMessage::ServicesRejected { sequence: 4, rejection: rejection() }),
-            "05043504020673696c656e74",
-        ),
-        (request(MemberChange::Draining(true)), "0503090001"),
-        (request(MemberChange::Tags(edits.into())), "05030901020161010162016300"),
-        (Message::Link(LinkMessage::ChangeResult(Ok(()))), "05030a00"),
+        Message::Session(SessionMessage::Revoke(Revoked::MemberOnly(id(6001)))),
+        Message::Session(SessionMessage::Own(services)),
+        Message::Mesh(forwarded),
+        Message::Session(SessionMessage::Catalog(catalog)),
+        Message::Session(SessionMessage::ServicesRejected { sequence: 4, rejection: rejection() }),
+        request(MemberChange::Draining(true)),
+        request(MemberChange::Tags(edits.into())),
+        Message::Link(LinkMessage::ChangeResult(Ok(()))),
     ]
+}
+
+/// Pairs the messages of a version with the bytes that 5f91e979 released.
+fn with_released_bytes(version: Version, messages: Vec<Message>) -> Vec<(Message, &'static str)> {
+    let lines = include_str!("../../released/5f91e979/messages.txt").lines();
+    let of_version = lines.filter(|line| line.starts_with(&format!("{version} ")));
+    let bytes: Vec<&str> = of_version.filter_map(|line| line.rsplit(' ').next()).collect();
+    assert_eq!(bytes.len(), messages.len(), "version {version} is released, so it gets no new message");
+    messages.into_iter().zip(bytes).collect()
 }
 
 /// Returns the messages that version 5 adds, each with its bytes.
@@ -528,9 +508,9 @@ fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
     let encoded = |(message, _): &(Message, &str)| hex(&codec::encode(message, Wire::Native, at(1))[4..]);
     for (version, added) in [
-        (Version::SECOND, second_version()),
-        (Version::THIRD, third_version()),
-        (Version::FOURTH, fourth_version()),
+        (Version::SECOND, with_released_bytes(Version::SECOND, second_version())),
+        (Version::THIRD, with_released_bytes(Version::THIRD, third_version())),
+        (Version::FOURTH, with_released_bytes(Version::FOURTH, fourth_version())),
         (Version::FIFTH, fifth_version()),
     ] {
         let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
@@ -562,8 +542,7 @@ fn every_message_kind_is_covered() {
             .into_iter()
             .chain(third_version())
             .chain(fourth_version())
-            .chain(fifth_version())
-            .map(|(message, _)| message);
+            .chain(fifth_version().into_iter().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

@@ -17,3 +17,6 @@ mod startup;
 #[rustfmt::skip]
 #[path = "../../released/ca2e877/api.rs"]
 mod released_api;
+#[rustfmt::skip]
+#[path = "../../released/5f91e979/api.rs"]
+mod released_api_5f91e979;

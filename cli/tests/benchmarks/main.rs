@@ -67,10 +67,7 @@ fn serf_and_etcd_are_measured_in_the_same_run() {
 #[test]
 fn every_election_case_is_measured_beside_etcd() {
     // With more rounds than candidates, a former leader leads again.
-    let text = text_results(&["election", "--candidates", "3", "--rounds", "4", "--compare", "2", "--json"]);
-    let document: serde_json::Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(document["complete"], true, "{text}");
-    let results = document["results"].as_array().unwrap().clone();
+    let results = json_results(&["election", "--candidates", "3", "--rounds", "4", "--compare", "2"]);
     for (case, etcd_rounds) in [("kill", 2.0), ("resign", 4.0), ("lease", 2.0), ("stop", 2.0)] {
         let (etcd, compared) = (format!("{case} etcd"), format!("{case} compared"));
         assert_eq!((number(&results, case, "count"), number(&results, &etcd, "count")), (4.0, etcd_rounds));

@@ -47,10 +47,7 @@ fn election_times_every_takeover() {
 #[cfg(feature = "dns")]
 #[test]
 fn discovery_times_every_kill() {
-    let text = text_results(&["discovery", "--rounds", "2", "--json"]);
-    let document: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(document["complete"], true, "{text}");
-    let results = document["results"].as_array().unwrap();
+    let results = &json_results(&["discovery", "--rounds", "2"]);
     for case in ["service", "peer"] {
         for client in ["dns", "balancer"] {
             let name = format!("{case} {client}");
@@ -58,7 +55,7 @@ fn discovery_times_every_kill() {
             let ratio = number(results, &name, "median_ms") / number(results, "detect", "median_ms");
             assert!(
                 (number(results, &format!("{case} in detects"), client) / ratio - 1.0).abs() < 1e-3,
-                "{text}"
+                "{results:?}"
             );
         }
         let failed = |key| number(results, &format!("{case} failed requests"), key);
@@ -95,10 +92,7 @@ fn registrations_are_counted() {
 
 #[test]
 fn shards_times_incremental_and_full_assignment() {
-    let text = text_results(&["shards", "--shards", "64", "--members", "3", "--rounds", "4", "--json"]);
-    let document: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(document["complete"], true, "{text}");
-    let results = document["results"].as_array().unwrap().clone();
+    let results = json_results(&["shards", "--shards", "64", "--members", "3", "--rounds", "4"]);
     assert_eq!(["incremental", "full"].map(|name| number(&results, name, "count")), [4.0; 2]);
     let ratio = number(&results, "full", "median_ms") / number(&results, "incremental", "median_ms");
     assert!((number(&results, "ratio", "median") / ratio - 1.0).abs() < 1e-3, "{results:?}");

@@ -28,8 +28,11 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub const LONG_TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 
 /// Returns the path of the program under test: `coterie`, or `lab` in that crate's tests. `lab` has every subcommand of
-/// `coterie`.
+/// `coterie`. `COTERIE_TESTED_PROGRAM` names another one, such as that of a release.
 pub fn program() -> PathBuf {
+    if let Some(program) = std::env::var_os("COTERIE_TESTED_PROGRAM") {
+        return program.into();
+    }
     let program = option_env!("CARGO_BIN_EXE_coterie").or(option_env!("CARGO_BIN_EXE_lab"));
     PathBuf::from(program.expect("cargo sets the program's path for integration tests"))
 }

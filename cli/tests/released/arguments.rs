@@ -26,20 +26,34 @@ fn released_command_lines_parse() {
     }
 }
 
-/// Whether `variable` gives the same options as `flag`, and they hold the value. No value of a variable is a bad path.
-fn sets_path(subcommand: &str, variable: &str, flag: &str) -> bool {
+/// Whether `variable` gives the same options as `flag`, and changes them. This covers the flags that have no bad value:
+/// paths and switches.
+fn parses_alike(subcommand: &str, variable: &str, flag: &str) -> bool {
     let other_arguments: &[&str] = match (subcommand, flag) {
         (_, "--http-token") => &["--http", "0"],
         (_, "--on-death-file") => &["--on-death", "true"],
+        (_, "--http-cert") => &["--http", "0", "--http-key", "key"],
+        (_, "--http-key") => &["--http", "0", "--http-cert", "cert"],
+        ("lead", _) => &["scheduler", "--", "true"],
+        ("backup save", _) => &["file"],
+        ("backup restore", _) => &["file", "--address", "10.0.0.1:1"],
         ("rtt", _) => &["p1", "p2"],
-        ("send" | "revoke" | "seed-add" | "seed-remove" | "seed-replace", _) => &["10.0.0.1:1"],
+        ("send" | "drain" | "tag" | "revoke" | "seed-add" | "seed-remove" | "seed-replace", _) => {
+            &["10.0.0.1:1"]
+        }
         _ => &[],
     };
-    let words = [&["coterie", subcommand], other_arguments].concat();
-    let by_variable = parse_from::<Cli>(&words, &|name| (name == variable).then(|| "some/path".into()));
-    let by_flag = parse_from::<Cli>([&words[..], &[flag, "some/path"]].concat(), &|_| None);
-    let [by_variable, by_flag] = [by_variable, by_flag].map(|cli| cli.ok().map(|cli| format!("{cli:?}")));
-    by_variable == by_flag && by_flag.is_some_and(|options| options.contains("some/path"))
+    let parse = |flag: &[&str], value: Option<&str>| {
+        let words =
+            ["coterie"].into_iter().chain(subcommand.split(' ')).chain([flag, other_arguments].concat());
+        let cli = parse_from::<Cli>(words, &|name| value.filter(|_| name == variable).map(Into::into));
+        cli.ok().map(|cli| format!("{cli:?}"))
+    };
+    let unset = parse(&[], None);
+    [(&[flag, "some/path"][..], "some/path"), (&[flag], "true")].into_iter().any(|(flag, value)| {
+        let by_flag = parse(flag, None);
+        by_flag.is_some() && by_flag != unset && by_flag == parse(&[], Some(value))
+    })
 }
 
 /// A bad value in the variable must fail exactly as it does in the flag, which shows that the variable sets the flag.
@@ -48,12 +62,12 @@ fn released_variables_set_their_flags() {
     // Without a seed list, every subcommand fails at once and contacts nothing.
     let empty_directory = tempfile::tempdir().unwrap();
     for entry in manifest::entries("variables.txt", "") {
-        let [subcommand, variable, flag] = entry.split(' ').collect::<Vec<_>>()[..] else {
-            panic!("not three words: {entry}")
+        let [flag, variable, subcommand] = entry.rsplitn(3, ' ').collect::<Vec<_>>()[..] else {
+            panic!("fewer than three words: {entry}")
         };
         let stderr = |configure: &dyn Fn(&mut Command) -> &mut Command| {
             let mut command = command();
-            command.arg(subcommand).current_dir(empty_directory.path()).stdin(Stdio::null());
+            command.args(subcommand.split(' ')).current_dir(empty_directory.path()).stdin(Stdio::null());
             String::from_utf8_lossy(&configure(&mut command).output().unwrap().stderr).into_owned()
         };
         let unset = stderr(&|command| command);
@@ -61,7 +75,7 @@ fn released_variables_set_their_flags() {
         let by_variable = stderr(&|command| command.env(variable, bad));
         let fails_alike =
             by_variable != unset && by_variable == stderr(&|command| command.arg(flag).arg(bad));
-        let sets_flag = fails_alike || sets_path(subcommand, variable, flag);
+        let sets_flag = fails_alike || parses_alike(subcommand, variable, flag);
         assert!(sets_flag, "{variable} no longer sets {flag} of `coterie {subcommand}`");
     }
 }

@@ -17,11 +17,12 @@ use crate::observed::Observed;
 const TEMPLATE: &str = "{{ epoch > 0 }};{% for m in members %}\
     {{ m.address }} {{ m.ip }} {{ m.port }} {{ m.incarnation > 0 }} {{ m.tags.name }};{% endfor %}";
 
-/// Causes a join, a tag update, a replacement and a leave, in that order.
+/// Causes a join, a tag update, a new service, a replacement and a leave, in that order.
 async fn change_members(cluster: &TestCluster) {
     let seed = cluster.address(0).to_string();
     let member = coterie::join(format!("{}:0", cluster.ip)).seeds([&seed]).tag("name", "a").await.unwrap();
     member.set_tags([("name", "b")]).await.unwrap();
+    member.advertise("web", 80).await.unwrap();
     let stub = StubPeer::bind((cluster.ip, 0).into()).unwrap();
     for run in [RunId(1), RunId(2)] {
         stub.set_run_id(run);

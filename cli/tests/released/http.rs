@@ -9,7 +9,7 @@ use crate::http::client::{get, http_address, http_request, json, member_count};
 use crate::observed::Observed;
 
 /// Sends the request, records the response under the name `route`, and returns its status.
-fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {
+pub(super) fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {
     let (status, head, body) = http_request(node, &format!("{head} HTTP/1.1"), body);
     let content_type = head.lines().find_map(|line| line.strip_prefix("content-type: "));
     let content_type = content_type.and_then(|value| value.split(';').next()).unwrap_or("-");
@@ -60,7 +60,8 @@ pub(super) fn kill_with_jury(cluster: &mut TestCluster, victim: usize, seed: Soc
 
 #[test]
 fn released_routes_and_keys_are_served() {
-    let peer_arguments = ["--http", "0", "--messages", "0", "--tag", "role=web"];
+    let peer_arguments = ["--http", "0", "--messages", "0", "--tag", "role=web,name=one"];
+    let peer_arguments = [&peer_arguments[..], &["--service", "web:80", "--campaign", "scheduler"]].concat();
     let mut cluster = TestCluster::prepare(3, 4, &["--http", "0"], &peer_arguments);
     cluster.start_all();
     let peer = cluster.peers()[0];
@@ -75,8 +76,15 @@ fn released_routes_and_keys_are_served() {
             fetch(observed, node, "/v1/seeds", "/v1/seeds", 200);
             observed.contains("GET /v1/seeds 200 .leader string")
         });
+        wait_until("the services and the leader", || {
+            json(node, "/v1/services/web")["instances"].get(2).is_some()
+                && json(node, "/v1/elections/scheduler")["leader"]["name"].is_string()
+        });
         let plain = "/ /health /ready /metrics /openapi.json /v1/view /v1/members /v1/deaths /v1/ended \
-                     /v1/epochs /v1/seeds /v1/agreement /v1/overlay /v1/orders";
+                     /v1/epochs /v1/seeds /v1/agreement /v1/overlay /v1/orders /v1/versions /v1/services \
+                     /v1/services/web /v1/prometheus/targets /v1/elections /v1/elections/scheduler \
+                     /v1/elections/vacant /v1/members?tag=role=web /v1/prometheus/targets?service=web \
+                     /v1/services/web?available=true&healthy=true&draining=false&tag=role=web";
         for path in plain.split(' ') {
             fetch(observed, node, path, path, 200);
         }
@@ -88,6 +96,20 @@ fn released_routes_and_keys_are_served() {
         fetch(observed, node, "/v1/deaths/INCARNATION", &format!("/v1/deaths/{}", death["incarnation"]), 200);
         let long_poll = format!("/v1/view?epoch={}&wait=10ms", json(node, "/v1/view")["epoch"]);
         fetch(observed, node, "/v1/view?epoch=N&wait=TIME", &long_poll, 304);
+        for (route, path, key) in [
+            ("/v1/services?epoch", "/v1/services", "/epoch"),
+            ("/v1/services/web?epoch", "/v1/services/web", "/epoch"),
+            ("/v1/elections?epoch", "/v1/elections", "/epoch"),
+            ("/v1/elections/scheduler?token", "/v1/elections/scheduler", "/leader/token"),
+        ] {
+            wait_until("a long poll without a change", || {
+                let head = format!("GET {route}={}&wait=10ms", json(node, path).pointer(key).unwrap());
+                request(observed, node, &format!("GET {route}=N&wait=TIME"), &head, "") == 304
+            });
+        }
+        for path in ["/v1/services/-", "/v1/elections/scheduler?epoch=1"] {
+            fetch(observed, node, path, path, 400);
+        }
         wait_until("a view that has not changed", || {
             let (_, head, _) = get(node, "/v1/view");
             let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("an ETag");

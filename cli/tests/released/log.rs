@@ -15,6 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::common::{ClusterLogs, TestCluster, command, status, unique_ip, wait_for_success, wait_until};
+use crate::http::client::{http_address, http_request};
 use crate::observed::{Observed, manifest};
 
 fn read(path: &Path) -> String {
@@ -104,10 +105,39 @@ fn insecure_cluster() -> TestCluster {
     cluster
 }
 
-/// Revokes a member and a token, and rotates the seed's key.
+/// Changes the health of a peer's service in both directions, and changes that peer by command and over HTTP.
+fn cluster_with_service() -> TestCluster {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("healthy");
+    let check = format!("--health-check=cmd:test -e {}", file.display());
+    let ports = ["--http=0", "--http-monitor=0"];
+    let service = ["--messages=0", "--service=web:80", "--health-interval=100ms", &check];
+    let mut cluster = TestCluster::prepare(1, 1, &ports, &[&ports[..], &service].concat());
+    cluster.start_all();
+    cluster.wait_for_all("CHECK_FAILED", &[1]);
+    std::fs::write(&file, "").unwrap();
+    cluster.wait_for_all("SERVICE_HEALTHY", &[1]);
+    std::fs::remove_file(&file).unwrap();
+    cluster.wait_for_all("SERVICE_UNHEALTHY", &[1]);
+    let peer = cluster.address(1).to_string();
+    for change in [&["drain", &peer][..], &["drain", &peer, "--undo"], &["tag", &peer, "role=web"]] {
+        wait_for_success(&[change, &["--config", &list(&cluster)]].concat());
+    }
+    assert_eq!(http_request(http_address(&cluster, 1), "PUT /v1/drain HTTP/1.1", "").0, 204);
+    cluster
+}
+
+/// Revokes members and a token, and rotates the seed's key.
 fn secure_cluster() -> TestCluster {
-    let mut cluster = TestCluster::form_secure(1, 1);
+    let mut cluster = TestCluster::form_secure(1, 2);
     let token = cluster.path().join("join.token").display().to_string();
+    wait_for_success(&[
+        "revoke",
+        "--keep-token",
+        &cluster.address(2).to_string(),
+        "--config",
+        &list(&cluster),
+    ]);
     wait_for_success(&["revoke", &cluster.address(1).to_string(), "--config", &list(&cluster)]);
     wait_for_success(&["revoke", "--token", &token, "--config", &list(&cluster)]);
     cluster.stop(0);
@@ -155,6 +185,7 @@ fn released_log_events_are_produced() {
     add_scripts(&mut observed);
     add_logs(&mut observed, insecure_cluster());
     add_logs(&mut observed, secure_cluster());
+    add_logs(&mut observed, cluster_with_service());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");
 }

@@ -4,13 +4,15 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use super::http::kill_with_jury;
-use crate::common::{ClusterLogs, became_true, wait_until};
-use crate::http::client::{cluster, get, http_address, http_request};
+use crate::common::{ClusterLogs, TestCluster, became_true, wait_until};
+use crate::http::client::{get, http_address, http_request};
 use crate::observed::{Observed, manifest};
 
 #[test]
 fn released_metrics_are_exported() {
-    let mut cluster = cluster(1, 4);
+    let peer_arguments = ["--http=0", "--messages=0", "--service=web:80", "--campaign=scheduler"];
+    let mut cluster = TestCluster::prepare(1, 4, &["--http=0"], &peer_arguments);
+    cluster.start_all();
     let seed = http_address(&cluster, 0);
     let peer = http_address(&cluster, 1);
     // Record samples, so that the output is not only that of empty counters and histograms.
@@ -34,6 +36,13 @@ fn released_metrics_are_exported() {
         for family in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
             observed.add(format!("{role} {family}"));
         }
+        for (name, labels) in
+            text.lines().filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once('{'))
+        {
+            for (label, _) in labels.split(',').filter_map(|pair| pair.split_once('=')) {
+                observed.add(format!("{role} {name} label {label}"));
+            }
+        }
     }
     observed.assert_covers("metrics.txt", "");
 }
@@ -45,8 +54,9 @@ fn released_counter_names_are_in_the_code() {
     let seed = coterie_seed::tokio_shell::metric_catalog();
     let peer = coterie_peer::tokio_shell::metric_catalog();
     for (role, catalog) in [("seed", seed), ("peer", peer)] {
-        let described = catalog.iter().map(coterie_integrations::Metric::describe);
-        let names: Vec<String> = described.map(|metric| metric.alias.unwrap_or(metric.name)).collect();
+        let common = coterie_integrations::common_metric_catalog();
+        let described = catalog.iter().chain(&common).map(coterie_integrations::Metric::describe);
+        let names: Vec<String> = described.flat_map(|it| it.alias.into_iter().chain([it.name])).collect();
         for entry in manifest::entries("counters.txt", role) {
             let name = format!("coterie_{}_total", entry.split(' ').nth(1).unwrap());
             assert!(names.contains(&name), "the {role} no longer has the counter {name}");

@@ -1,7 +1,11 @@
-//! Compatibility guards: what release ca2e877 offered and stored still works. `released/README.md` has the map.
+//! Compatibility guards: what the releases offered and stored still works. `released/README.md` has the map.
 
 mod arguments;
+#[cfg(feature = "dns")]
+mod dns;
 mod events;
+mod extension;
+mod features;
 mod http;
 mod log;
 mod metrics;

@@ -1,6 +1,6 @@
-//! The current program opens data directories that ca2e877 wrote, without losing data.
+//! The current program opens data directories and backups that the releases wrote, without losing data.
 //!
-//! Each archive holds the files of a cluster and `expected.json`, the answers of ca2e877 just before it was killed. A
+//! Each archive holds the files of a cluster and `expected.json`, the answers of the release just before it was killed. A
 //! seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
 
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ struct Seed {
 }
 
 /// Returns whether `actual` has every key and item of `expected`. Later releases may add keys.
-fn includes(actual: &Value, expected: &Value) -> bool {
+pub(super) fn includes(actual: &Value, expected: &Value) -> bool {
     match (actual, expected) {
         (Value::Object(actual), Value::Object(expected)) => {
             expected.iter().all(|(key, value)| actual.get(key).is_some_and(|found| includes(found, value)))
@@ -48,9 +48,9 @@ fn includes(actual: &Value, expected: &Value) -> bool {
 }
 
 impl Stored {
-    fn unpack(name: &str) -> Self {
+    fn unpack(release: &str, name: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let archive = manifest::path(&format!("stores/{name}.tar.gz"));
+        let archive = manifest::path(&format!("{release}/stores/{name}.tar.gz"));
         let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory.path()).status();
         assert!(tar.unwrap().success());
         let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
@@ -94,7 +94,11 @@ impl Stored {
         let expected = self.expected["view"]["members"].as_array().unwrap();
         assert_eq!(members.len(), expected.len(), "{members:?}");
         for member in expected {
-            assert!(members.iter().any(|found| includes(found, member)), "{member} is not in {members:?}");
+            // The record of a removed member has only these keys.
+            let is_same = |found: &&Value| {
+                ["address", "incarnation", "tags"].iter().all(|key| found[key] == member[key])
+            };
+            assert!(members.iter().any(is_same), "{member} is not in {members:?}");
         }
         for (path, expected) in self.expected["history"].as_object().unwrap() {
             assert!(includes(&json(seed.http, path), expected), "{path} has lost or changed stored data");
@@ -116,6 +120,51 @@ impl Stored {
         seeds
     }
 
+    /// Starts the only voter, and checks its whole state: also the version, the services and the leaders.
+    fn start_only_voter(&self) -> Seed {
+        // With this timeout the seed keeps the stored members, although they do not run.
+        let mut seed = self.start(self.seeds()[0], &["--failure-timeout", "60s"]);
+        self.assert_history(&mut seed);
+        let answer = json(seed.http, "/v1/seeds");
+        assert_eq!(answer["cluster"], self.expected["cluster"]);
+        let seeds = answer["seeds"].as_array().unwrap().iter().map(|seed| seed["seed"].as_str().unwrap());
+        assert_eq!(seeds.collect::<Vec<_>>(), self.seeds());
+        let view = json(seed.http, "/v1/view");
+        assert!(includes(&view, &self.expected["view"]), "{view}");
+        for (path, expected) in self.expected["features"].as_object().into_iter().flatten() {
+            wait_until(path, || get(seed.http, path).0 == 200);
+            let found = json(seed.http, path);
+            assert!(includes(&found, expected), "{path} is {found}, and was {expected}");
+        }
+        self.assert_version(&seed);
+        seed
+    }
+
+    fn assert_version(&self, seed: &Seed) {
+        let version = self.expected["cluster_version"].as_u64().unwrap_or(1);
+        assert!(get(seed.http, "/metrics").2.contains(&format!("\ncoterie_cluster_version {version}\n")));
+    }
+
+    /// Checks that the revoked tokens stay revoked, and that the others admit a peer.
+    fn assert_tokens(&self, seed: &mut Seed) {
+        for token in ["revoked.token", "revoked-member.token"] {
+            let (mut rejected, _, stderr) = self.join(seed, token);
+            assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
+            let reason = std::fs::read_to_string(stderr).unwrap();
+            assert!(reason.contains("revoked"), "{reason}");
+        }
+        let is_stored = |token: &&str| self.directory.path().join(token).exists();
+        for token in ["join.token"].into_iter().chain(Some("reusable.token").filter(is_stored)) {
+            let (_peer, address, _) = self.join(seed, token);
+            wait_until(&format!("a join with {token}"), || {
+                let events = seed.log.events();
+                events
+                    .iter()
+                    .any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
+            });
+        }
+    }
+
     /// Starts a peer with a stored token, and returns it with its address and the path of its stderr.
     fn join(&self, seed: &Seed, token: &str) -> (NodeProcess, Address, std::path::PathBuf) {
         let list = std::fs::read_to_string(self.directory.path().join("config.csv")).unwrap();
@@ -134,44 +183,67 @@ impl Stored {
 
 #[test]
 fn released_insecure_store_loads_completely() {
-    Stored::unpack("open").recover_each_seed();
+    for release in manifest::RELEASES {
+        Stored::unpack(release, "open").recover_each_seed();
+    }
 }
 
 #[test]
 fn released_store_keeps_leases_and_revocations() {
-    let mut stored = Stored::unpack("secure");
-    // The last seed signed all three tokens.
-    let mut seed = stored.recover_each_seed().pop().unwrap();
-    for token in ["revoked.token", "revoked-member.token"] {
-        let (mut rejected, _, stderr) = stored.join(&seed, token);
-        assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
-        let reason = std::fs::read_to_string(stderr).unwrap();
-        assert!(reason.contains("revoked"), "{reason}");
+    for release in manifest::RELEASES {
+        let mut stored = Stored::unpack(release, "secure");
+        // The last seed signed all three tokens.
+        let mut seed = stored.recover_each_seed().pop().unwrap();
+        stored.assert_tokens(&mut seed);
+        // No answer shows the stored lease, which the seeds wait out after a restart.
+        drop(seed);
+        let data = format!("data/seed_{}", stored.seeds()[2].replace(':', "_"));
+        let registry = Store::open(&stored.directory.path().join(data)).unwrap().snapshot().unwrap().unwrap();
+        assert_eq!(registry.lease(), Duration::from_millis(500));
     }
-    let (_peer, address, _) = stored.join(&seed, "join.token");
-    wait_until("a join with the valid token", || {
-        let events = seed.log.events();
-        events.iter().any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
-    });
-    // No answer shows the stored lease, which the seeds wait out after a restart.
-    drop(seed);
-    let data = format!("data/seed_{}", stored.seeds()[2].replace(':', "_"));
-    let registry = Store::open(&stored.directory.path().join(data)).unwrap().snapshot().unwrap().unwrap();
-    assert_eq!(registry.lease(), Duration::from_millis(500));
 }
 
 #[test]
 fn released_store_keeps_snapshot_and_seed_changes() {
-    let stored = Stored::unpack("snapshot");
-    assert!(
-        stored.expected["view"]["epoch"].as_u64() > Some(5_000),
-        "a seed takes a snapshot after 5,000 entries"
-    );
-    // Of four seeds only this one is left, so it starts like any other seed.
-    let mut seed = stored.start(stored.seeds()[0], &[]);
-    stored.assert_history(&mut seed);
-    let answer = json(seed.http, "/v1/seeds");
-    assert_eq!(answer["cluster"], stored.expected["cluster"]);
-    let seeds = answer["seeds"].as_array().unwrap().iter().map(|seed| seed["seed"].as_str().unwrap());
-    assert_eq!(seeds.collect::<Vec<_>>(), stored.seeds());
+    for release in manifest::RELEASES {
+        let stored = Stored::unpack(release, "snapshot");
+        let epoch = stored.expected["view"]["epoch"].as_u64();
+        assert!(epoch > Some(5_000), "a seed takes a snapshot after 5,000 entries");
+        // Of four seeds only one is left, so it starts like any other seed.
+        stored.start_only_voter();
+    }
+}
+
+#[test]
+fn released_stores_keep_their_version_services_and_leaders() {
+    for version in 2..=4 {
+        let stored = Stored::unpack("5f91e979", &format!("version-{version}"));
+        assert_eq!(stored.expected["cluster_version"], version);
+        stored.assert_tokens(&mut stored.start_only_voter());
+    }
+}
+
+#[test]
+fn released_backups_restore_with_their_version_and_tokens() {
+    for version in 2..=4 {
+        let stored = Stored::unpack("5f91e979", &format!("version-{version}"));
+        let (directory, name) = (stored.directory.path(), stored.seeds()[0]);
+        std::fs::remove_dir_all(directory.join("data")).unwrap();
+        for arguments in
+            [&["verify", "cluster.backup"][..], &["restore", "cluster.backup", "--address", name]]
+        {
+            let output = command().arg("backup").args(arguments).current_dir(directory).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        let mut seed = stored.start(name, &[]);
+        wait_until("the restored seed to lead", || {
+            seed.log.events().iter().any(|event| event.event == "LEADER")
+        });
+        stored.assert_tokens(&mut seed);
+        stored.assert_version(&seed);
+        wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
+        let (view, former) = (json(seed.http, "/v1/view"), &stored.expected["view"]);
+        assert_ne!(view["cluster_id"], former["cluster_id"]);
+        assert!(view["epoch"].as_u64() > former["epoch"].as_u64(), "{view}");
+    }
 }

@@ -49,5 +49,5 @@ fn released_command_output_is_produced() {
     });
     observed.add(format!("POST /v1/orders {}", order("kill p9")));
     stop_up(up);
-    observed.assert_covers("output.txt", "");
+    observed.assert_covers("ca2e877/output.txt", "");
 }

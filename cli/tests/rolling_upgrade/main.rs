@@ -1,6 +1,7 @@
-//! Upgrades a running cluster of ca2e877 under load, with a snapshot sent in each direction and one rollback.
+//! Upgrades a running cluster of each release under load, with a snapshot sent in each direction and one rollback.
 //!
-//! The tests need that release's `coterie` program in `COTERIE_OLD_PROGRAM`. `.ci/full upgrade` builds it and runs them.
+//! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877` and `COTERIE_PROGRAM_5F91E979`.
+//! `.ci/full upgrade` builds them and runs the tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -17,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use coterie::{LocalMember, Tags, View};
+use coterie_common::Version;
 use coterie_local_cluster::Layout;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -28,11 +30,23 @@ use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique
 /// can therefore catch up only from a snapshot.
 const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
 
-/// Long timeouts for loaded, unoptimized nodes, by the name of the option that both releases accept.
+/// Long timeouts for loaded, unoptimized nodes, by the name of the option that all releases accept.
 const TIMEOUTS: [&str; 2] = ["--patience", "4s"];
 
 /// The number of library members that change their tags without pause.
 const WRITERS: usize = 12;
+
+/// A release from which a cluster is upgraded.
+#[derive(Clone, Copy)]
+struct Release {
+    /// The variable that names its program.
+    variable: &'static str,
+    /// The cluster version at which its clusters start.
+    version: Version,
+}
+
+const CA2E877: Release = Release { variable: "COTERIE_PROGRAM_CA2E877", version: Version::FIRST };
+const R5F91E979: Release = Release { variable: "COTERIE_PROGRAM_5F91E979", version: Version::FOURTH };
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -73,6 +87,8 @@ impl Views {
 struct Mixed {
     cluster: TestCluster,
     old: PathBuf,
+    /// Whether each peer advertises a service and campaigns.
+    has_services: bool,
     runtime: Runtime,
     writers: Vec<LocalMember>,
     /// The writers change their tags while this is above `written`.
@@ -82,15 +98,20 @@ struct Mixed {
 }
 
 impl Mixed {
-    fn start(secure: bool) -> Self {
-        let old = PathBuf::from(std::env::var_os("COTERIE_OLD_PROGRAM").expect("COTERIE_OLD_PROGRAM is set"));
+    fn start(release: Release, secure: bool) -> Self {
+        let old =
+            std::env::var_os(release.variable).unwrap_or_else(|| panic!("{} is not set", release.variable));
+        let old = PathBuf::from(old);
+        let has_services = release.version >= Version::FOURTH;
+        let features: &[&str] =
+            if has_services { &["--service", "web:80", "--campaign", "scheduler"] } else { &[] };
         let args = |own: &[&str]| {
             [&["--http", "0"], &TIMEOUTS[..], own].concat().into_iter().map(String::from).collect()
         };
         let layout = Layout {
             ip: unique_ip(),
             seed_args: args(if secure { &["--lease", "5s"] } else { &[] }),
-            peer_args: args(&["--messages", "0"]),
+            peer_args: args(&[&["--messages", "0"], features].concat()),
             program: old.clone(),
             secure,
             ..Layout::for_current_exe(3, 3).unwrap()
@@ -99,7 +120,8 @@ impl Mixed {
         cluster.start_all();
         let runtime = Runtime::new().unwrap();
         let (wanted, written, views) = Default::default();
-        let mut mixed = Mixed { cluster, old, runtime, writers: Vec::new(), wanted, written, views };
+        let mut mixed =
+            Mixed { cluster, old, has_services, runtime, writers: Vec::new(), wanted, written, views };
         (0..WRITERS).for_each(|_| mixed.add_writer());
         mixed
     }
@@ -163,7 +185,34 @@ impl Mixed {
             }
             epochs.iter().all(|epoch| epoch.is_some() && *epoch == epochs[0])
         });
+        if self.has_services {
+            self.wait_for_services_and_leader();
+        }
         self.write(1);
+    }
+
+    /// Waits until every running node lists each running peer as an instance, and names the same one as the leader.
+    fn wait_for_services_and_leader(&mut self) -> Value {
+        let mut running: Vec<usize> = (0..self.cluster.cluster.nodes.len()).collect();
+        running.retain(|node| self.cluster.cluster.is_alive(*node));
+        let peers = self.cluster.peers().into_iter().filter(|peer| running.contains(peer));
+        let mut peers: Vec<_> = peers.map(|peer| self.cluster.address(peer)).collect();
+        peers.sort();
+        let peers: Vec<Value> = peers.iter().map(|address| address.to_string().into()).collect();
+        let read = |node: &usize, path| {
+            serde_json::from_str::<Value>(&get(http_address(&self.cluster, *node), path).2).unwrap()
+        };
+        let mut leader = Value::Null;
+        wait_until("the same instances and leader at every node", || {
+            leader = read(&running[0], "/v1/elections/scheduler")["leader"].take();
+            let agrees = |node| {
+                let service = read(node, "/v1/services/web?available=true");
+                let members = service["instances"].as_array().into_iter().flatten().map(|it| &it["member"]);
+                members.eq(&peers) && read(node, "/v1/elections/scheduler")["leader"] == leader
+            };
+            peers.contains(&leader["address"]) && running.iter().all(agrees)
+        });
+        leader
     }
 
     /// Starts a stopped seed with `program`, and waits until it is ready.
@@ -196,8 +245,10 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-fn upgrade_from_ca2e877(secure: bool) {
-    let mut mixed = Mixed::start(secure);
+fn upgrade_from(release: Release, secure: bool) {
+    let mut mixed = Mixed::start(release, secure);
+    // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
+    let leader = (mixed.has_services && !secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
     let old = mixed.old.clone();
 
@@ -229,7 +280,16 @@ fn upgrade_from_ca2e877(secure: bool) {
     wait_until("the upgrade", || upgraded.insert(mixed.upgrade()).status.success());
     let upgraded = text(&upgraded.unwrap());
     assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
-    mixed.cluster.wait_for_all("UPGRADED", &[0, 1, 2]);
+    let versions = [release.version, Version::LATEST].map(|version| version.to_string());
+    mixed.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
+        event.event == "UPGRADED" && [event.get("from"), event.get("to")] == versions
+    });
+    // The new command changes an old peer, or says why it cannot.
+    let address = mixed.cluster.address(old_peer).to_string();
+    let changed =
+        command().args(["drain", &address, "--undo"]).current_dir(mixed.cluster.path()).output().unwrap();
+    let outcome = if mixed.has_services { "is not draining" } else { "does not support version 4" };
+    assert!(text(&changed).contains(outcome), "{changed:?}");
     mixed.add_peer(old.clone());
     mixed.wait_for_agreement();
 
@@ -247,6 +307,9 @@ fn upgrade_from_ca2e877(secure: bool) {
     let removals: Vec<_> = mixed.cluster.seen.iter().filter(|(_, event)| is_removal(&event.event)).collect();
     assert!(removals.is_empty(), "{removals:?}");
     assert_eq!(mixed.writers.iter().map(LocalMember::id).collect::<Vec<_>>(), ids);
+    if let Some(leader) = leader {
+        assert_eq!(mixed.wait_for_services_and_leader(), leader);
+    }
 
     // Old and new nodes still detect a death together.
     let dead = mixed.cluster.address(old_peer);
@@ -258,11 +321,21 @@ fn upgrade_from_ca2e877(secure: bool) {
 }
 
 #[test]
-fn insecure_cluster_upgrades_without_removals() {
-    upgrade_from_ca2e877(false);
+fn insecure_cluster_of_ca2e877_upgrades_without_removals() {
+    upgrade_from(CA2E877, false);
 }
 
 #[test]
-fn secure_cluster_with_leases_upgrades_without_removals() {
-    upgrade_from_ca2e877(true);
+fn secure_cluster_with_leases_of_ca2e877_upgrades_without_removals() {
+    upgrade_from(CA2E877, true);
+}
+
+#[test]
+fn insecure_cluster_of_5f91e979_upgrades_without_removals() {
+    upgrade_from(R5F91E979, false);
+}
+
+#[test]
+fn secure_cluster_with_leases_of_5f91e979_upgrades_without_removals() {
+    upgrade_from(R5F91E979, true);
 }

@@ -6,6 +6,9 @@
 #[rustfmt::skip]
 #[path = "../../../released/ca2e877/api_simulated.rs"]
 mod released_api;
+#[rustfmt::skip]
+#[path = "../../../released/5f91e979/api_simulated.rs"]
+mod released_api_5f91e979;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
