@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+mod all_features;
 mod backup;
 mod backup_streams;
 mod causes;
@@ -11,6 +12,7 @@ mod common;
 mod directories;
 #[cfg(feature = "dns")]
 mod dns;
+mod everything;
 mod first_epoch;
 mod foreign_files;
 mod http;

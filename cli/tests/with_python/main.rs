@@ -1,0 +1,56 @@
+//! Runs the cases of `cli/tests/everything` with two Python members in the cluster.
+//!
+//! This program needs `python3` with `cryptography`, so `cargo test --workspace` omits it and `.ci/run` names it.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../everything/mod.rs"]
+mod everything;
+#[path = "../http"]
+mod http {
+    #[allow(dead_code, reason = "this test uses only some of the helpers")]
+    pub(crate) mod client;
+}
+
+use std::path::Path;
+use std::process::Command;
+
+use everything::{Expected, Fixture, Protocol};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// Returns the command that runs `member.py` on the client in the directory `client`.
+fn python(client: &Path, member: &Expected) -> Command {
+    let mut command = Command::new("python3");
+    command.args([
+        "-B",
+        "-u",
+        &format!("{ROOT}/cli/tests/with_python/member.py"),
+        &member.address.to_string(),
+    ]);
+    command.env("PYTHONPATH", client);
+    command
+}
+
+#[test]
+fn every_command_and_route_works_with_python_members() {
+    let has_tools = Command::new("python3").args(["-c", "import cryptography"]).status();
+    assert!(has_tools.is_ok_and(|status| status.success()), "this test needs python3 with `cryptography`");
+    let mut fixture = Fixture::start();
+
+    let member = fixture.new_member(Protocol::Json, Some("python"));
+    let member = Expected { web_port: Some(8_003), leads: Some("reports"), ..member };
+    let mut command = python(&Path::new(ROOT).join("clients/python"), &member);
+    fixture.add_member(command.args(["python", "8003", "reports"]), member);
+
+    // The client of ca2e877 has only the basic protocol.
+    let client = tempfile::tempdir().unwrap();
+    let archive = format!("{ROOT}/released/ca2e877/python-client.tar.gz");
+    assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&client).status().unwrap().success());
+    let member = fixture.new_member(Protocol::Json, None);
+    fixture.add_member(&mut python(client.path(), &member), member);
+
+    everything::run_cases(fixture);
+}
