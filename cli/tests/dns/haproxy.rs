@@ -127,9 +127,15 @@ impl Proxy {
     }
 }
 
-/// Sends requests through all four shipped configurations while the seeds are down for `outage`, while one of them runs
+/// Sends requests through all four shipped configurations while the seeds are down, while one of them runs
 /// without a quorum, and during a restore.
-fn serves_without_the_seeds(outage: Duration) {
+///
+/// `.ci/full` sets `COTERIE_OUTAGE_SECONDS`, so that the first phase outlasts the 30 s for which HAProxy keeps its instances
+/// by default.
+#[test]
+fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
+    let outage =
+        Duration::from_secs(std::env::var("COTERIE_OUTAGE_SECONDS").map_or(1, |it| it.parse().unwrap()));
     if !is_installed("haproxy") || !is_installed("dig") {
         return;
     }
@@ -190,15 +196,4 @@ fn serves_without_the_seeds(outage: Duration) {
         has_status("NOERROR")
     });
     send_requests("restored", Duration::from_millis(500));
-}
-
-#[test]
-fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
-    serves_without_the_seeds(Duration::from_secs(1));
-}
-
-#[test]
-#[ignore = "it outlasts HAProxy's default of 30 s for `hold timeout`; `.ci/full discovery` runs it"]
-fn haproxy_fails_no_request_during_a_long_outage() {
-    serves_without_the_seeds(Duration::from_secs(35));
 }
