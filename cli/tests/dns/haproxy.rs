@@ -141,7 +141,7 @@ fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
     }
     let mut cluster = TestCluster::prepare(3, 0, &[], &[]);
     // A restarted seed must keep its DNS port.
-    let dns: Vec<_> = ports::free(cluster.ip, 3).unwrap().into_iter().map(|it| it.socket()).collect();
+    let dns: Vec<_> = ports::free(cluster.ip, 3).unwrap().into_iter().map(coterie::Address::socket).collect();
     let start_seed = |cluster: &mut TestCluster, seed: usize| {
         let options = ["--lease", "2s", "--dns", &dns[seed].to_string()];
         cluster.cluster.layout.seed_args = options.map(str::to_owned).to_vec();

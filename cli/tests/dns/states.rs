@@ -3,9 +3,8 @@
 //! Each test has a *survivor*, which keeps running, and a *ghost*, which leads an election and is killed while the seeds
 //! cannot notice. An output that still has the ghost serves the last view.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coterie::LocalMember;
 use coterie_common::clock::Clock;
@@ -291,7 +290,7 @@ fn peer_with_a_lapsed_lease_does_not_name_itself_as_the_leader() {
 /// Restores `backup`. The ghost never returns, so only the period ends the wait.
 ///
 /// Within the period, the seed restarts, a seed is added, two members start, and one dies.
-fn check_restore(mut fixture: Fixture, backup: PathBuf) {
+fn check_restore(mut fixture: Fixture, backup: &Path) {
     let Fixture { reader, survivor, ghost, has_services, .. } = fixture;
     let runtime = Runtime::new().unwrap();
     let (ip, seed) = (fixture.cluster.ip, fixture.cluster.address(0).to_string());
@@ -309,7 +308,7 @@ fn check_restore(mut fixture: Fixture, backup: PathBuf) {
     let may_be_over = || clock.now() >= Instant::START + REJOIN_TIME;
     let mark = fixture.cluster.mark();
     fixture.configure(0);
-    restore(&mut fixture.cluster, &backup);
+    restore(&mut fixture.cluster, backup);
     let starting = fixture.add_reader();
     let joining = runtime.spawn(join());
     fixture.cluster.wait_for("the rejoin", mark, &[reader, survivor, victim], |_, e| e.event == "JOINED");
@@ -352,8 +351,8 @@ fn check_restore(mut fixture: Fixture, backup: PathBuf) {
     nodes.into_iter().for_each(|node| fixture.wait_for(node, CURRENT));
     wait_until("--on-event", || nodes.map(|node| fixture.hook_views(node)) == [2, 1, 1, 1]);
     let clusters =
-        nodes.map(|node| json(http_address(&fixture.cluster, node), "/v1/view")["cluster_id"].to_string());
-    assert!(BTreeSet::from(clusters.clone()).len() == 1 && clusters[0] != before["cluster_id"].to_string());
+        nodes.map(|node| json(http_address(&fixture.cluster, node), "/v1/view")["cluster_id"].clone());
+    assert!(clusters.iter().all(|id| *id == clusters[0] && *id != before["cluster_id"]), "{clusters:?}");
     let joined = runtime.block_on(async { tokio::time::timeout(DEADLINE, joining).await });
     let joined = joined.unwrap().unwrap().unwrap();
     if has_services {
@@ -367,7 +366,7 @@ fn outputs_match_the_manual_after_a_restore() {
     if is_installed("dig") {
         let fixture = Fixture::start(1, "--lease 2s", true);
         let backup = save(&fixture.cluster);
-        check_restore(fixture, backup);
+        check_restore(fixture, &backup);
     }
 }
 
@@ -381,6 +380,6 @@ fn outputs_match_the_manual_after_a_restore_at_version_1() {
         fixture.start_node(0);
         let backup = save(&fixture.cluster);
         fixture.seed_options = options;
-        check_restore(fixture, backup);
+        check_restore(fixture, &backup);
     }
 }

@@ -166,7 +166,7 @@ fn member_names_follow_the_view() {
     let addresses = |name: &str| ask(&responder, &format!("{name}.member.coterie"), A).1;
     let apply = |epoch, event| {
         known.send_modify(|known| {
-            known.apply(Epoch(epoch), &[Change { epoch: Epoch(epoch), event }], Arc::default())
+            known.apply(Epoch(epoch), &[Change { epoch: Epoch(epoch), event }], Arc::default());
         });
     };
     assert_eq!([addresses("cache"), addresses("peer-10-0-0-3")], ["10.0.0.2", "10.0.0.3"]);

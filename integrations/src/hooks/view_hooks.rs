@@ -232,7 +232,7 @@ mod tests {
         let id = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(3) };
         for epoch in [Epoch(5), Epoch(6)] {
             known.send_modify(|known| {
-                known.apply(epoch, &[Change { epoch, event: Event::Left(id) }], Arc::default())
+                known.apply(epoch, &[Change { epoch, event: Event::Left(id) }], Arc::default());
             });
         }
         wait_until(|| events().contains(r#""epoch":6"#) && !is_failing(&health)).await;
