@@ -63,8 +63,10 @@ fn show_session(message: &SessionMessage) -> String {
                 .warnings
                 .iter()
                 .map(|(warning, duration)| format!(" warning={warning:?} for {duration:?}"));
+            let non_voters = status.seeds.iter().filter(|(_, votes)| !votes);
+            let non_voters: String = non_voters.map(|(seed, _)| format!(" non-voter={seed}")).collect();
             format!(
-                "status leader={leader} term={term} applied={applied} epoch={epoch} members={} sessions={}{as_of}{}",
+                "status leader={leader} term={term} applied={applied} epoch={epoch} members={} sessions={}{as_of}{non_voters}{}",
                 status.members,
                 status.sessions,
                 warnings.collect::<String>()

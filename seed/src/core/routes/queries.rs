@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use coterie_common::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
 use coterie_common::message::{
-    CloseReason, Evidence, ForwardedRequest, SeedChange, SeedFinding, SeedMetrics, SeedStatus,
+    CloseReason, Evidence, ForwardedRequest, SeedChange, SeedFinding, SeedId, SeedMetrics, SeedStatus,
     SessionMessage, Vote,
 };
 use coterie_common::{Address, Epoch, MemberId};
@@ -218,15 +218,18 @@ impl Seed {
             self.leader.deaths.suspects().map(|dead| dead.address).chain(self.voter.suspected()).collect();
         let counters = self.cx.counters.iter().map(|(name, count)| ((*name).to_owned(), *count));
         let measured = self.cx.measured.iter().map(|(name, times)| ((*name).to_owned(), times.clone()));
+        // A new seed counts only when the change is complete. Until then, the former voters still need their own majority.
+        let votes = |seed: &SeedId| registry.voter_sets().iter().all(|set| set.contains(seed));
+        let voters: BTreeSet<SeedId> = registry.voters().into_iter().filter(votes).collect();
         SeedStatus {
             seed: leadership.name(registry, leadership.me()),
             cluster: leadership.cluster(),
             seeds: registry
                 .seeds()
                 .iter()
-                .map(|(id, seed)| (seed.address.clone(), registry.is_voter(*id)))
+                .map(|(id, seed)| (seed.address.clone(), voters.contains(id)))
                 .collect(),
-            available: leadership.available(now, registry, &registry.voters().into_iter().collect()) as u64,
+            available: leadership.available(now, registry, &voters) as u64,
             // Report no leader while it is unreachable.
             leader: leadership.leader().filter(|_| is_ready).map(|l| leadership.name(registry, l)),
             term: leadership.term(),
