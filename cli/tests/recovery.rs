@@ -162,6 +162,10 @@ fn second_recovery_waits_for_the_configured_lease_and_reuses_no_epoch() {
     // A ready seed has applied the bootstrap entry.
     (0..3).for_each(|seed| drop(wait_for_success(&["seed", "--check", &cluster.socket(seed).to_string()])));
     let former = cluster_id(&cluster, 0);
+    // The option also accepts the whole ID, which JSON output and backups show.
+    let printed = run(&["status", "--format", "json", "--seed", &cluster.socket(0).to_string()]).stdout;
+    let printed: serde_json::Value = serde_json::from_slice(&printed).unwrap();
+    let whole_id = printed["cluster_id"].as_str().unwrap();
     (0..3).for_each(|seed| cluster.kill(seed));
     recover(&mut cluster, 0, &former, &[]);
     let peer = cluster.add_peer();
@@ -170,7 +174,7 @@ fn second_recovery_waits_for_the_configured_lease_and_reuses_no_epoch() {
     cluster.kill(0);
 
     let clock = Clock::start();
-    let first = recover(&mut cluster, 1, &former, &["--lease", "8s"]);
+    let first = recover(&mut cluster, 1, whole_id, &["--lease", "8s"]);
     assert!(clock.now() >= Instant::START + Duration::from_secs(8));
     assert!(first > used, "the second recovery starts at {first}, but the first has used {used}");
 }

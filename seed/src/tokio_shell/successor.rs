@@ -36,7 +36,7 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
         );
         return Err(Failure::running(text));
     };
-    let is_named = |cluster: &ClusterId| cluster.to_string() == *name;
+    let is_named = |cluster: &ClusterId| cluster.to_string() == *name || cluster.to_hex() == *name;
     if history.predecessors.iter().any(is_named) {
         tracing::warn!(
             "--force-new-cluster {name}: already recovered as cluster {}; remove the option",
