@@ -80,13 +80,14 @@ async fn open(auth: &Authenticator, name: &str, version: Version) -> Result<Obse
 /// A seed's answer: how many more seeds must record the revocation, or why the answering seed has not recorded it.
 type Answer = Result<Result<u32, Rejection>, Failure>;
 
-/// Waits for a seed's answer, for at most the request timeout plus `extra`.
+/// Waits for a seed's answer, for at most two request timeouts plus `extra`. The seed first catches up with the leader, and
+/// then forwards the request.
 async fn answer(session: &mut Observer, extra: Duration) -> Answer {
     let is_answer = |message| match message {
         SessionMessage::Revocation(answer) => Some(answer),
         _ => None,
     };
-    session.wait_for(REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX + extra, is_answer).await
+    session.wait_for(2 * REGISTRATION_TIME_MAX.get() + ANSWER_TIME_MAX + extra, is_answer).await
 }
 
 /// What the seeds have answered so far.

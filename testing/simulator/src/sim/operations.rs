@@ -246,6 +246,9 @@ impl Simulation {
         let Some(backup) = self.operator.backup().cloned() else { return };
         self.apply_fault(&Fault::KillAllSeeds);
         self.tally.marks.hit("seeds_restored");
+        // A copy may lack the entry that raised the lease. The manual therefore has the operator wait for the longest one.
+        let longest = self.operator.longest_lease();
+        let downtime = if longest > self.plan.swarm.lease { downtime.max(longest) } else { downtime };
         for (index, host) in backup.hosts.into_iter().enumerate() {
             self.observe_directory_replaced(index);
             self.seeds[index].restore_backup(host);
