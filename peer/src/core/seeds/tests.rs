@@ -106,7 +106,12 @@ fn dials_former_seeds_when_current_fail() {
     let list: Vec<String> = current.iter().map(|seed| sessions.name_of(*seed).to_owned()).collect();
     sessions.handle_seed_list(&mut cx, 7, &list);
     cx.take_effects();
-    current.iter().for_each(|seed| sessions.handle_frame(&cx, *seed));
+    // A seed that names no cluster would count as failed.
+    let own = SeedCluster { id: ClusterId([1; 16]), is_successor: false };
+    for seed in current {
+        sessions.handle_frame(&cx, seed);
+        let _ = sessions.handle_cluster_id(&mut cx, Some(own.id), seed, own);
+    }
     sessions.handle_lost(&mut cx, current[0], "is gone".to_owned());
     let while_one_answers = opened(&poll(&mut sessions, &mut cx, 60_000));
     assert_eq!(while_one_answers, [current[0]]);

@@ -49,7 +49,7 @@ impl Invariant for ClusterVersion {
                 }
             }
             Observed::SeedsRestored { entries } | Observed::EntriesLost { entries } => {
-                self.raised_at.retain(|index, _| index < entries)
+                self.raised_at.retain(|index, _| index < entries);
             }
             _ => {}
         }

@@ -13,6 +13,7 @@ use coterie_seed::core::registry::{successor_index, successor_of};
 
 use super::Simulation;
 use super::queue::SimEvent;
+use super::seed_host::SeedHost;
 use crate::check::observed::Observed;
 use crate::check::truth::History;
 use crate::model::host::Host;
@@ -111,7 +112,7 @@ impl Simulation {
         self.tally.marks.hit("recoveries_with_lost_entries");
         let history =
             History::of(log.entries_from(0).take(kept).map(|(index, slot)| slot.committed_at(index)));
-        self.seeds.iter_mut().for_each(|seed| seed.discard_starts());
+        self.seeds.iter_mut().for_each(SeedHost::discard_starts);
         self.go_back(kept, history, &Observed::EntriesLost { entries: kept as u64 });
     }
 
