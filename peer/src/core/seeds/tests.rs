@@ -130,6 +130,7 @@ fn dials_former_seeds_when_current_fail() {
     sessions.handle_opened(&mut cx, former);
     sessions.handle_opened(&mut cx, current[0]);
     sessions.handle_frame(&cx, current[0]);
+    let _ = sessions.handle_cluster_id(&mut cx, Some(own.id), current[0], own);
     let effects = poll(&mut sessions, &mut cx, 71_000);
     assert!(
         effects.contains(&Effect::CloseSession(former)),
