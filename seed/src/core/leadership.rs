@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::limits::SEED_SILENCE_MAX;
-use coterie_common::message::{ClusterId, SeedId, SeedRecord};
+use coterie_common::message::{ClusterId, LogPosition, SeedId, SeedRecord};
 use coterie_common::{EventLine, Instant, KeyChange, VersionRange, majority};
 
 use crate::core::Counter;
@@ -306,6 +306,18 @@ impl Leadership {
     pub(crate) fn poll_progress(&mut self, now: Instant, registry: &Registry) {
         let committed = self.leader.and_then(|leader| self.others.get(&leader)).map_or(0, |o| o.committed);
         self.progress.update(now, registry.applied(), committed);
+    }
+
+    /// Ends the catch-up of a seed that has applied its whole log, which ends at `log_end`, and all that the leader has
+    /// committed. The entries that were on its disk at the start may have been truncated, and an idle cluster never
+    /// reaches their index. Called in each upkeep pass.
+    pub(crate) fn poll_caught_up(&mut self, registry: &Registry, log_end: LogPosition) {
+        let applied = registry.applied();
+        let leader = self.leader.and_then(|leader| self.others.get(&leader));
+        let has_all = self.leads() || leader.is_some_and(|leader| (1..=applied).contains(&leader.committed));
+        if has_all && log_end == (LogPosition { term: self.term, index: applied }) {
+            self.progress.mark_log_end(applied);
+        }
     }
 
     /// Records that another seed has disconnected.

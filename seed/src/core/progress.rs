@@ -45,6 +45,11 @@ impl LogProgress {
         }
     }
 
+    /// Marks the entries after `index` as new, because the committed log is known to end there.
+    pub(crate) fn mark_log_end(&mut self, index: u64) {
+        self.committed_before.values_mut().for_each(|before| *before = index.min(*before));
+    }
+
     /// Whether the entry at `index` was committed after this seed joined. Older entries are not logged again, because
     /// alerts on the event log would fire for old deaths.
     pub(crate) fn is_new_entry(&self, cluster: Option<ClusterId>, index: u64) -> bool {

@@ -35,6 +35,7 @@
 //! s1 proposes lapse 1.1 6001#3 sequence=1 commit=6 | s1 votes 1.1 yes | commit 7 lapse 6001#3 sequence=1 votes=s0,s1
 //!                                       a ballot and an entry that end a member's campaigns
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
+//! log-end 2 3                           the term and the index of the last entry on disk
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
@@ -447,6 +448,10 @@ impl script::Player for Player {
             "seed" => return self.start_empty(words),
             "stalled" => return self.stall(words),
             "renew" => return self.renew(words),
+            "log-end" => {
+                self.core.note_log_end(LogPosition { term: number(words.at(1)), index: number(words.at(2)) });
+                return Vec::new();
+            }
             "wake" => Input::Wake,
             "at" => return self.advance_to(Instant::START + duration(words.at(1))),
             "wait" => return self.advance_to(self.core.next_deadline()),

@@ -33,6 +33,7 @@ impl Seed {
         }
         self.upkeep_next = self.cx.now + UPKEEP_INTERVAL.get();
         self.leadership.poll_progress(self.cx.now, &self.registry);
+        self.leadership.poll_caught_up(&self.registry, self.log_end);
         self.leadership.poll_readiness(self.cx.now, &self.registry);
         self.poll_startup();
         if !self.is_ready() {
