@@ -150,11 +150,11 @@ pub const PREDECESSORS_KEPT: usize = 16;
 /// 2 s to redial a seed and 3 s to give up its former cluster, or up to 5 s to repeat a rejected registration.
 pub const REJOIN_TIME: Duration = Duration::from_secs(10);
 
-/// How long the rejoin period lasts after the latest join or advertisement. A large cluster needs more than
+/// How long the rejoin period lasts after the latest join. A large cluster needs more than
 /// [`REJOIN_TIME`] to admit all its members. The value exceeds the longest delay before an advertisement is resent.
 pub const REJOIN_QUIET_TIME: Duration = Duration::from_secs(3);
 
-/// The longest rejoin period. It ends the period in a cluster whose members never stop changing.
+/// The longest rejoin period. It ends the period in a cluster whose members never stop joining.
 pub const REJOIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The least jump of the log index at a recovery or a restore. It exceeds the number of entries that only the lost seeds

@@ -24,11 +24,12 @@ impl RejoinPeriod {
         RejoinPeriod { end: after(REJOIN_TIME), limit: after(REJOIN_TIME_MAX) }
     }
 
-    /// Extends the period if `changes` show that members are still joining or advertising their services.
+    /// Extends the period if `changes` show that members are still joining. Updates do not count, because tags and
+    /// health keep changing in a complete cluster too.
     pub fn handle_changes(&mut self, now: Instant, changes: &[Change]) {
         let is_arrival = |change: &Change| match change.event {
-            Event::Joined(_) | Event::Replaced { .. } | Event::Updated(_) => true,
-            Event::Left(_) | Event::Died(..) => false,
+            Event::Joined(_) | Event::Replaced { .. } => true,
+            Event::Updated(_) | Event::Left(_) | Event::Died(..) => false,
         };
         if changes.iter().any(is_arrival) {
             self.end = (now + REJOIN_QUIET_TIME).clamp(self.end, self.limit);
@@ -57,10 +58,12 @@ mod tests {
     fn only_arrivals_extend_the_period_up_to_its_limit() {
         let id = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
         let member = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
-        let joined = [Change { epoch: Epoch(1), event: Event::Joined(Arc::new(member)) }];
+        let member = Arc::new(member);
+        let joined = [Change { epoch: Epoch(1), event: Event::Joined(Arc::clone(&member)) }];
         let mut period = RejoinPeriod::start(at(0), Timeouts::default());
         period.handle_changes(at(1), &joined);
         period.handle_changes(at(9), &[Change { epoch: Epoch(2), event: Event::Left(id) }]);
+        period.handle_changes(at(9), &[Change { epoch: Epoch(3), event: Event::Updated(member) }]);
         assert_eq!(period.end(), at(10));
         period.handle_changes(at(9), &joined);
         assert_eq!(period.end(), at(12));

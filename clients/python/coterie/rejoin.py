@@ -18,7 +18,7 @@ PERIOD = 10.0
 """Seconds that the members get to rejoin, counted while this member has a quorum."""
 
 QUIET_TIME = 3.0
-"""Seconds for which each join or update extends the period."""
+"""Seconds for which each join extends the period."""
 
 PERIOD_MAX = 60.0
 """The longest period in seconds, so that a busy cluster does not extend it for ever."""
@@ -41,7 +41,7 @@ class RejoinHold:
         """The members of the held view that have not departed, or None if this member had no view."""
         self._needs_new_run_ids = False
         self._started_at = 0.0
-        self._changed_at = -math.inf
+        self._joined_at = -math.inf
 
     def on_rejoining(self) -> None:
         """Handles a seed's notice that members are still rejoining. It concerns only a member without a view."""
@@ -59,8 +59,8 @@ class RejoinHold:
         # Seeds that were restored from older copies list members that have not noticed that yet.
         self._needs_new_run_ids |= is_reset
         self._live = view, roster, catalog
-        if self.is_holding and any(it.updated > former_roster.epoch for it in (roster.details or {}).values()):
-            self._changed_at = time.monotonic()
+        if self.is_holding and any(it.incarnation > former_roster.epoch for it in view.members.values()):
+            self._joined_at = time.monotonic()
         if self._awaited is not None:
             for change in changes:
                 if (awaited := self._awaited.get(change.member.address)) and _has_departed(awaited, change):
@@ -98,7 +98,7 @@ class RejoinHold:
         if not self.is_holding or not is_current:
             return math.inf
         self._started_at = min(self._started_at, now)
-        ends_at = max(self._started_at + PERIOD * scale, self._changed_at + QUIET_TIME)
+        ends_at = max(self._started_at + PERIOD * scale, self._joined_at + QUIET_TIME)
         ends_at = min(ends_at, self._started_at + PERIOD_MAX * scale)
         if now < ends_at:
             return ends_at
