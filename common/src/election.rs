@@ -97,7 +97,7 @@ pub struct KnownLeaders {
     /// The leaders that the seeds last announced.
     pub announced: Arc<Leaders>,
     /// The elections in which the announced leader is this node, although its campaign has ended. The node does not know
-    /// who leads them.
+    /// their leaders.
     pub unknown: BTreeSet<String>,
 }
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
@@ -60,6 +60,12 @@ class Listener(Protocol):
     def leaders_epoch(self) -> int: ...
     def on_history_read(self, session: PushSession, leaders_epoch: int) -> None: ...
     def on_cluster_changed(self) -> None: ...
+
+
+def _advertised(advertisements: Mapping[MemberId, Advertisement], member: MemberId) -> tuple[object, bool]:
+    """Returns the services of `member` and whether it drains."""
+    advertisement = advertisements.get(member)
+    return (advertisement.services, advertisement.is_draining) if advertisement else ({}, False)
 
 
 class ViewSync:
@@ -199,7 +205,7 @@ class ViewSync:
         session.epoch = roster.epoch
         is_new = history.is_joining or own.incarnation != held.incarnation
         # A join that came after the view has an incarnation above the view's epoch.
-        has_diverged = (is_new and own.incarnation <= held.epoch) or roster.contradicts(held)
+        has_diverged = (is_new and own.incarnation <= held.epoch) or self._contradicts(session, roster)
         if not is_new and has_diverged:
             return self._on_diverged(session, roster.epoch)
         if is_new and not history.is_joining:
@@ -224,6 +230,20 @@ class ViewSync:
         elif session.trusted_at is None:
             session.check = Check(roster, session.advertisements, held.epoch, self._listener.leaders_epoch())
             session.connection.say("COTERIE_CONFIRM", id_fields(own))
+
+    def _contradicts(self, session: PushSession, roster: Roster) -> bool:
+        """Returns whether a seed's whole view, or the catalog that came with it, belongs to another history."""
+        held = self._host._history.roster
+        if roster.contradicts(held):
+            return True
+        if roster.details is None or held.details is None or roster.is_far_from(held):
+            return False
+        # Two histories can commit different advertisements of a member at one epoch. Their views are then equal.
+        return any(
+            _advertised(session.advertisements, member) != _advertised(self.catalog.advertisements, member)
+            for address, member in self._host._view.members.items()
+            if roster.details.get(address) == held.details.get(address)
+        )
 
     def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
         # Another seed may have pushed changes since the read was sent.
@@ -265,7 +285,7 @@ class ViewSync:
         host, history = self._host, self._host._history
         held = history.roster
         has_ended_member = any(end["epoch"] <= held.epoch and parse_id(end) in host._view for end in ended)
-        if roster.contradicts(held) or (has_ended_member and not roster.is_far_from(held)):
+        if self._contradicts(session, roster) or (has_ended_member and not roster.is_far_from(held)):
             if not history.is_joining:
                 return self._on_diverged(session, roster.epoch)
             history.on_diverged()

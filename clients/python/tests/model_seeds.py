@@ -58,7 +58,7 @@ class Log:
         elif kind == "tag":
             self.update(int(port), tags={"role": tag})
         elif kind == "advertise":
-            self.set_services(int(port), 1, {"web": {"port": 80, "healthy": True}})
+            self.set_services(int(port), 1, {"web": {"port": int(tag or 80), "healthy": True}})
         elif kind == "lapse":
             self.set_campaigns(int(port), [])
         else:

@@ -63,7 +63,7 @@ pub enum SessionMessage {
         /// The requester's address, if it gave one. The answer omits this member.
         requester: Option<Address>,
     },
-    /// Seed: answers `ListRequest`.
+    /// Seed: answers `ListRequest`. For a member of version 5, the whole `Catalog` precedes it.
     List(SharedRoster),
     /// Seed: pushes the changes since `previous`.
     Changes {

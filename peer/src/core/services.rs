@@ -107,6 +107,13 @@ impl Services {
         true
     }
 
+    /// Returns whether `whole`, a seed's catalog for `view`, has other advertisements than this peer's.
+    pub(crate) fn differs_from(&self, whole: &CatalogUpdate, view: &View) -> bool {
+        let mut theirs = Catalog::default();
+        theirs.apply(whole, view);
+        view.members().any(|member| theirs.of(member.id) != self.catalog.of(member.id))
+    }
+
     /// Replaces the catalog with the services that came with the whole `view`.
     pub(crate) fn replace(&mut self, cx: &mut Context, update: Option<&CatalogUpdate>, view: &View) {
         let none = CatalogUpdate::default();

@@ -103,7 +103,9 @@ impl Log {
             "tag" => self.update(port, [("role".to_owned(), tag.to_owned())].into()),
             "advertise" => {
                 let member = self.members[&port].id;
-                self.set_services(ServiceUpdate { member, sequence: 1, advertisement: web() });
+                let mut advertisement = web();
+                advertisement.services.values_mut().for_each(|it| it.port = tag.parse().unwrap_or(it.port));
+                self.set_services(ServiceUpdate { member, sequence: 1, advertisement });
             }
             "campaign" => self.set_campaigns(port, &[1]),
             "lapse" => self.set_campaigns(port, &[]),

@@ -214,7 +214,7 @@ impl Seeds {
                 self.subscribe(slot, None, log.epoch);
             }
             SessionMessage::ListRequest { .. } => {
-                self.send(slot, [SessionMessage::List(log.roster().into())]);
+                self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::List(log.roster().into())]);
             }
             _ if !self.seed(slot).has_quorum => {}
             SessionMessage::Register(candidate) => self.handle_register(slot, &candidate),

@@ -34,7 +34,11 @@ impl Peer {
 
     /// Handles the answer to a list request.
     pub(super) fn handle_list(&mut self, seed: SeedSlot, roster: &Roster) {
-        let found = self.seeds.handle_list(&mut self.cx, seed, self.membership.view(), &roster.view());
+        let view = self.membership.view();
+        // Two histories can commit different advertisements of a member at one epoch. Their views are then equal.
+        let services = self.services.take_pending(seed).filter(|_| roster.epoch == view.epoch);
+        let has_other_services = services.is_some_and(|services| self.services.differs_from(&services, view));
+        let found = self.seeds.handle_list(&mut self.cx, seed, view, &roster.view(), has_other_services);
         if found == Comparison::Diverged {
             self.reset_epochs(roster.epoch);
         }

@@ -109,6 +109,11 @@ impl Clusters {
         self.successor = Some(successor);
     }
 
+    /// Keeps only the claims for which `is_kept` holds.
+    pub(super) fn retain_claims(&mut self, is_kept: impl Fn(SeedSlot, ClusterId) -> bool) {
+        self.claims.retain(|seed, claim| is_kept(*seed, claim.cluster));
+    }
+
     /// Returns whether `seed` has named the recovered cluster to which this peer moved last.
     pub(super) fn is_of_successor(&self, seed: SeedSlot) -> bool {
         self.successor.is_some() && self.cluster_of(seed) == self.successor

@@ -9,7 +9,7 @@
 //!   | Confirm(own id) --------------> |   a linearizable read
 //!   | <------------- Confirmed(epoch) |   older than the view: the seeds were restored
 //!   | ListRequest ------------------> |
-//!   | <---------------- Changes, List |   contradicts the view: the seeds were restored
+//!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: the seeds were restored
 //! ```
 //!
 //! The first step is cheap and finds most restores. The second finds those where the seeds have already passed the
@@ -254,11 +254,12 @@ impl SeedSessions {
         from: SeedSlot,
         view: &View,
         list: &View,
+        has_other_services: bool,
     ) -> Comparison {
         if !matches!(self.history.step, Step::Listing { seed, .. } if seed == from) {
             return Comparison::Consistent;
         }
-        if !view.is_consistent_with(list, &[]) {
+        if has_other_services || !view.is_consistent_with(list, &[]) {
             return Comparison::Diverged;
         }
         if list.epoch == view.epoch {

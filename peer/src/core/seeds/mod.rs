@@ -416,6 +416,9 @@ impl SeedSessions {
     pub(crate) fn handle_admission(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
         self.verify_by_admission(now, seed, took_view);
         self.registration.handle_admitted();
+        // A peer can join a recovered cluster directly, after the lost seeds have named the former one.
+        let (slots, own) = (&self.slots, self.clusters.cluster_of(seed));
+        self.clusters.retain_claims(|other, cluster| Some(cluster) == own || slots.get(other).is_up());
         self.mark_introduced(seed);
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::message::{CloseReason, MemberProgress, Registration, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Version, Wire};
 
 use super::recent_changes::RecentChanges;
 use super::{Session, Sessions, pings};
@@ -196,7 +196,8 @@ impl Sessions {
 
     // ---- whole views ----
 
-    /// Sends the members and their degrees, excluding the requester.
+    /// Sends the members and their degrees, excluding the requester. A native member of version 5 also gets the catalog,
+    /// which it compares with its own. An older one would apply it to the next changes.
     pub(crate) fn send_list(
         &mut self,
         cx: &mut Context,
@@ -209,12 +210,16 @@ impl Sessions {
         // A JSON client names itself in its request. A native peer is identified by its session.
         let is_peer_list = session.wire == Wire::Json;
         let requester = requester.or(session.member.map(|member| member.address));
+        let compares_catalog = !is_peer_list && session.member.is_some() && session.version >= Version::FIFTH;
         self.push_to(cx, registry, presence, &[id]);
         let mut roster = self.rosters.get(cx, registry, presence, is_peer_list);
         if requester.is_some_and(|requester| registry.at(requester).is_some()) {
             let mut others = roster.into_inner();
             others.members.retain(|(member, _)| Some(member.id.address) != requester);
             roster = others.into();
+        }
+        if compares_catalog {
+            self.send_whole_catalog(cx, registry, id);
         }
         self.send(cx, id, SessionMessage::List(roster));
     }
