@@ -36,6 +36,9 @@ pub struct RunnerArgs {
     /// Number of runs to execute in parallel
     #[arg(long, value_name = "N", default_value_t = default_threads(), help_heading = "Simulation")]
     pub threads: usize,
+    /// Continue after a run fails, and list all failing runs without shrinking them
+    #[arg(long, help_heading = "Simulation")]
+    pub keep_going: bool,
     /// Print each run's faults and log events
     #[arg(long = "trace", alias = "tell", help_heading = "Output")]
     pub trace: bool,
@@ -154,7 +157,7 @@ pub fn run_all(
             });
         }
         drop(done);
-        let total = collect(&results, &explain);
+        let total = collect(&results, args.keep_going, &explain);
         next.store(u64::MAX / 2, Ordering::Relaxed);
         total
     });
@@ -165,14 +168,23 @@ pub fn run_all(
 
 fn collect(
     results: &mpsc::Receiver<(u64, Result<RunReport, Violation>)>,
+    keep_going: bool,
     explain: impl Fn(u64, &Violation) -> Failure,
 ) -> Result<Total, Failure> {
     let mut total = Total::default();
+    let mut failed = 0;
     for (number, result) in results {
         match result {
             Ok(report) => total.add(number, &report),
+            Err(violation) if keep_going => {
+                print(format_args!("run {number} violates {violation}"));
+                failed += 1;
+            }
             Err(violation) => return Err(explain(number, &violation)),
         }
+    }
+    if failed > 0 {
+        return Err(Failure::running(format!("{failed} of {} runs failed", failed + total.digests.len())));
     }
     Ok(total)
 }

@@ -67,7 +67,8 @@ impl Invariant for Catalogs {
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
         processes.peers.iter().find_map(|(peer, core)| {
-            let core = (*core)?;
+            // `restores` requires that a stale peer detects the restore.
+            let core = core.filter(|_| !truth.may_be_stale(*peer))?;
             if let Err(difference) = self.compare(*peer, core.view().epoch, core.catalog()?, truth) {
                 return Some(difference);
             }

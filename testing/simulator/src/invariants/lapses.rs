@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::knob::max_scaled;
-use coterie_common::limits::STARTUP_WAIT_MAX;
+use coterie_common::limits::{SESSION_SILENCE_MAX, STARTUP_WAIT_MAX};
 use coterie_common::{Instant, MemberId};
 use coterie_seed::core::entry::{Applied, Body};
 use coterie_seed::core::{Entry, Payload};
@@ -23,11 +23,13 @@ pub(super) struct Lapses {
     committing: Option<MemberId>,
 }
 
-/// Fails if `member` has been able to get a lease for long enough to reconnect.
+/// Fails if `member` has been able to get a lease for long enough to reconnect. After a fault of its own network, it
+/// may first have to time out a session whose packets were lost.
 fn check_cause(now: Instant, member: MemberId, truth: &Truth) -> Result<(), String> {
     let run_id = truth.registry().member(member).map(|member| member.life);
     let since = run_id.and_then(|run_id| truth.unhindered_since(member.address, run_id));
-    match since.map(|since| now.since(since)).filter(|time| *time >= max_scaled(STARTUP_WAIT_MAX)) {
+    let reconnect_time = SESSION_SILENCE_MAX.get() + max_scaled(STARTUP_WAIT_MAX);
+    match since.map(|since| now.since(since)).filter(|time| *time >= reconnect_time) {
         Some(time) => Err(format!(
             "the leader proposes to end the campaigns of {member}, which has reached all seeds for {time:?}"
         )),

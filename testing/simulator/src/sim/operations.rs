@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
-use coterie_common::{Build, Instant, MemberId, Message, RunId, Version, Wire, majority};
+use coterie_common::{Build, Epoch, Instant, MemberId, Message, RunId, Version, Wire, majority};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input, SessionId};
 use rand::seq::IteratorRandom;
@@ -248,7 +248,9 @@ impl Simulation {
         self.tally.marks.hit("seeds_restored");
         // A copy may lack the entry that raised the lease. The manual therefore has the operator wait for the longest one.
         let longest = self.operator.longest_lease();
-        let downtime = if longest > self.plan.swarm.lease { downtime.max(longest) } else { downtime };
+        let wait = if longest > self.plan.swarm.lease { longest } else { Duration::ZERO };
+        self.operator.keep_seeds_down_until(self.now + wait);
+        let downtime = downtime.max(wait);
         for (index, host) in backup.hosts.into_iter().enumerate() {
             self.observe_directory_replaced(index);
             self.seeds[index].restore_backup(host);
@@ -284,7 +286,16 @@ impl Simulation {
         };
         let has_former_session = self.traffic.seed_ends(index).any(is_former);
         let has_former_cluster = core.cluster().is_some_and(|own| Some(own) != truth.registry().cluster());
-        if !has_former_session && !has_former_cluster && peer.waiting() == 0 && truth.has_view(core.view()) {
+        // The views of two histories can be equal while their catalogs differ. An older program has no catalog.
+        let has_former_services = || {
+            let logged = truth.catalog_at(core.view().epoch);
+            let held = core.catalog().filter(|held| held.epoch > Epoch(0));
+            held.is_some_and(|held| {
+                core.view().members().any(|it| held.of(it.id) != logged.and_then(|all| all.of(it.id)))
+            })
+        };
+        let is_stale = has_former_session || has_former_cluster || peer.waiting() > 0;
+        if !is_stale && truth.has_view(core.view()) && !has_former_services() {
             self.checker.truth_mut().set_current(peer.address);
         }
     }
@@ -329,6 +340,29 @@ impl Simulation {
             self.observe(&Observed::Revoking { member, run_id });
         }
         self.request_revocation(revoked, run_id);
+    }
+
+    /// Stops each revoked peer that too few of its seeds can reject. A peer exits only when a majority of its list has
+    /// rejected it, and a former member gets no newer list.
+    pub(super) fn stop_revoked_peers_without_seeds(&mut self) {
+        for index in
+            (0..self.peers.len()).filter(|index| self.operator.has_revoked(*index)).collect::<Vec<_>>()
+        {
+            let registry = self.checker.truth().registry();
+            let Some(core) = &self.peers[index].core else { continue };
+            let known = core.seeds();
+            let is_known = |seed: &&SeedHost| known.contains(&seed.process.address.to_string());
+            let intact = self.seeds.iter().filter(is_known).filter(|seed| seed.is_intact());
+            let remaining = intact.filter(|seed| registry.seeds().contains_key(&seed.id)).count();
+            // After a recovery, the peer counts only the seeds of the new cluster.
+            if registry.at(core.address()).is_none()
+                && remaining < majority(known.len())
+                && !self.operator.has_recovered()
+            {
+                self.tally.marks.hit("revoked_peers_stopped");
+                self.apply_fault(&Fault::Kill(Host::Peer(index)));
+            }
+        }
     }
 
     /// Returns the lowest cluster version that this run can still have.

@@ -48,6 +48,8 @@ pub(super) struct Operator {
     lease: Duration,
     /// The longest `--lease` so far.
     longest_lease: Duration,
+    /// No seed starts before this time, because a lease that the restored copies lack may still be held.
+    seeds_down_until: Instant,
     /// The peers at whose address a member was revoked.
     revoked: BTreeSet<usize>,
     /// The token in the peers' file.
@@ -135,6 +137,14 @@ impl Operator {
 
     pub(super) fn longest_lease(&self) -> Duration {
         self.longest_lease
+    }
+
+    pub(super) fn keep_seeds_down_until(&mut self, time: Instant) {
+        self.seeds_down_until = time;
+    }
+
+    pub(super) fn seeds_down_until(&self) -> Instant {
+        self.seeds_down_until
     }
 
     pub(super) fn record_revocation(&mut self, peer: usize) {

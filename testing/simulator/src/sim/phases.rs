@@ -178,6 +178,7 @@ impl Simulation {
             return Ok(false);
         }
         self.restart_abandoned_peers();
+        self.stop_revoked_peers_without_seeds();
         match find(self) {
             None => Ok(true),
             Some((invariant, message)) if self.now >= until => {

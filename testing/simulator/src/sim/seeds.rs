@@ -13,6 +13,7 @@ use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::machine::Work;
 use crate::model::tcp::Packet;
+use crate::plan::fault::Fault;
 use crate::plan::injected_bug::InjectedBug;
 
 /// The average number of members that `Seed::verify` may visit per step.
@@ -23,6 +24,10 @@ impl Simulation {
         let host = &self.seeds[index];
         if host.process.core.is_some() || host.is_lost || !host.is_listed {
             return;
+        }
+        if self.now < self.operator.seeds_down_until() {
+            let start = SimEvent::Fault(Fault::Start(Host::Seed(index)));
+            return self.schedule(self.operator.seeds_down_until(), start);
         }
         let registry = self.seeds[index].replica.crash();
         if self.refuses_store(index) {

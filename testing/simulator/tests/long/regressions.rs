@@ -113,3 +113,18 @@ fn seed_id_can_be_reused_after_a_restore() {
 fn message_of_a_reused_incarnation_is_delivered() {
     assert_passes_with_reset("message_of_a_reused_incarnation_is_delivered");
 }
+
+/// A peer was still joining when the cluster was recovered. When the only seed became unreachable, the last claims of
+/// the lost seeds led the peer back to the former cluster.
+#[test]
+fn joiner_stays_with_recovered_cluster() {
+    let marks = run_pinned("joiner_stays_with_recovered_cluster").marks;
+    assert_eq!((marks.get("clusters_recovered"), marks.get("epoch_resets")), (1, 0));
+}
+
+/// A peer is revoked while seeds are added, and most of the seeds that it knows then lose their data directories. The
+/// others are no majority of its list, so the peer keeps retrying. It must not become a member again.
+#[test]
+fn revoked_peer_without_most_of_its_seeds_stays_out() {
+    assert_eq!(run_pinned("revoked_peer_without_most_of_its_seeds").marks.get("revoked_peers_stopped"), 1);
+}

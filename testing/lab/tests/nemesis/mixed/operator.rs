@@ -30,7 +30,7 @@ impl Cluster<'_> {
         wait_for(&format!("{args:?}"), || self.run(&[args, &[&seed]].concat()));
     }
 
-    /// Returns whether `seed` votes, or `None` if it is no seed, according to the seed `through`.
+    /// Returns whether `seed` votes, or `None` if it is not a seed, according to the seed `through`.
     fn votes(&self, seed: usize, through: usize) -> Result<Option<bool>, String> {
         let answer = get_json(self.http_address(through), "/v1/seeds")?;
         let seeds = answer["seeds"].as_array().filter(|seeds| !seeds.is_empty()).ok_or("no seeds")?;
