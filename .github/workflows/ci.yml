@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       - run: .ci/run
 
@@ -29,7 +29,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
+        with:
+          # The upgrade tests take earlier releases from the history.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - name: Run .ci/full as root, because some parts create network namespaces
         env:
@@ -37,3 +40,17 @@ jobs:
         run: |
           read -ra parts <<<"$PARTS"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full "${parts[@]}"
+
+  # This check is not in .ci/full, because it needs a database that not every machine can reach.
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+      - name: Check Cargo.lock against the RustSec database
+        run: |
+          . .ci/lib.sh
+          install_conda_tools
+          cargo deny --locked --workspace --all-features check advisories
