@@ -25,6 +25,7 @@ CLAIM_TIME = 9.0
 class Clusters:
     def __init__(self, seeds: SeedTable) -> None:
         self.own: str | None = None
+        """The member's cluster. Until the first admission, it is only the cluster at which the member registers."""
         self.choose_at = math.inf
         """When the wait for a majority ends."""
         self.quorum_until = 0.0
@@ -34,7 +35,12 @@ class Clusters:
         """The other cluster that each seed last named, and when."""
 
     def choose(self, named: Sequence[str], basic_count: int) -> None:
-        """Sets `own` to the cluster that most connected seeds name. `basic_count` more seeds cannot name theirs."""
+        """Sets `own` to the cluster that most connected seeds name. `basic_count` more seeds cannot name theirs.
+
+        Without a winner, an earlier choice stays while a connected seed names it, because that seed may still admit.
+        """
+        if self.own not in named:
+            self.own = None
         if not named:
             self.choose_at = math.inf
             return
@@ -42,7 +48,8 @@ class Clusters:
         self.choose_at = min(self.choose_at, now + MAJORITY_WAIT)
         (cluster, count), *others = Counter(named).most_common()
         is_tie = any(other == count for _, other in others)
-        if not is_tie and (count + basic_count > len(self._seeds.initial) // 2 or now >= self.choose_at):
+        has_won = not is_tie and (count + basic_count > len(self._seeds.initial) // 2 or now >= self.choose_at)
+        if has_won and cluster != self.own:
             self.switch(cluster)
 
     def switch(self, cluster: str) -> None:

@@ -187,7 +187,7 @@ class Extension:
         session = PushSession(
             seed, connection, self._host.address, {**credentials, "life": run_id}, lambda: self.tags.desired
         )
-        session.announce(self.sync.clusters.own, self.options.fast_detection, self.wants_lease)
+        session.announce(self.sync.joined_cluster(), self.options.fast_detection, self.wants_lease)
         return session
 
     def reconnect_delay(self, usual: float) -> float:

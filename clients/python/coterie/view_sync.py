@@ -150,22 +150,26 @@ class ViewSync:
 
     # ---- clusters ----
 
+    def joined_cluster(self) -> str | None:
+        """Returns this member's cluster, or None before its first admission. Until then it may choose another."""
+        return self.clusters.own if self._host._view.epoch else None
+
     def poll(self) -> float:
         """Registers on the sessions of this member's cluster. Returns when to call it again."""
         named = {session: session.cluster for session in self.sessions() if session.cluster is not None}
-        if self.clusters.own is None:
+        if self.joined_cluster() is None:
             all_sessions = self._host._sessions.values()
             basic_count = sum(isinstance(it, PushSession) and it.is_extended is False for it in all_sessions)
             self.clusters.choose(list(named.values()), basic_count)
-        if self.clusters.own is None:
-            if len(set(named.values())) > 1:
-                for session, cluster in named.items():
-                    self._host._problems[session.seed] = f"belongs to cluster {cluster}; check the seed list"
-            return self.clusters.choose_at if time.monotonic() < self.clusters.choose_at else math.inf
+        is_choosing = self.joined_cluster() is None
         for session, cluster in named.items():
             if cluster != self.clusters.own:
-                # On the next connection, the seed says how its cluster relates to this member's.
-                session.connection.close()
+                if is_choosing and len(set(named.values())) > 1:
+                    self._host._problems[session.seed] = f"belongs to cluster {cluster}; check the seed list"
+                # On the next connection, the seed says how its cluster relates to this member's. Closing also drops
+                # a late admission by a cluster that this member chose earlier.
+                if not is_choosing or session.has_registered:
+                    session.connection.close()
             elif not session.has_registered:
                 self.clusters.record_own(session.seed)
                 session.connection.say("COTERIE_CLUSTER", cluster=cluster)
@@ -173,7 +177,7 @@ class ViewSync:
                 # The answers to these pings normally arrive before the admission, and save the check.
                 for other in self.trusted():
                     other.pinged_at = -math.inf
-        return math.inf
+        return self.clusters.choose_at if is_choosing and time.monotonic() < self.clusters.choose_at else math.inf
 
     def _on_other_cluster(self, seed: str, cluster: str, is_successor: bool) -> None:
         host, own = self._host, self.clusters.own

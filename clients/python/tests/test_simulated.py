@@ -88,6 +88,15 @@ class SimulatedTest(unittest.TestCase):
             await self.join(timeout=5)
 
     @simulated
+    async def test_joiner_changes_its_choice_until_it_is_admitted(self):
+        self.play("log a seeds=2,3", "log x seeds=1", "start 1 x no-quorum")
+        joining = asyncio.create_task(self.join("1,2,3"))
+        await asyncio.sleep(3.1)
+        self.play("start 2,3 a")
+        async with await asyncio.wait_for(joining, 1.01) as member:
+            self.assertEqual((member.view().cluster, member.view().resets), ("a", 0))
+
+    @simulated
     async def test_longer_failure_timeout_lengthens_rejoin_period(self):
         self.play("log a seeds=1", "start 1 a rejoining")
         started_at, joining = time.monotonic(), asyncio.create_task(self.join())
