@@ -1,4 +1,4 @@
-# Builds an image that contains only the static `coterie` binary, which can run as a seed or as a peer.
+# Builds an image that contains only the static `coterie` binary, which can run as a seed or as a peer, and its licences.
 ARG RUST_IMAGE=rust:1-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
@@ -17,6 +17,8 @@ FROM scratch
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/logs /logs
 COPY --from=build /image/coterie /coterie
+COPY deploy/debian/copyright /usr/share/doc/coterie/
+COPY deploy/debian/Apache-2.0 /usr/share/common-licenses/
 USER 65532:65532
 ENTRYPOINT ["/coterie"]
 CMD ["--help"]
