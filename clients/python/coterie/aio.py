@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import socket
 import time
 import weakref
 from collections import OrderedDict, deque
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Mapping, Optional
 
-from . import detector, wire
-from .errors import DeadlineError
+from . import detector, resolver, wire
+from .errors import DeadlineError, ForkedError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
 from .feed import Feed, Reader
@@ -26,6 +25,7 @@ from .push_session import RELEASE, VERSION
 from .recent import RecentMessages
 from .session import Session
 from .signing import id_fields
+from .tasks import keep_running, log_failure
 from .view import Change, MemberId, Message, View, changes
 from .wire import Connection, Json
 
@@ -127,9 +127,10 @@ class Member(Features):
         self._view = View()
         self._incarnation = 0
         self._sequence = 0
-        self._changes: Feed[Change] = Feed()
-        self._changes_and_updates: Feed[Change] = Feed()
-        self._messages: Feed[Message] = Feed()
+        self._lifetime = Lifetime(self.leave)
+        self._changes: Feed[Change] = Feed(self._lifetime.check)
+        self._changes_and_updates: Feed[Change] = Feed(self._lifetime.check)
+        self._messages: Feed[Message] = Feed(self._lifetime.check)
         self._recent = RecentMessages()
         self._known: OrderedDict[str, None] = OrderedDict()
         self._life = 0
@@ -153,7 +154,6 @@ class Member(Features):
         self._fast_links: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._has_tried_link = False
         self._shard_readers = weakref.WeakSet()
-        self._lifetime = Lifetime(self.leave)
         self._extension = Extension(self, options)
 
     def view(self) -> View:
@@ -299,7 +299,7 @@ class Member(Features):
 
     async def _listen(self, address: str) -> None:
         host, port = wire.split(address)
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        found = await resolver.resolve(host, port)
         ip = str(found[0][4][0])
         tls = self._guard.server if self._guard else None
         self._lifetime.start()
@@ -308,8 +308,8 @@ class Member(Features):
         self._life = self._extension.new_run_id(self._guard)
         self._start_sessions()
         self._begin(self._leave_with_loop())
-        self._begin(self._keep_view())
-        self._begin(self._keep_links())
+        self._begin(keep_running(self.address, "the check of the view", self._keep_view))
+        self._begin(keep_running(self.address, "the search for neighbours", self._keep_links))
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = Connection(reader, writer)
@@ -320,6 +320,7 @@ class Member(Features):
 
     async def _connect(self, address: str, is_seed: bool = False) -> Connection:
         """With a seed, or with that very life of a member, as far as anybody can tell."""
+        self._lifetime.check()
         if self._guard is None:
             return await Connection.open(address, CONNECT_TIME_MAX)
         life = None if is_seed else self._life_at.get(address, 0)
@@ -337,6 +338,12 @@ class Member(Features):
                 self._note_problem(seed, f"cannot connect: {_describe(error)}")
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 self._note_problem(seed, f"invalid address or answer: {error!r}")
+            except ForkedError:
+                return
+            except Exception as error:
+                if self._problems.get(seed) != (problem := f"unexpected error: {error!r}"):
+                    log_failure(self.address, f"the session with seed {seed}")
+                self._note_problem(seed, problem)
             await asyncio.sleep(self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
         del self._session_tasks[seed]
         self._extension.lease.discard(seed)
@@ -543,8 +550,9 @@ class Member(Features):
         self._announce_timeouts(connection)
         if not self._has_tried_link:
             connection.say("PING", wire.place("from_", self.address))
-        self._link(peer, connection)
+        # The reader removes the link when it ends, so it must run even if `_link` fails.
         self._begin(self._talk(connection, peer))
+        self._link(peer, connection)
 
     def _note_link_attempt(self) -> None:
         if not self._has_tried_link:
@@ -562,8 +570,11 @@ class Member(Features):
             try:
                 neighbour = self._on_link(connection, neighbour, message)
                 self._keepalive.watch(connection, may_ping=neighbour is not None)
-            except (KeyError, TypeError, ValueError):
+            except (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
                 # Who does not speak as the protocol has it is not listened to.
+                break
+            except Exception:
+                log_failure(self.address, "a connection with another member")
                 break
         if neighbour is not None:
             self._note_link_attempt()
@@ -626,8 +637,8 @@ class Member(Features):
         for gossip in self._recent.get():
             if (origin := wire.at(gossip, "origin_")) != neighbour and origin in self._view.members:
                 connection.say("GOSSIP", gossip)
-        self._begin(detector.watch(connection, self.address, lambda: self._idle_time(neighbour),
-                                   lambda: self._look_after(neighbour, "pings_missed")))
+        self._begin(keep_running(self.address, f"the pings to {neighbour}", lambda: detector.watch(
+            connection, self.address, lambda: self._idle_time(neighbour), lambda: self._look_after(neighbour, "pings_missed"))))
 
     def _settle_speech(self) -> None:
         """Who has a neighbour may speak, and who is alone: no neighbour would come."""
@@ -640,6 +651,8 @@ class Member(Features):
         name = wire.named(message)
         if name in self._known:
             return
+        # A message that cannot be forwarded must fail here, where that closes only the sender's connection.
+        wire.encode(message)
         if self._guard is not None and not self._is_genuine(self._guard, message, neighbour):
             return
         self._remember(name)

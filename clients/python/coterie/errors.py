@@ -41,5 +41,5 @@ class ForkedError(RuntimeError):
     def __str__(self) -> str:
         return (
             f"this member belongs to process {self.args[0]}, from which this process was forked; call `join` after the "
-            "fork, for example in gunicorn's `post_worker_init` hook"
+            "fork, for example in gunicorn's `post_worker_init` hook or with uWSGI's `--lazy-apps`"
         )

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from . import lease, signing, wire
+from . import lease, process, signing, tasks, wire
 from .catalog import Advertisement
 from .elections import Elections, Leader
 from .errors import RejectedError, UnsupportedError
@@ -56,6 +56,7 @@ class Extension:
 
     def __init__(self, host: Host, options: Options) -> None:
         self._host = host
+        self._process = process.current()
         self._key_type = _key_type()
         self._key: RunKey | None = None
         self._is_extended: dict[str, bool] = {}
@@ -255,7 +256,17 @@ class Extension:
         if self._timer is not None:
             self._timer.cancel()
         if due_at < math.inf and not self.signal.has_ended:
-            self._timer = asyncio.get_running_loop().call_later(max(0.0, due_at - time.monotonic()), self.poll)
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, due_at - time.monotonic()), self._on_timer)
+
+    def _on_timer(self) -> None:
+        if not self._process.is_current:
+            return
+        try:
+            self.poll()
+        except Exception:
+            # `poll` sets the next timer last. Without one, the member would send no more pings.
+            tasks.log_failure(self._host.address, "the timer for pings and requests")
+            self._poll_at(time.monotonic() + tasks.RESTART_DELAY)
 
     def poll(self) -> None:
         if self.signal.has_ended:

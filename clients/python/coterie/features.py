@@ -142,7 +142,12 @@ class Features:
     def catalog_changes(self) -> AsyncIterator[Catalog]:
         """Iterates over the current catalog and each later one. A slow reader gets only the latest."""
         extension = self._require("`catalog_changes`")
-        return Latest(extension.signal, lambda: extension.hold.catalog)
+
+        def read() -> Catalog:
+            self._lifetime.check()
+            return extension.hold.catalog
+
+        return Latest(extension.signal, read)
 
     async def advertise(
         self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT

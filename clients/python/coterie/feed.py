@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from dataclasses import replace
-from typing import AsyncIterator, Generic, TypeVar, Union
+from typing import AsyncIterator, Callable, Generic, TypeVar, Union
 from weakref import ref
 
 from .view import Change, Message
@@ -19,7 +19,9 @@ WAITING_MAX = 1_000
 class Feed(Generic[T]):
     """All readers of one kind of news. It holds only those that wait, by `news`; who is dropped is forgotten."""
 
-    def __init__(self) -> None:
+    def __init__(self, check: Callable[[], None] = lambda: None) -> None:
+        self.check = check
+        """Runs before each read, and raises if this process must not read."""
         self._readers: list[ref[Reader[T]]] = []
         self.news = asyncio.Event()
         self.has_ended = False
@@ -59,6 +61,7 @@ class Reader(AsyncIterator[T]):
         return self
 
     async def __anext__(self) -> T:
+        self._feed.check()
         while not self._waiting:
             if self._feed.has_ended:
                 raise StopAsyncIteration

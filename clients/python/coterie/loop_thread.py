@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from . import process
 from .errors import LeftError
 
 T = TypeVar("T")
@@ -29,6 +30,7 @@ class LoopThread:
     """Runs coroutines for other threads. Every call returns or raises when the loop stops."""
 
     def __init__(self) -> None:
+        self._process = process.current()
         self.loop = asyncio.new_event_loop()
         self._lock = threading.RLock()
         self._is_stopping = False
@@ -48,7 +50,7 @@ class LoopThread:
 
     def stop(self, cleanup: Cleanup | None = None) -> None:
         """Runs `cleanup` and ends the thread. After `STOP_TIMEOUT` it returns and lets the thread finish alone."""
-        if not self._thread.is_alive():
+        if not self._is_running():
             return
         with self._lock:
             if not self._is_stopping:
@@ -57,9 +59,13 @@ class LoopThread:
         if threading.current_thread() is not self._thread:
             self._thread.join(STOP_TIMEOUT)
 
+    def _is_running(self) -> bool:
+        """A forked child has no loop thread, but after a fork in C, `is_alive` does not know that."""
+        return self._process.is_current and self._thread.is_alive()
+
     def _submit(self, work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-        # A forked child has no loop thread, and may have inherited the lock while it was held.
-        if self._thread.is_alive():
+        # A forked child may have inherited the lock while it was held.
+        if self._is_running():
             with self._lock:
                 if not self._is_stopping:
                     return asyncio.run_coroutine_threadsafe(work, self.loop)

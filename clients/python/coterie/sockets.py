@@ -1,7 +1,7 @@
 """Creates the client's sockets, and closes them in forked children.
 
 If a child kept them, a crashed parent's port would accept connections and its links would stay open. The cluster would
-then take the crash for a pause.
+then take the crash for a pause. A fork in C runs no Python hook, so `process` calls `close_inherited` later.
 """
 
 from __future__ import annotations
@@ -15,20 +15,31 @@ import threading
 import weakref
 from typing import Any, Protocol
 
+from . import resolver
+
 
 class _Socket(Protocol):
     def fileno(self) -> int: ...
 
 
-_tracked: weakref.WeakSet[_Socket] = weakref.WeakSet()
+_tracked: weakref.WeakKeyDictionary[_Socket, tuple[int, int] | None] = weakref.WeakKeyDictionary()
+"""The identity of each socket. A child may close a descriptor and reuse its number before the fork is noticed."""
 _lock = threading.RLock()
 """Held during a fork, so that no socket is open but not yet tracked."""
+
+
+def _identity(descriptor: int) -> tuple[int, int] | None:
+    try:
+        status = os.fstat(descriptor)
+    except OSError:
+        return None
+    return status.st_dev, status.st_ino
 
 
 def track(item: _Socket) -> None:
     """Makes every forked child close its copy of `item`."""
     with _lock:
-        _tracked.add(item)
+        _tracked[item] = _identity(item.fileno())
 
 
 class ListeningSocket(socket.socket):
@@ -68,13 +79,8 @@ def listen(family: int, address: tuple[Any, ...]) -> ListeningSocket:
 
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a socket that is connected to the first address of `host` that accepts."""
-    loop = asyncio.get_running_loop()
-    try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
-    except socket.gaierror:
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     failure = OSError(f"{host} has no address")
-    for family, _, _, _, address in found:
+    for family, _, _, _, address in await resolver.resolve(host, port):
         try:
             return await _connect_to(family, address)
         except OSError as error:
@@ -95,9 +101,12 @@ async def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
     return connecting
 
 
-def _close_inherited() -> None:
-    _lock.release()
-    descriptors = {item.fileno() for item in _tracked} - {-1}
+def close_inherited() -> None:
+    """Closes a forked child's copies of the parent's sockets."""
+    global _lock
+    # The thread that holds the lock may not exist in the child.
+    _lock = threading.RLock()
+    descriptors = {item.fileno() for item, known in _tracked.items() if known and known == _identity(item.fileno())}
     _tracked.clear()
     if descriptors:
         # The socket objects may still close their descriptors, so each descriptor is replaced instead of freed.
@@ -109,4 +118,5 @@ def _close_inherited() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_close_inherited)
+    # A child has a new lock, so each call looks it up.
+    os.register_at_fork(before=lambda: _lock.acquire(), after_in_parent=lambda: _lock.release())

@@ -76,6 +76,11 @@ def named(gossip: Json) -> str:
     return name
 
 
+def encode(message: Json) -> bytes:
+    """Returns the payload of a frame. Raises `ValueError` if a string is not valid Unicode."""
+    return json.dumps(message, ensure_ascii=False).encode()
+
+
 class Connection:
     """One connection with a node."""
 
@@ -117,7 +122,7 @@ class Connection:
         for fields_of_place in places:
             message.update(fields_of_place)
         message.update((key, value) for key, value in fields.items() if value is not None)
-        payload = json.dumps(message, ensure_ascii=False).encode()
+        payload = encode(message)
         if self.is_closed or self._writer.is_closing():
             return
         self._writer.write(len(payload).to_bytes(4, "big") + payload)
@@ -138,7 +143,7 @@ class Connection:
             if length > FRAME_BYTES_MAX:
                 return None
             message = json.loads(await self._reader.readexactly(length))
-        except (OSError, EOFError, ValueError):
+        except (OSError, EOFError, RecursionError, ValueError):
             return None
         self.heard_at = time.monotonic()
         return message if isinstance(message, dict) and not self.is_closed else None

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import selectors
-import socket
+import traceback
 from unittest import mock
 
 from coterie import wire
@@ -19,11 +19,6 @@ class Clock(selectors.SelectSelector):
         # Each iteration takes some time, because rounding can leave a deadline just ahead of the clock.
         self.now += max(timeout, 1e-6)
         return []
-
-
-class Loop(asyncio.SelectorEventLoop):
-    async def getaddrinfo(self, host, port, **_):
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
 
 
 class Connection:
@@ -69,8 +64,10 @@ def run(work, connect):
         mock.patch("time.clock_gettime", lambda _: clock.now),
         mock.patch("coterie.aio.Listener.start", listen),
         mock.patch.object(wire.Connection, "open", dial),
+        # The client survives an unexpected exception, so only its log shows one.
+        mock.patch("coterie.tasks._log.exception", lambda *_: errors.append(traceback.format_exc())),
     ):
-        loop = Loop(clock)
+        loop = asyncio.SelectorEventLoop(clock)
         # Debug mode would record a traceback for every callback.
         loop.set_debug(False)
         loop.set_exception_handler(lambda _, context: errors.append(context))

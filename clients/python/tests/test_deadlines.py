@@ -81,14 +81,21 @@ class JoinTimeoutTest(FaultTest):
         self.assertIsInstance(raised.exception, asyncio.TimeoutError)
 
     async def test_timeout_covers_name_resolution(self):
-        async def hang(*_, **__):
-            await asyncio.Event().wait()
+        resolve, release, lookups = socket.getaddrinfo, threading.Event(), []
+        self.addCleanup(release.set)
 
-        with (
-            mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", hang),
-            self.assertRaisesRegex(TimeoutError, "localhost:0 was not resolved"),
-        ):
-            await within_deadline(coterie.aio.join("localhost:0", seeds=[UNREACHABLE], timeout=0.1))
+        def hang(host, *arguments, **options):
+            if not options.get("flags"):
+                lookups.append(host)
+                release.wait()
+            return resolve(host, *arguments, **options)
+
+        with mock.patch("socket.getaddrinfo", hang):
+            for _ in range(3):
+                with self.assertRaisesRegex(TimeoutError, "localhost:0 was not resolved"):
+                    await within_deadline(coterie.aio.join("localhost:0", seeds=[UNREACHABLE], timeout=0.1))
+            await until(lambda: lookups, "the lookup")
+        self.assertEqual(lookups, ["localhost"], "the retries share the lookup that hangs")
 
 
 class LinkTest(FaultTest):

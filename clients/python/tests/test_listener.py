@@ -5,7 +5,6 @@ import contextlib
 import gc
 import socket
 import warnings
-from unittest import mock
 
 from support import FaultTest, ScriptedSeed, until, within_deadline
 from test_member import DEADLINE
@@ -74,16 +73,14 @@ class ListenerTest(FaultTest):
 
     async def test_cancelled_join_does_not_disturb_the_next_listener(self):
         seed = await self.start(ScriptedSeed())
-        found = socket.getaddrinfo("127.0.0.1", 0, type=socket.SOCK_STREAM)
         for iterations in STAGES:
             with self.subTest(iterations):
-                # Without the resolver's thread, each iteration is one stage of the join.
-                with mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", mock.AsyncMock(return_value=found)):
-                    joining = asyncio.create_task(coterie.aio.join(seeds=[UNREACHABLE]))
-                    for _ in range(iterations):
-                        await asyncio.sleep(0)
-                    joining.cancel()
-                    await asyncio.wait([joining])
+                # An IP address needs no resolver thread, so each iteration is one stage of the join.
+                joining = asyncio.create_task(coterie.aio.join(seeds=[UNREACHABLE]))
+                for _ in range(iterations):
+                    await asyncio.sleep(0)
+                joining.cancel()
+                await asyncio.wait([joining])
                 member = await self.join([seed.address])
                 connection = await wire.Connection.open(member.address, DEADLINE)
                 connection.say("PING")

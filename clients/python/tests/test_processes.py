@@ -52,15 +52,43 @@ class ProcessTest(ClusterTest):
         self.assertEqual([self.end_of(child).what for child in (forked, spawned)], ["left", "left"])
         self.assertEqual(parent_later, parent)
 
-    def test_forked_child_gets_errors_and_does_not_disturb_parent(self):
-        worker = self.scenario("forks")
+    def test_member_in_child_of_multiprocessing_stays_until_its_threads_end(self):
+        worker = self.scenario("starts_child_with_thread")
         member = worker.read()["id"]
-        for error in worker.read()["errors"]:
-            self.assertIn(f"belongs to process {worker.process.pid}, from which this process was forked", error)
-        self.assertEqual(worker.read(), {"status": 0, "id": member, "is_leader": True})
-        status, errors = worker.finish()
-        self.assertEqual(status, 0, errors)
-        self.assertNotIn("Traceback", errors)
+        self.assertIn("epoch", worker.read())
+        self.assertEqual(self.end_of(member).what, "left")
+
+    def test_forked_child_gets_errors_and_does_not_disturb_parent(self):
+        for name, worker in [(name, self.scenario(name)) for name in ("forks", "forks_in_c")]:
+            with self.subTest(name):
+                member = worker.read()["id"]
+                errors = worker.read()["errors"]
+                self.assertLessEqual({"view", "is_leader", "renew", "asyncio campaign"}, errors.keys())
+                expected = f"belongs to process {worker.process.pid}, from which this process was forked"
+                self.assertEqual({call: error for call, error in errors.items() if expected not in error}, {})
+                self.assertEqual(worker.read(), {"status": 0, "id": member, "is_leader": True})
+                status, errors = worker.finish()
+                self.assertEqual(status, 0, errors)
+                self.assertNotIn("Traceback", errors)
+
+    def test_child_that_joins_after_fork_in_c_does_not_hide_crash_of_parent(self):
+        worker = self.scenario("joins_after_fork_in_c")
+        parent, child = (worker.read()["id"] for _ in range(2))
+        worker.process.kill()
+        self.assertEqual(self.end_of(parent).certainty, "refused")
+        worker.finish()
+        self.assertEqual(self.end_of(child).what, "left")
+
+    def test_child_exits_and_forks_after_fork_in_c(self):
+        worker = self.scenario("exits_after_fork_in_c")
+        member = worker.read()["id"]
+        self.assertEqual([worker.read(), worker.read()], [{"status": 0}] * 2)
+        self.assertEqual(self.end_of(member).what, "left")
+
+    def test_child_keeps_descriptor_that_it_reused_after_fork_in_c(self):
+        worker = self.scenario("reuses_descriptor_after_fork_in_c")
+        worker.read()
+        self.assertEqual(worker.read(), {"received": "intact"})
 
     def test_forked_child_does_not_hide_crash_of_parent(self):
         for name in ("crashes_after_fork", "asyncio_crashes_after_fork"):

@@ -9,7 +9,9 @@ import json
 import multiprocessing
 import os
 import signal
+import socket
 import sys
+import threading
 import warnings
 from concurrent.futures import ProcessPoolExecutor
 
@@ -17,6 +19,7 @@ import long_leave
 
 import coterie
 import coterie.aio
+from coterie import sockets
 
 SEEDS = sys.argv[2:]
 
@@ -118,22 +121,139 @@ def starts_children():
     report(epoch=member.set_tags({"children": "done"}), id=str(member.id()))
 
 
-def forks():
-    with join() as member, member.election("forks").campaign() as leadership:
-        changes = member.changes()
-        if (child := os.fork()) == 0:
-            errors = []
-            calls = [member.view, member.id, member.is_active, leadership.is_leader, lambda: next(changes)]
-            for call in [*calls, lambda: member.broadcast("hello"), lambda: member.set_tags({})]:
-                try:
-                    errors.append(repr(call()))
-                except coterie.ForkedError as error:
-                    errors.append(str(error))
+def fork_in_c(member):
+    """Forks as uWSGI does, without Python's hooks, while the member's thread holds the lock of the sockets."""
+    is_holding, is_forked = threading.Event(), threading.Event()
+
+    def hold():
+        with sockets._lock:
+            is_holding.set()
+            is_forked.wait()
+
+    # The child could hang if the member's thread were waiting for the GIL at the fork.
+    sys.setswitchinterval(60)
+    member._loop.call_soon_threadsafe(hold)
+    is_holding.wait()
+    child = ctypes.PyDLL(None).fork()
+    sys.setswitchinterval(0.005)
+    if child != 0:
+        is_forked.set()
+    return child
+
+
+def outcome(call):
+    try:
+        result = call()
+        return repr(asyncio.run(wait_for(result)) if hasattr(result, "__await__") else result)
+    except coterie.ForkedError as error:
+        return str(error)
+
+
+async def wait_for(awaitable):
+    return await asyncio.wait_for(awaitable, 5)
+
+
+def calls_of(member, election, leadership, read):
+    """Returns every public call that a child must not make, by name. `read` is `next` or `anext`."""
+    shards = member.shards(coterie.Shards(4))
+    iterators = [member.changes(), member.messages(), member.catalog_changes(), election.watch(), shards]
+    calls = {f"iterator {index}": lambda it=it: read(it) for index, it in enumerate(iterators)}
+    arguments = {
+        "advertise": ("web", 80),
+        "broadcast": ("hello",),
+        "election": ("other",),
+        "renew": (0,),
+        "set_draining": (True,),
+        "set_healthy": ("web", True),
+        "set_tags": ({},),
+        "shards": (coterie.Shards(4),),
+        "withdraw": ("web",),
+    }
+    for target in (member, election, leadership, shards):
+        for name in dir(target):
+            if not name.startswith("_") and name not in ("leave", "close") and callable(call := getattr(target, name)):
+                calls[name] = lambda call=call, name=name: call(*arguments.get(name, ()))
+    return calls
+
+
+def forks(fork=lambda _: os.fork()):
+    with join() as member, (election := member.election(f"forks-{os.getpid()}")).campaign() as leadership:
+        blocking = calls_of(member, election, leadership, next)
+        on_loop = member._call(lambda: calls_of(member._member, election._election, leadership._leadership, anext))
+        if (child := fork(member)) == 0:
+            calls = {**blocking, **{f"asyncio {name}": call for name, call in on_loop.items()}}
             # Both `with` blocks and the exit handlers now run in the child.
-            return report(errors=errors)
+            return report(errors={name: outcome(call) for name, call in calls.items()})
         status = os.waitpid(child, 0)[1]
         member.set_tags({"child": "done"})
         report(status=status, id=str(member.id()), is_leader=leadership.is_leader())
+
+
+def forks_in_c():
+    forks(fork_in_c)
+
+
+def joins_after_fork_in_c():
+    if fork_in_c(join()) == 0:
+        join()
+    wait()
+
+
+def exits_after_fork_in_c():
+    """The child uses nothing of the client. It starts a child of its own, or goes straight to the exit handlers."""
+    member = join()
+    # An exit that waited for the parent's thread would now hang.
+    coterie.process.EXIT_TIMEOUT = None
+    for forks_again in (False, True):
+        if (child := fork_in_c(member)) == 0:
+            if forks_again and os.fork() != 0:
+                os.wait()
+            return
+        report(status=os.waitpid(child, 0)[1])
+
+
+def reuses_descriptor_after_fork_in_c():
+    """The child replaces an inherited descriptor before it uses the client, as a daemon may."""
+    member = join()
+    descriptor = member._member._listener._listening.fileno()
+    if (child := fork_in_c(member)) == 0:
+        near, far = socket.socketpair()
+        os.dup2(near.fileno(), descriptor)
+        outcome(member.view)
+        os.write(descriptor, b"intact")
+        report(received=far.recv(6).decode())
+        os._exit(0)
+    os.waitpid(child, 0)
+
+
+def outlives_main_thread():
+    """Keeps one member, and creates another, after the main thread has returned."""
+
+    async def join_again():
+        await coterie.aio.join("localhost:0", seeds=SEEDS, timeout=30)
+        report(has_joined=True)
+
+    def work():
+        threading.main_thread().join()
+        report(has_returned=True)
+        wait()
+        run(join_again())
+
+    join()
+    threading.Thread(target=work).start()
+
+
+def multiprocessing_child_with_thread():
+    def work():
+        threading.main_thread().join()
+        report(epoch=member.set_tags({"main": "returned"}))
+
+    member = join()
+    threading.Thread(target=work).start()
+
+
+def starts_child_with_thread():
+    multiprocessing.get_context("fork").Process(target=multiprocessing_child_with_thread).start()
 
 
 def crashes_after_fork():
