@@ -1,16 +1,18 @@
-"""A real kube-apiserver with etcd on loopback. It has no nodes and no controllers, so it runs no pod.
+"""A real kube-apiserver with etcd on loopback, and optionally a real kube-controller-manager. It has no nodes.
 
 Every client gets this server's kubeconfig and address, so a test cannot reach a cluster of the user.
 """
 
+import http.client
 import json
 import os
 import secrets
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import yaml
@@ -21,8 +23,11 @@ ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / "target/kubernetes/bin"
 CHART = ROOT / "deploy/helm/coterie"
 EXAMPLES = ROOT / "deploy/helm/examples"
+GUARD = ROOT / "deploy/helm/restart-guard.yaml"
 REPOSITORY = "registry.example.com/coterie"
 DEADLINE_SECONDS = 120
+# The deadline of work that has several steps, such as a rolling update.
+LONG_SECONDS = 300
 
 
 def run(*command, check=True, **options):
@@ -59,6 +64,10 @@ def pod_of(workload, name):
 class ApiServer(ExitStack):
     """The server runs inside a `with` block. Every namespace enforces the Pod Security level `restricted`."""
 
+    def __init__(self, with_controllers=False):
+        super().__init__()
+        self.with_controllers = with_controllers
+
     def __enter__(self):
         with ExitStack() as on_failure:
             on_failure.push(self)
@@ -73,7 +82,8 @@ class ApiServer(ExitStack):
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         reserved.bind(("127.0.0.1", 0))
         port = reserved.getsockname()[1]
-        self.url = f"https://127.0.0.1:{port}"
+        self.port, self.url = port, f"https://127.0.0.1:{port}"
+        self.token = secrets.token_hex()
         self._write_files()
         kubeconfig = self.directory / "kubeconfig"
         self.kubectl_command = [TOOLS / "kubectl", f"--kubeconfig={kubeconfig}", f"--server={self.url}"]
@@ -106,8 +116,8 @@ class ApiServer(ExitStack):
             "--service-account-signing-key-file=accounts.key",
             "--service-cluster-ip-range=10.96.0.0/24",
             "--admission-control-config-file=admission.yaml",
-            # These two plugins depend on controllers.
-            "--disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection",
+            # This plugin depends on a controller that does not run.
+            "--disable-admission-plugins=ServiceAccount",
         )
 
         def is_ready():
@@ -116,9 +126,21 @@ class ApiServer(ExitStack):
             return self.kubectl("get", "namespace", "default", check=False).returncode == 0
 
         wait_until("the API server", is_ready)
+        self.tls = ssl.create_default_context(cafile=self.directory / "apiserver.crt")
+        if self.with_controllers:
+            # The controllers' roles exist once the server is ready.
+            wait_until("the roles", lambda: self.kubectl("get", "--raw=/readyz", check=False).returncode == 0)
+            self._spawn(
+                "kube-controller-manager",
+                f"--kubeconfig={kubeconfig}",
+                f"--master={self.url}",
+                "--secure-port=0",
+                "--leader-elect=false",
+                "--use-service-account-credentials",
+                "--controllers=statefulset,disruption,job,garbagecollector,pvc-protection,namespace",
+            )
 
     def _write_files(self):
-        token = secrets.token_hex()
         key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
         )
@@ -136,12 +158,12 @@ class ApiServer(ExitStack):
             "apiVersion": "v1",
             "kind": "Config",
             "clusters": [{"name": "test", "cluster": {"server": self.url, "certificate-authority": "apiserver.crt"}}],
-            "users": [{"name": "test", "user": {"token": token}}],
+            "users": [{"name": "test", "user": {"token": self.token}}],
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
             "current-context": "test",
         }
         for name, text in [
-            ("tokens.csv", f"{token},test,test,system:masters\n"),
+            ("tokens.csv", f"{self.token},test,test,system:masters\n"),
             ("accounts.key", key.decode()),
             ("admission.yaml", yaml.safe_dump(admission)),
             ("kubeconfig", yaml.safe_dump(kubeconfig)),
@@ -164,6 +186,26 @@ class ApiServer(ExitStack):
 
     def get(self, namespace, *what):
         return json.loads(self.kubectl("get", "-n", namespace, *what, "-o", "json").stdout)
+
+    def request(self, method, path, body=None):
+        """Returns the HTTP status and the object. This costs less than kubectl, so it suits polling."""
+        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
+        connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=self.tls, timeout=DEADLINE_SECONDS)
+        with closing(connection):
+            connection.request(method, path, body and json.dumps(body), headers)
+            response = connection.getresponse()
+            return response.status, json.load(response)
+
+    def stateful_set(self, namespace, name="coterie"):
+        """Returns the StatefulSet, or None."""
+        status, found = self.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}")
+        assert status in (200, 404), found
+        return found if status == 200 else None
+
+    def wait_for_rollout(self, namespace):
+        arguments = ["rollout", "status", "-n", namespace, "statefulset/coterie", f"--timeout={LONG_SECONDS}s"]
+        self.kubectl(*arguments, timeout=2 * LONG_SECONDS)
 
     def dry_run(self, objects, **options):
         """Submits the objects for validation and admission. An unknown field or a warning is an error."""

@@ -1,7 +1,8 @@
-"""Runs the pods of an API server's workloads as Docker containers, in place of the controllers, a kubelet and CoreDNS.
+"""Runs the pods of an API server as Docker containers, in place of a kubelet and CoreDNS.
 
 Each pod has one container of the Coterie image, and gets an address that no earlier pod had. Mounts have the owners,
-modes and links that a kubelet gives them, which needs root.
+modes and links that a kubelet gives them, which needs root. A container that exits stays down, and probes have no
+initial delay.
 """
 
 import base64
@@ -21,7 +22,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from kubernetes_api import REPOSITORY, pod_of, run, wait_until
+from kubernetes_api import REPOSITORY, run
+from kubernetes_kubelet import Kubelet
 
 CLUSTER_DOMAIN = "cluster.local"
 # A restarted pod's name keeps its old address for this long, as in a DNS cache.
@@ -54,6 +56,7 @@ class Pod:
     container: dict
     docker_name: str
     address: str
+    ready_until: float = 0
 
     def get(self, port_name, path):
         """Returns the status and the body of an HTTP request from outside the pod, or (None, "")."""
@@ -72,6 +75,13 @@ class Pod:
         request = self.container[probe]["httpGet"]
         return self.get(request["port"], request["path"])[0] == 200
 
+    def is_ready(self):
+        """Probes the pod. As under a kubelet, a ready pod stays ready during a short failure, such as an election."""
+        probe = self.container["readinessProbe"]
+        if self.passes("readinessProbe"):
+            self.ready_until = time.monotonic() + probe["periodSeconds"] * probe["failureThreshold"]
+        return time.monotonic() < self.ready_until
+
     def get_locally(self, url):
         """Returns the JSON at `url`, as another container of the pod would get it."""
         curl = ["curl", "--silent", "--fail", "--noproxy", "*", url]
@@ -84,16 +94,25 @@ class Pod:
         result = run("docker", "logs", self.docker_name)
         return result.stdout + result.stderr
 
+    def voters(self):
+        """Returns a seed's count of available and of all voters, or None if it does not answer."""
+        found = re.search(r"^(\d+) of (\d+) voters", self.coterie("status", check=False).stdout, re.MULTILINE)
+        return found and (int(found[1]), int(found[2]))
+
     def coterie(self, *arguments, **options):
         return run("docker", "exec", "-i", self.docker_name, "/coterie", *arguments, **options)
 
 
-class Pods(ExitStack):
+class Pods(Kubelet):
     """The pods run inside a `with` block. If the block fails, their logs are printed."""
 
     def __init__(self, api, image):
-        super().__init__()
-        self.api, self.image = api, image
+        super().__init__(api)
+        self.image = image
+        # While this is false, the names of new seeds do not resolve.
+        self.publishes_names = False
+        # For each seed that was deleted while it ran: its name, its count of available and all voters, its exit status.
+        self.stopped_seeds = []
         self.prefix = f"coterie-pods-{secrets.token_hex(4)}"
         self.running = {}
         self.ended_logs = []
@@ -106,7 +125,7 @@ class Pods(ExitStack):
             self._create_network()
             self.push(self._remove_containers)
             on_failure.pop_all()
-        return self
+        return super().__enter__()
 
     def _create_network(self):
         # Docker assigns a given address only in a given subnet. The first network finds a free subnet.
@@ -129,16 +148,22 @@ class Pods(ExitStack):
             run("docker", "rm", "--force", "--volumes", pod.docker_name)
 
     def __getitem__(self, name):
-        return self.running[name]
+        with self.lock:
+            return self.running[name]
 
     def logs(self):
         """Returns the output of every pod that has run."""
-        return "".join(self.ended_logs + [pod.log() for pod in self.running.values()])
+        with self.lock:
+            return "".join(self.ended_logs + [pod.log() for pod in self.running.values()])
 
     def start(self, manifest):
-        """Starts a pod, after the API server has admitted it and filled in its defaults."""
+        """Starts a pod that no controller manages, after the API server has admitted it and filled in its defaults."""
         admitted = json.loads(self.api.dry_run([manifest]).stdout)
-        name, namespace, spec = admitted["metadata"]["name"], admitted["metadata"]["namespace"], admitted["spec"]
+        with self.lock:
+            return self._start_container(admitted)
+
+    def _start_container(self, manifest):
+        name, namespace, spec = manifest["metadata"]["name"], manifest["metadata"]["namespace"], manifest["spec"]
         containers = spec.get("initContainers", []) + spec["containers"]
         (container,) = [container for container in containers if container["image"].startswith(f"{REPOSITORY}:")]
         address = next(self.addresses)
@@ -212,16 +237,16 @@ class Pods(ExitStack):
         return directory
 
     def erase_claim(self, name):
-        shutil.rmtree(self.claim_directories[name])
+        shutil.rmtree(self.claim_directories[name] / "seed")
 
     def stop(self, name):
         """Deletes a pod with SIGTERM, and returns its exit status."""
-        pod = self.running[name]
-        run("docker", "stop", "--time=30", pod.docker_name)
-        status = pod.state()["ExitCode"]
-        self.ended_logs.append(pod.log())
-        run("docker", "rm", "--volumes", pod.docker_name)
-        del self.running[name]
+        with self.lock:
+            pod = self.running.pop(name)
+            run("docker", "stop", "--time=30", pod.docker_name)
+            status = pod.state()["ExitCode"]
+            self.ended_logs.append(pod.log())
+            run("docker", "rm", "--volumes", pod.docker_name)
         return status
 
     def publish(self, name, delay=0):
@@ -234,44 +259,21 @@ class Pods(ExitStack):
         entries = self.dns.names.setdefault(f"{name}.{subdomain}.{namespace}.svc.{CLUSTER_DOMAIN}", [])
         entries.append((time.monotonic() + delay, self[name].address))
 
-    def start_seed(self, stateful_set, name):
-        """Creates the missing claims of a StatefulSet's pod, and starts the pod."""
-        spec = stateful_set["spec"]
-        for template in spec["volumeClaimTemplates"]:
-            metadata = {
-                "name": f"{template['metadata']['name']}-{name}",
-                "namespace": stateful_set["metadata"]["namespace"],
-                "labels": spec["selector"]["matchLabels"],
-            }
-            created = self.api.kubectl(
-                "create", "-f-", input=json.dumps(template | {"metadata": metadata}), check=False
-            )
-            assert created.returncode == 0 or "AlreadyExists" in created.stderr, created.stderr
-        return self.start(pod_of(stateful_set, name))
+    def start_pod(self, pod):
+        self._start_container(pod)
+        if "subdomain" in pod["spec"] and self.publishes_names:
+            self.publish(pod["metadata"]["name"], STALE_SECONDS)
 
-    def seeds(self, name):
-        return sorted(pod for pod in self.running if re.fullmatch(rf"{name}-\d+", pod))
+    def stop_pod(self, pod):
+        name = pod["metadata"]["name"]
+        voters = self[name].voters()
+        status = self.stop(name)
+        if voters:
+            self.stopped_seeds.append((name, *voters, status))
 
-    def wait_until_ready(self, names):
-        for name in names:
-            wait_until(f"the readiness of {name}", lambda name=name: self[name].passes("readinessProbe"))
-
-    def roll_out(self, namespace, name):
-        """Does the work of the StatefulSet controller, but ignores minReadySeconds. Returns the restarted pods."""
-        stateful_set = self.api.get(namespace, "statefulset", name)
-        assert stateful_set["spec"]["podManagementPolicy"] == "Parallel"
-        wanted = [f"{name}-{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"])]
-        for pod in set(self.seeds(name)) - set(wanted):
-            self.stop(pod)
-        for pod in [pod for pod in wanted if pod not in self.running]:
-            self.start_seed(stateful_set, pod)
-            self.publish(pod, STALE_SECONDS)
-        self.wait_until_ready(wanted)
-        outdated = [pod for pod in reversed(wanted) if self[pod].manifest != pod_of(stateful_set, pod)]
-        for pod in outdated:
-            assert self.stop(pod) == 0
-            self.start_seed(stateful_set, pod)
-            self.publish(pod, STALE_SECONDS)
-            self.wait_until_ready([pod])
-        self.wait_until_ready(wanted)
-        return outdated
+    def probe_pod(self, pod):
+        running = self[pod["metadata"]["name"]]
+        if pod["spec"]["restartPolicy"] != "Never":
+            return "Running", running.is_ready()
+        state = running.state()
+        return "Running" if state["Running"] else "Failed" if state["ExitCode"] else "Succeeded", False

@@ -5,6 +5,7 @@ import re
 import pytest
 import yaml
 from kubernetes_api import CHART, EXAMPLES, REPOSITORY, ROOT, ApiServer, pod_of
+from kubernetes_manual import blocks_of
 
 IMAGE = f"--set=image.repository={REPOSITORY}"
 
@@ -100,10 +101,30 @@ def test_server_rejects_a_pod_that_is_not_restricted(api):
         ({"ports": {"cluster": 80}}, "/ports/cluster"),
         ({"ports": {"http": 9011}}, "are equal"),
         ({"antiAffinity": "soft"}, "/antiAffinity"),
+        ({"env": {"COTERIE_TAG": ["a=b"]}}, "/env/COTERIE_TAG"),
     ],
 )
 def test_wrong_value_is_rejected(api, values, cause):
     assert_rejected(template(api, values, check=False), cause)
+
+
+def test_variables_may_be_numbers_and_booleans(api):
+    values = {"env": {"A": 1798280000000000, "B": 0.5, "C": False, "D": 'a "b" <c>'}}
+    printed = api.helm("template", CHART, IMAGE, "--set=env.E=0,env.F=true", "-f-", input=yaml.safe_dump(values)).stdout
+    (stateful_set,) = [item for item in yaml.safe_load_all(printed) if item["kind"] == "StatefulSet"]
+    variables = {it["name"]: it.get("value") for it in stateful_set["spec"]["template"]["spec"]["containers"][0]["env"]}
+    assert [variables[name] for name in "ABCDEF"] == ["1798280000000000", "0.5", "false", 'a "b" <c>', "0", "true"]
+
+
+@pytest.mark.parametrize("page", ["kubernetes.md", "systemd.md"])
+def test_pasted_blocks_stop_at_a_failure(page):
+    blocks = [block for blocks in blocks_of(page).values() for block in blocks]
+    assert len(blocks) > 5
+    for block in blocks:
+        lines = [line for line in block.replace("\\\n", "").splitlines() if not line.startswith("#")]
+        # The first command of a revocation is expected to fail.
+        if len(lines) > 1 and " revoke " not in block:
+            assert [*lines[:2], lines[-1]] == ["(", "  set -e", ")"], block
 
 
 def test_image_is_required(api):

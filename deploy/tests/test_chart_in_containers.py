@@ -1,19 +1,16 @@
-"""Runs the chart's pods as containers, and follows docs/operate/kubernetes.md. COTERIE_PROGRAM names the program."""
+"""Runs the chart's pods as containers under the real controllers, and follows docs/operate/kubernetes.md."""
 
 import io
-import json
-import os
 import re
 import secrets
-import shlex
 import tarfile
-from pathlib import Path
 
 import pytest
 from kubernetes_api import CHART, EXAMPLES, REPOSITORY, ROOT, ApiServer, pod_of, run, wait_until
+from kubernetes_manual import PROGRAM, Manual
 from kubernetes_pods import Pods
 
-PROGRAM = Path(os.environ.get("COTERIE_PROGRAM", ROOT / "target/debug/coterie")).resolve()
+SEEDS = ["coterie-0", "coterie-1", "coterie-2"]
 REMOVAL = re.compile(r".* (?:DEAD_CONFIRMED|DECLARED_DEAD|LEFT) .*")
 
 
@@ -25,52 +22,29 @@ def image():
     run("docker", "image", "rm", tag)
 
 
-class Manual:
-    """Runs the manual's commands in a directory that looks like a checkout."""
-
-    def __init__(self, pods, directory):
-        self.pods, self.directory = pods, directory
-        (directory / "deploy").symlink_to(ROOT / "deploy")
-        self.unused = {}
-        for section in re.split(r"^#+ ", (ROOT / "docs/operate/kubernetes.md").read_text(), flags=re.MULTILINE):
-            blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-            if blocks:
-                self.unused[section.splitlines()[0]] = blocks
-
-    def take(self, heading):
-        """Returns the commands of a section's next block."""
-        block = self.unused[heading].pop(0)
-        return block.replace("\\\n", "").replace("|\n", "|").splitlines()
-
-    def run(self, command, **options):
-        api = self.pods.api
-        functions = f"""
-            coterie() {{ {shlex.quote(str(PROGRAM))} "$@"; }}
-            helm() {{ {shlex.join(map(str, api.helm_command))} "$@"; }}
-            kubectl() {{ {shlex.join(map(str, api.kubectl_command))} "$@"; }}
-        """
-        command = re.sub(r"^kubectl -n \S+ exec (-i )?(\S+) --", rf"docker exec \1{self.pods.prefix}-\2", command)
-        environment = api.environment | {key: value for key, value in os.environ.items() if key.startswith("DOCKER_")}
-        return run(
-            "bash", "-euo", "pipefail", "-c", functions + command, cwd=self.directory, env=environment, **options
-        )
-
-    def follow(self, heading):
-        return "".join(self.run(command).stdout for command in self.take(heading))
+def test_image_holds_the_notices(image):
+    container = run("docker", "create", image).stdout.strip()
+    try:
+        archive = run("docker", "cp", f"{container}:/usr/share", "-", text=False).stdout
+    finally:
+        run("docker", "rm", container)
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        assert b"curve25519-dalek" in tar.extractfile("share/doc/coterie/copyright").read()
+        assert b"END OF TERMS" in tar.extractfile("share/common-licenses/Apache-2.0").read()
 
 
-def start_with_late_names(pods, namespace, name):
-    """Starts the seeds while none of their names resolves, and then publishes the names one by one."""
-    stateful_set = pods.api.get(namespace, "statefulset", name)
-    names = [f"{name}-{ordinal}" for ordinal in range(stateful_set["spec"]["replicas"])]
-    seeds = [pods.start_seed(stateful_set, name) for name in names]
+def start_with_late_names(pods):
+    """Waits for the seeds while none of their names resolves, and then publishes the names one by one."""
+    wait_until("the seeds' pods", lambda: all(name in pods.running for name in SEEDS))
+    seeds = [pods[name] for name in SEEDS]
     for seed in seeds:
         wait_until("the startup probe", lambda seed=seed: seed.passes("startupProbe"))
-    for name in names:
+    for name in SEEDS:
         assert all(seed.passes("livenessProbe") and not seed.passes("readinessProbe") for seed in seeds)
         pods.publish(name)
         wait_until(f"the start of {name}", lambda name=name: " LISTENING " in pods[name].log())
-    pods.wait_until_ready(names)
+    pods.publishes_names = True
+    pods.api.wait_for_rollout("coterie")
 
 
 def start_sidecar(pods, name):
@@ -95,13 +69,23 @@ def wait_for_members(pods, names):
 
 
 def wait_for_voters(pods, count):
-    wait_until(f"{count} voters", lambda: f"{count} of {count} voters" in pods["coterie-0"].coterie("status").stdout)
+    wait_until(f"{count} voters", lambda: pods["coterie-0"].voters() == (count, count))
 
 
-def assert_restart_removes_nobody(pods, peers):
-    """Performs a pending rolling update. A later join shows that every peer still follows the seeds."""
+def assert_restarts_kept_the_quorum(pods, names):
+    """Checks the seeds that were stopped since the last call."""
+    stopped, pods.stopped_seeds = pods.stopped_seeds, []
+    assert [name for name, *_ in stopped] == names
+    for name, available, voters, status in stopped:
+        assert available - 1 > voters / 2 and status == 0, f"{name} in {stopped}"
+
+
+def assert_restart_removes_nobody(pods, peers, restart):
+    """Performs a rolling update. A later join shows that every peer still follows the seeds."""
     before = wait_for_members(pods, peers)
-    assert pods.roll_out("coterie", "coterie") == ["coterie-2", "coterie-1", "coterie-0"]
+    restart()
+    pods.api.wait_for_rollout("coterie")
+    assert_restarts_kept_the_quorum(pods, SEEDS[::-1])
     late = f"web-{len(peers)}"
     start_sidecar(pods, late)
     peers.append(late)
@@ -110,28 +94,32 @@ def assert_restart_removes_nobody(pods, peers):
 
 
 def test_insecure_cluster_survives_new_addresses(image):
-    with ApiServer() as api, Pods(api, image) as pods:
+    with ApiServer(with_controllers=True) as api, Pods(api, image) as pods:
         release = ["coterie", CHART, "-n", "coterie", f"--set=image.repository={REPOSITORY}"]
         api.helm("install", *release, "--create-namespace", "--set=metrics.annotations=true,env.COTERIE_LEASE=10s")
         api.kubectl("apply", "-n", "default", "-f", EXAMPLES / "sidecar.yaml")
         peers = ["web-0", "web-1", "web-2"]
         for name in peers:
             start_sidecar(pods, name)
-        start_with_late_names(pods, "coterie", "coterie")
+        start_with_late_names(pods)
         seed = pods["coterie-0"]
         status, metrics = seed.get("monitor", seed.manifest["metadata"]["annotations"]["prometheus.io/path"])
         assert status == 200 and "coterie_build_info" in metrics
         assert "ICMP is unavailable" not in seed.log()
 
-        api.kubectl("rollout", "restart", "-n", "coterie", "statefulset/coterie")
-        assert_restart_removes_nobody(pods, peers)
+        restart = ["rollout", "restart", "-n", "coterie", "statefulset/coterie"]
+        assert_restart_removes_nobody(pods, peers, lambda: api.kubectl(*restart))
 
         # All seeds return at new addresses. The sidecars stay alive meanwhile.
         before = wait_for_members(pods, peers)
-        for name in pods.seeds("coterie"):
-            assert pods.stop(name) == 0
+        old = [pods[name] for name in SEEDS]
+        run("docker", "stop", "--time=30", *[seed.docker_name for seed in old])
+        assert [seed.state()["ExitCode"] for seed in old] == [0, 0, 0]
         assert all(pods[name].passes("livenessProbe") for name in peers)
-        pods.roll_out("coterie", "coterie")
+        api.kubectl("delete", "pod", "-n", "coterie", *SEEDS)
+        wait_until("the new pods", lambda: all(name in pods.running for name in SEEDS))
+        assert not {seed.address for seed in old} & {pods[name].address for name in SEEDS}
+        api.wait_for_rollout("coterie")
         assert wait_for_members(pods, peers) == before
         assert REMOVAL.findall(pods.logs()) == []
 
@@ -146,11 +134,12 @@ def test_insecure_cluster_survives_new_addresses(image):
 
 
 def test_secure_cluster_follows_the_manual(image, tmp_path):
-    with ApiServer() as api, Pods(api, image) as pods:
-        manual = Manual(pods, tmp_path)
+    with ApiServer(with_controllers=True) as api, Pods(api, image) as pods:
+        manual = Manual(api, tmp_path, pods.prefix)
         manual.follow("Create the keys")
+        manual.follow("Install the restart guard")
         assert "The cluster is secure" in manual.follow("Install the seeds")
-        start_with_late_names(pods, "coterie", "coterie")
+        start_with_late_names(pods)
         assert_container_holds_only_its_own_key(pods["coterie-1"], tmp_path / "keys")
         assert pods["coterie-0"].get("monitor", "/metrics")[0] == 200
         assert pods["coterie-0"].get("monitor", "/v1/view")[0] == 404
@@ -161,21 +150,16 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
             start_sidecar(pods, name)
         wait_for_members(pods, peers)
 
-        new_tag, rollout_status, raise_version = manual.take("Upgrade")
-        manual.run(new_tag)
-        assert "rollout status" in rollout_status
-        assert_restart_removes_nobody(pods, peers)
-        manual.run(raise_version)
+        upgrade_with_a_seed_down(manual, pods, peers)
 
         wait_for_voters(pods, 3)
         printed = manual.follow("Run operator commands")
-        assert f"{pods['web-0'].address}:6001" in printed and "cluster.backup is intact" in printed
+        assert f"{pods['web-0'].address}:6001" in printed and "cluster.backup.new is intact" in printed
 
-        add_seed = manual.take("Add a seed")
-        change_the_seeds(manual, pods, peers, add_seed)
+        change_the_seeds(manual, pods, peers)
         rotate_a_key(manual, pods)
         revoke_a_member(manual, pods, peers)
-        restore_the_backup(manual, pods, peers, add_seed)
+        restore_the_backup(manual, pods, peers)
         assert not any(manual.unused.values()), manual.unused
 
         revoked = manual.run(
@@ -195,45 +179,59 @@ def assert_container_holds_only_its_own_key(pod, keys):
     assert (mounted.uid, mounted.gid, mounted.mode & 0o777) == (0, 65532, 0o440)
 
 
-def change_the_seeds(manual, pods, peers, add_seed):
-    before = wait_for_members(pods, peers)
-    for command in add_seed:
-        manual.run(command)
-    pods.roll_out("coterie", "coterie")
-    wait_for_voters(pods, 4)
-    manual.follow("Remove a seed")
-    pods.roll_out("coterie", "coterie")
-    wait_for_voters(pods, 3)
+def upgrade_with_a_seed_down(manual, pods, peers):
+    # The installation names no tag, so another one makes the upgrade restart the seeds.
+    upgrade = re.sub(r"image\.tag=\S+", "image.tag=new", manual.take("Upgrade"))
+    api, down = pods.api, pods["coterie-1"]
 
-    pods.stop("coterie-2")
+    def restart():
+        run("docker", "kill", down.docker_name)
+        wait_until("the failed probe", lambda: not down.is_ready())
+        wait_until("two ready seeds", lambda: api.stateful_set("coterie")["status"].get("readyReplicas") == 2)
+        rejected = manual.run(upgrade, check=False)
+        assert rejected.returncode != 0 and "seed coterie-1 is not ready" in rejected.stderr
+
+        api.kubectl("rollout", "restart", "-n", "coterie", "statefulset/coterie")
+        wait_until("the guard", lambda: "FailedDelete" in api.kubectl("get", "events", "-n", "coterie").stdout)
+        pods["coterie-0"].coterie("status", "--require-leader")
+        run("docker", "start", down.docker_name)
+
+    assert_restart_removes_nobody(pods, peers, restart)
+    assert_restart_removes_nobody(pods, peers, lambda: manual.run(upgrade))
+
+
+def change_the_seeds(manual, pods, peers):
+    before = wait_for_members(pods, peers)
+    manual.follow("Add a seed")
+    wait_for_voters(pods, 4)
+    assert_restarts_kept_the_quorum(pods, SEEDS[::-1])
+    manual.follow("Remove a seed")
+    wait_for_voters(pods, 3)
+    assert_restarts_kept_the_quorum(pods, SEEDS[::-1])
+
+    emptied = pods["coterie-2"]
+    run("docker", "stop", "--time=30", emptied.docker_name)
     pods.erase_claim("data-coterie-2")
-    emptied = pods.start_seed(pods.api.get("coterie", "statefulset", "coterie"), "coterie-2")
-    pods.publish("coterie-2")
+    run("docker", "start", emptied.docker_name)
     wait_until("the exit of the emptied seed", lambda: not emptied.state()["Running"])
     assert "seed-replace" in emptied.log()
-    # The manual deletes the pod, so the server must have one.
-    pods.api.kubectl("create", "-f-", input=json.dumps(emptied.manifest))
     manual.follow("Replace a lost volume")
-    pods.stop("coterie-2")
-    pods.roll_out("coterie", "coterie")
+    pods.api.wait_for_rollout("coterie")
     wait_for_voters(pods, 3)
     assert wait_for_members(pods, peers) == before
     assert REMOVAL.findall(pods.logs()) == []
 
 
 def rotate_a_key(manual, pods):
-    pods.api.kubectl("create", "-f-", input=json.dumps(pods["coterie-1"].manifest))
     manual.follow("Rotate a key")
-    pods.stop("coterie-1")
-    pods.roll_out("coterie", "coterie")
     wait_until("the new key", lambda: " SEED_KEY " in pods["coterie-0"].log())
+    pods.api.wait_for_rollout("coterie")
+    assert_restarts_kept_the_quorum(pods, ["coterie-1"])
 
 
 def revoke_a_member(manual, pods, peers):
     name = peers.pop()
-    first, second = [
-        command.replace("10.0.0.7", pods[name].address) for command in manual.take("Run operator commands")
-    ]
+    first, second = manual.take("Run operator commands").replace("10.0.0.7", pods[name].address).splitlines()
     assert "1 more of the seeds" in manual.run(first, check=False).stderr
     manual.run(second)
     wait_for_members(pods, peers)
@@ -244,24 +242,14 @@ def revoke_a_member(manual, pods, peers):
     wait_for_members(pods, peers)
 
 
-def restore_the_backup(manual, pods, peers, add_seed):
+def restore_the_backup(manual, pods, peers):
     before = wait_for_members(pods, peers)
-    for command in manual.take("Restore a backup"):
-        if " wait " in command:
-            job = pods.start(pod_of(pods.api.get("coterie", "job", "coterie-restore"), "restore"))
-            assert run("docker", "wait", job.docker_name).stdout == "0\n"
-        else:
-            manual.run(command)
-        if command.startswith("helm uninstall"):
-            for name in pods.seeds("coterie"):
-                pods.stop(name)
-    pods.roll_out("coterie", "coterie")
+    manual.follow("Restore a backup")
+    pods.stopped_seeds.clear()
     for name in peers:
         wait_until(f"the rejoin of {name}", lambda name=name: " CLUSTER_CHANGED " in pods[name].log())
     assert min(wait_for_members(pods, peers).values()) > max(before.values())
-    for ordinal in [1, 2]:
-        for command in add_seed[-2:]:
-            manual.run(command.replace("coterie-3", f"coterie-{ordinal}").replace("=4", f"={ordinal + 1}"))
-        pods.roll_out("coterie", "coterie")
-        wait_for_voters(pods, ordinal + 1)
+    manual.follow("Restore a backup")
+    wait_for_voters(pods, 3)
+    assert_restarts_kept_the_quorum(pods, ["coterie-0"])
     wait_for_members(pods, peers)

@@ -11,6 +11,9 @@ replicas: 3
 # A change of `replicas` does not add or remove a seed. Run seed-add or seed-remove first, then set this value to the
 # new number too. Otherwise `helm upgrade` fails.
 confirmReplicas: 0
+# `helm upgrade` fails while a seed is not ready, unless this value is the number of the new revision. The error gives
+# that number, which applies to one upgrade only.
+forceRevision: 0
 
 # A seed's address is POD.SERVICE.NAMESPACE.svc.CLUSTER_DOMAIN:PORT. It cannot change after the installation.
 clusterDomain: cluster.local
@@ -44,8 +47,9 @@ resources:
     cpu: 100m
     memory: 128Mi
 
-# The pause after each seed of a rolling update. Keep it above the time for which the cluster's DNS caches an address,
-# so that peers find one restarted seed before the next one stops.
+# The time for which a started seed counts as not ready, so that rolling updates and node drains pause after each seed.
+# Keep it above the time for which the cluster's DNS caches an address. Peers then find one restarted seed before the
+# next one stops.
 minReadySeconds: 35
 
 # `required` puts each seed on a node of its own. `preferred` also works with fewer nodes than seeds.

@@ -19,9 +19,13 @@ spec:
   replicas: {{ .Values.replicas }}
   # No seed of a new cluster is ready until all seeds run, so an ordered start would never finish.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
+  # With Parallel, the controller stops a seed even if one with a lower number is down. _checks.tpl and
+  # deploy/helm/restart-guard.yaml prevent that.
   updateStrategy:
     type: RollingUpdate
+    # Without a partition, a deleted pod may return with the old values, so that a correction would not reach it.
+    rollingUpdate:
+      partition: 0
   selector:
     matchLabels:
       {{- include "coterie.selector" . | nindent 6 }}
@@ -84,7 +88,8 @@ spec:
                   fieldPath: metadata.name
             {{- range $variable, $value := mergeOverwrite $env .Values.env }}
             - name: {{ $variable }}
-              value: {{ $value | quote }}
+              {{- /* Helm reads the numbers of a file as floats, and `quote` alone would print 1000000 as 1e+06. */}}
+              value: {{ ternary (toString $value) (toJson $value) (kindIs "string" $value) | quote }}
             {{- end }}
           ports:
             - name: cluster
@@ -105,6 +110,8 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet: {path: /ready, port: monitor}
+            # Node drains ignore the StatefulSet's own minReadySeconds, and so do rolling updates of Kubernetes 1.33.
+            initialDelaySeconds: {{ int .Values.minReadySeconds }}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
