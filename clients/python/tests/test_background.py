@@ -88,6 +88,8 @@ class BackgroundTest(FaultTest):
                 seed.others, seed.epoch = {neighbour.address: 11}, 11
                 await self.logged(logs, f"{method} failed")
                 await until(lambda member=member: member._links, "the link")
+                await neighbour.stop()
+                await until(lambda member=member: len(member._open) == 1, "the end of every connection but the seed's")
 
     async def test_neighbour_is_pinged_after_exception(self):
         self.set("keepalive.PING_AFTER", 600.0)
