@@ -1,6 +1,7 @@
-"""The wheel installs outside the checkout, and the README's first program runs there."""
+"""The package installs from Git as the manual says, and the README's first program runs outside the checkout."""
 
 import importlib.metadata
+import os
 import re
 import shutil
 import signal
@@ -14,6 +15,8 @@ from support import ClusterTest, wait_until
 from test_member import DEADLINE, ROOT
 
 PACKAGE = ROOT / "clients/python"
+GENERATED = shutil.ignore_patterns("build", "*.egg-info", "__pycache__")
+EXAMPLE_URL = "https://example.com/coterie.git"
 
 # The test may have been started with SIGINT ignored, which a child inherits.
 PRELUDE = f"""
@@ -28,11 +31,30 @@ def pip(*arguments):
     subprocess.run([*command, "--no-index", "--no-deps"], check=True, timeout=4 * DEADLINE)
 
 
+def commit_all(directory):
+    """Makes `directory` a Git repository with one commit, whatever the user's own settings are."""
+    environment = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
+    author = ["-c", "user.name=Test", "-c", "user.email=test@example.com"]
+    for arguments in (["init"], ["add", "."], [*author, "commit", "--message", "Add the package"]):
+        subprocess.run(["git", *arguments], cwd=directory, env=environment, check=True, capture_output=True)
+
+
 class PackageTest(ClusterTest):
+    def requirement(self, repository):
+        """Returns the documented argument of `pip install`, with the URL of a local repository."""
+        paths = (PACKAGE / "README.md", ROOT / "docs/integrate/python.md")
+        pages = [path.read_text(encoding="utf-8") for path in paths]
+        (documented,) = {re.search(r"^pip install '(.* @ git\+.*)'$", page, re.MULTILINE)[1] for page in pages}
+        self.assertIn(EXAMPLE_URL, documented)
+        # Older versions of pip need a host in the URL.
+        return documented.replace(EXAMPLE_URL, f"file://localhost{repository}")
+
     def install(self, place):
         """Returns the interpreter of a new virtual environment with the wheel and its extra. It needs no network."""
-        source = shutil.copytree(PACKAGE, place / "source", ignore=shutil.ignore_patterns("build", "*.egg-info"))
-        pip("wheel", "--no-build-isolation", "--wheel-dir", place, source)
+        source = place / "source"
+        shutil.copytree(PACKAGE, source / PACKAGE.relative_to(ROOT), ignore=GENERATED)
+        commit_all(source)
+        pip("wheel", "--no-build-isolation", "--wheel-dir", place, self.requirement(source))
         shutil.rmtree(source)
         venv.create(place / "venv", symlinks=True)
         python = place / "venv/bin/python"
