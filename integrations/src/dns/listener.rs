@@ -12,7 +12,6 @@ use coterie_common::net::listener::accept;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::tcp::{self, Bound, TcpListener, TcpStream};
 use ipnet::IpNet;
-use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Handle};
@@ -22,6 +21,7 @@ use tokio::time::timeout;
 
 use super::counters::DnsCounters;
 use super::responder::{Responder, Transport, count};
+use super::udp::{self, Ends};
 use crate::{KnownMembers, NodeApi};
 
 /// The maximum number of TCP connections. A further one replaces the oldest.
@@ -46,12 +46,17 @@ pub(crate) struct DnsServer {
 
 impl DnsServer {
     /// Binds `at` and answers the clients in `allowed`, or all clients if it is empty.
-    pub(super) fn start(at: SocketAddr, domain: &str, allowed: Vec<IpNet>) -> Result<Self, Failure> {
+    pub(super) fn start(
+        at: SocketAddr,
+        domain: &str,
+        allowed: Vec<IpNet>,
+        addresses_max: usize,
+    ) -> Result<Self, Failure> {
         let (listener, socket) = bind(at).map_err(|error| {
             Failure::running(format!("--dns {at}: cannot listen: {error}{}", bind_advice(at, &error)))
         })?;
         let address = listener.local_addr()?;
-        let responder = Arc::new(Responder::new(domain, allowed));
+        let responder = Arc::new(Responder::new(domain, allowed).with_addresses_max(addresses_max));
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         {
@@ -88,32 +93,21 @@ fn bind(at: SocketAddr) -> io::Result<(Bound, std::net::UdpSocket)> {
     loop {
         attempts_left -= 1;
         let listener = tcp::bind_blocking(at)?;
-        match bind_udp(listener.local_addr()?) {
+        match udp::bind(listener.local_addr()?) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempts_left > 0 => {}
             socket => return Ok((listener, socket?)),
         }
     }
 }
 
-fn bind_udp(at: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    let socket = Socket::new(Domain::for_address(at), Type::DGRAM, None)?;
-    if at.is_ipv6() && at.ip().is_unspecified() {
-        // As for TCP, `[::]` accepts both address families where the system allows it.
-        let _ = socket.set_only_v6(false);
-    }
-    socket.bind(&at.into())?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
-}
-
 async fn serve_udp(socket: UdpSocket, responder: Arc<Responder>) {
     let mut packet = vec![0; REQUEST_BYTES_MAX];
     loop {
         // An error concerns one packet or one client. The client sends its query again.
-        if let Ok((length, client)) = socket.recv_from(&mut packet).await
-            && let Some(response) = responder.respond_to(client, &packet[..length], Transport::Udp)
+        if let Ok((length, ends)) = udp::receive(&socket, &mut packet).await
+            && let Some(response) = responder.respond_to(ends, &packet[..length], Transport::Udp)
         {
-            let _ = socket.send_to(&response, client).await;
+            let _ = udp::send(&socket, &response, ends).await;
         }
     }
 }
@@ -161,7 +155,8 @@ async fn exchange(stream: &mut TcpStream, client: SocketAddr, responder: &Respon
     }
     let mut packet = vec![0; length];
     stream.read_exact(&mut packet).await?;
-    let response = responder.respond_to(client, &packet, Transport::Tcp).ok_or(io::ErrorKind::InvalidData)?;
+    let ends = Ends { client, asked: stream.local_addr()?.ip() };
+    let response = responder.respond_to(ends, &packet, Transport::Tcp).ok_or(io::ErrorKind::InvalidData)?;
     let prefix = u16::try_from(response.len()).map_err(io::Error::other)?.to_be_bytes();
     stream.write_all(&[&prefix, response.as_slice()].concat()).await
 }

@@ -22,6 +22,8 @@ mod response;
 #[cfg(test)]
 #[cfg(feature = "dns")]
 mod tests;
+#[cfg(feature = "dns")]
+mod udp;
 
 #[cfg(feature = "dns")]
 pub use client::{service_ports, service_query};

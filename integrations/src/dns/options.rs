@@ -20,7 +20,7 @@ const DOMAIN_BYTES_MAX: usize = 128;
 const LABEL_BYTES_MAX: usize = 63;
 
 /// Options for the DNS server.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct DnsArgs {
     /// Answer DNS queries for services, members and leaders, over UDP and TCP [default: off]
     ///
@@ -42,6 +42,13 @@ pub(crate) struct DnsArgs {
     #[arg(long, value_name = "NETWORK", env = "COTERIE_DNS_ALLOW", value_delimiter = ',')]
     #[arg(value_parser = parse_network, requires = "dns", help_heading = "DNS")]
     dns_allow: Vec<IpNet>,
+
+    /// Put at most this many A or AAAA records into an answer, in rotation [default: all]
+    ///
+    /// Use 1 for clients that sort the addresses, as glibc does. SRV answers stay complete.
+    #[arg(long, value_name = "N", env = "COTERIE_DNS_MAX_ANSWERS", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(requires = "dns", help_heading = "DNS")]
+    dns_max_answers: Option<u16>,
 }
 
 impl DnsArgs {
@@ -54,7 +61,8 @@ impl DnsArgs {
                  --dns-allow to name the networks that may read the members' addresses"
             )));
         }
-        DnsServer::start(at, &self.dns_domain, self.dns_allow.clone()).map(Some)
+        let addresses_max = self.dns_max_answers.map_or(usize::MAX, usize::from);
+        DnsServer::start(at, &self.dns_domain, self.dns_allow.clone(), addresses_max).map(Some)
     }
 }
 
@@ -65,7 +73,12 @@ pub(crate) enum DnsServer {}
 
 #[cfg(not(feature = "dns"))]
 impl DnsServer {
-    fn start(at: SocketAddr, _domain: &str, _allowed: Vec<IpNet>) -> Result<Self, Failure> {
+    fn start(
+        at: SocketAddr,
+        _domain: &str,
+        _allowed: Vec<IpNet>,
+        _addresses_max: usize,
+    ) -> Result<Self, Failure> {
         Err(Failure::usage(format!(
             "--dns {at}: this program was built without DNS; build coterie-cli with its feature `dns`"
         )))

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use coterie_common::{Catalog, KnownLeaders};
 use hickory_server::net::xfer::Protocol;
 use hickory_server::proto::op::{Edns, Header, MessageType, OpCode, Query, ResponseCode};
-use hickory_server::proto::rr::rdata::{A, AAAA, SOA, SRV};
+use hickory_server::proto::rr::rdata::{A, AAAA, NS, SOA, SRV};
 use hickory_server::proto::rr::{DNSClass, Name, RData, RecordType};
 use hickory_server::proto::serialize::binary::BinDecodable;
 use hickory_server::server::Request;
@@ -23,6 +23,7 @@ use super::counters::DnsCounters;
 use super::names::{LeaderNames, MemberNames, key};
 use super::options::DEFAULT_DOMAIN;
 use super::response::{Response, TTL_SECONDS};
+use super::udp::Ends;
 use crate::KnownMembers;
 
 /// The maximum size of a UDP response to a client without EDNS.
@@ -54,6 +55,8 @@ pub struct Responder {
     domain: Name,
     /// The networks of the clients that get answers. Empty means all.
     allowed: Vec<IpNet>,
+    /// The maximum number of A or AAAA records in an answer.
+    addresses_max: usize,
     /// Unset until the node has started.
     sources: OnceLock<Sources>,
     rotation: AtomicU32,
@@ -80,10 +83,15 @@ impl Responder {
         Responder {
             domain: Name::from_labels(domain.split('.').map(str::as_bytes)).unwrap_or_default(),
             allowed,
+            addresses_max: usize::MAX,
             sources: OnceLock::new(),
             rotation: AtomicU32::new(0),
             counters: Arc::default(),
         }
+    }
+
+    pub(super) fn with_addresses_max(self, addresses_max: usize) -> Self {
+        Responder { addresses_max, ..self }
     }
 
     /// Creates a responder for the services of a fixed catalog, under the default domain. Benchmarks use it.
@@ -112,12 +120,13 @@ impl Responder {
 
     /// Returns the response to a local client's `packet`, or `None` if the packet gets none.
     pub fn respond(&self, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        self.respond_to((Ipv4Addr::LOCALHOST, 0).into(), packet, transport)
+        let asked = Ipv4Addr::LOCALHOST.into();
+        self.respond_to(Ends { client: SocketAddr::new(asked, 0), asked }, packet, transport)
     }
 
     pub(super) fn respond_to(
         &self,
-        client: SocketAddr,
+        Ends { client, asked }: Ends,
         packet: &[u8],
         transport: Transport,
     ) -> Option<Vec<u8>> {
@@ -153,7 +162,7 @@ impl Responder {
             _ if !self.allows(client) => ResponseCode::Refused,
             _ if header.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if offered.is_some_and(|edns| edns.version() > 0) => ResponseCode::BADVERS,
-            Some(question) => self.answer(question, &mut response),
+            Some(question) => self.answer(question, asked.to_canonical(), &mut response),
             None => ResponseCode::FormErr,
         };
         match code {
@@ -171,7 +180,7 @@ impl Responder {
     }
 
     /// Adds the records for `question` to `response`, and returns the response code.
-    fn answer(&self, question: &Query, response: &mut Response<'_>) -> ResponseCode {
+    fn answer(&self, question: &Query, asked: IpAddr, response: &mut Response<'_>) -> ResponseCode {
         let is_transfer = matches!(question.query_type, RecordType::AXFR | RecordType::IXFR);
         let is_internet = matches!(question.query_class, DNSClass::IN | DNSClass::ANY);
         if is_transfer || !is_internet || !self.domain.zone_of(&question.name) {
@@ -181,7 +190,7 @@ impl Responder {
         let labels = question.name.iter().rev().skip(self.domain.iter().count());
         let labels: Vec<_> =
             labels.map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
-        let code = self.look_up(sources, &labels, question.query_type, response);
+        let code = self.look_up(sources, &labels, question.query_type, asked, response);
         if code != ResponseCode::ServFail && !response.has_answers() {
             response.add_authority(self.domain.clone(), self.soa(sources));
         }
@@ -194,6 +203,7 @@ impl Responder {
         sources: &Sources,
         labels: &[String],
         kind: RecordType,
+        asked: IpAddr,
         response: &mut Response<'_>,
     ) -> ResponseCode {
         let words: Vec<&str> = labels.iter().map(String::as_str).collect();
@@ -215,6 +225,19 @@ impl Responder {
             [] => {
                 if matches!(kind, RecordType::SOA | RecordType::ANY) {
                     response.add_answer(&self.soa(sources));
+                } else if kind == RecordType::NS {
+                    let server = self.name_below(&["ns"]);
+                    response.add_answer(&RData::NS(NS(server.clone())));
+                    if !asked.is_unspecified() {
+                        response.add_additional(server, address_data(asked));
+                    }
+                }
+                true
+            }
+            // Every node is a name server of the domain, and names itself by the address at which the client reached it.
+            ["ns"] => {
+                if kind != RecordType::SRV && !asked.is_unspecified() {
+                    self.add_records(&[SocketAddr::new(asked, 0)], kind, response);
                 }
                 true
             }
@@ -276,7 +299,7 @@ impl Responder {
             RecordType::ANY => v4,
             _ => return,
         };
-        for ip in rotated_ips(family, rotation) {
+        for ip in rotated_ips(family, rotation).take(self.addresses_max) {
             if !response.add_answer(&address_data(ip)) {
                 break;
             }

@@ -285,3 +285,24 @@ fn bad_packets_get_an_error_or_no_response() {
         }
     }
 }
+
+#[test]
+fn domain_names_the_asked_node_as_its_server() {
+    let Node { responder, .. } = node(&[]);
+    assert_eq!(ask(&responder, "coterie", RecordType::NS), (NoError, "ns.coterie.".into()));
+    assert_eq!(ask(&responder, "ns.coterie", A), (NoError, "127.0.0.1".into()));
+    assert_eq!(ask(&responder, "ns.coterie", AAAA), (NoError, String::new()));
+}
+
+#[test]
+fn limit_on_addresses_rotates_without_truncation_and_spares_srv() {
+    let responder = web_farm(40).with_addresses_max(1);
+    let answer =
+        |kind, transport| exchange(&responder, &query("web.service.coterie", kind, None), transport).0;
+    let mut seen = BTreeSet::new();
+    for response in (0..200).map(|_| answer(A, Transport::Udp)) {
+        assert!(response.answers.len() == 1 && !response.metadata.truncation);
+        seen.insert(response.answers[0].data.to_string());
+    }
+    assert_eq!((seen.len(), answer(SRV, Transport::Tcp).answers.len()), (40, 40));
+}
