@@ -1,18 +1,26 @@
 //! `coterie drain` and `coterie tag`: ask a member to change its own state.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::message::{CloseReason, LinkMessage, MemberChange, TagEdits};
+use coterie_common::clock::Clock;
+use coterie_common::message::{CloseReason, LinkMessage, MemberChange, SeedStatus, SessionMessage, TagEdits};
+use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::dial::is_hang_up;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
+use coterie_common::net::options::parse_duration;
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Failure, Identity};
-use coterie_common::{Address, Member, Message, Wire};
+use coterie_common::{Address, Instant, Member, MemberId, Message, Version, Wire};
 use coterie_peer::tokio_shell::parse_tag;
 use tokio::time::timeout;
 
+use crate::member_name::resolve_member;
 use crate::seed_client::{AnySeed, find_member, print};
+use crate::snapshot::observe;
+use crate::versions::survey_all;
 
 /// How long the command waits for the result. A member needs at most 3 s for DNS lookups and 10 s for the commit.
 const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
@@ -20,12 +28,21 @@ const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
 /// Command-line options of `coterie drain`.
 #[derive(Args, Debug)]
 pub struct DrainArgs {
-    /// The member: an address, or a node name from `coterie up` such as p3
+    /// The member: an address, a `name` tag, or a node name from `coterie up` such as p3
     #[arg(value_name = "MEMBER")]
     member: String,
     /// End maintenance mode
     #[arg(long, help_heading = "Change")]
     undo: bool,
+    /// Also move the member's leaderships to other candidates, and keep it from winning new ones
+    ///
+    /// Each leader stops its work first. The command returns when the member leads no election.
+    #[arg(long, conflicts_with = "undo", help_heading = "Change")]
+    resign: bool,
+    /// How long --resign waits for the leaders to stop their work
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration, requires = "resign")]
+    #[arg(help_heading = "Change")]
+    timeout: Duration,
     #[command(flatten)]
     seed: AnySeed,
 }
@@ -33,7 +50,7 @@ pub struct DrainArgs {
 /// Command-line options of `coterie tag`.
 #[derive(Args, Debug)]
 pub struct TagArgs {
-    /// The member: an address, or a node name from `coterie up` such as p3
+    /// The member: an address, a `name` tag, or a node name from `coterie up` such as p3
     #[arg(value_name = "MEMBER")]
     member: String,
     /// The tags to set
@@ -46,10 +63,91 @@ pub struct TagArgs {
     seed: AnySeed,
 }
 
+/// The elections in which a member campaigns, each with whether it leads.
+type Campaigns = BTreeMap<String, bool>;
+
 /// Starts or ends a member's maintenance mode.
-pub async fn drain(DrainArgs { member, undo, seed }: DrainArgs) -> Result<(), Failure> {
-    let address = change_member(&seed, &member, MemberChange::Draining(!undo)).await?;
-    print(&format!("{address} is {}", if undo { "not draining" } else { "draining" })).map(drop)
+pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs) -> Result<(), Failure> {
+    let (member, status) = look_up(&seed, &member).await?;
+    let address = member.id.address;
+    // An older member closes the connection, and logs a warning, if it cannot decode the request.
+    let versions = if undo { None } else { survey_all(&seed, &status).await?.member(&member).versions() };
+    let change = match versions.map(|versions| versions.max >= Version::FIFTH) {
+        Some(false) if resign => {
+            return Err(Failure::running(format!(
+                "{address}: --resign needs a member of release 0.2.0 or later; nothing was changed"
+            )));
+        }
+        is_new if resign || is_new == Some(true) => MemberChange::Drain { resigns: resign },
+        _ => MemberChange::Draining(!undo),
+    };
+    let campaigns = request(&seed.auth_for(&status.seed)?, &member, change).await?;
+    print(&format!("{address} is {}", if undo { "not draining" } else { "draining" }))?;
+    match campaigns {
+        _ if undo => {}
+        Some(campaigns) if resign => wait_for_successors(&seed, member.id, &campaigns, timeout).await?,
+        Some(campaigns) if campaigns.is_empty() => {}
+        Some(campaigns) => {
+            let state = |(election, leads): (&String, &bool)| {
+                format!("{election} ({})", if *leads { "leading" } else { "waiting" })
+            };
+            let list = campaigns.iter().map(state).collect::<Vec<_>>().join(", ");
+            print_line(&format!("the drain leaves these campaigns alone: {list}; --resign moves them"));
+        }
+        None => {
+            print_line(
+                "the drain leaves the member's campaigns alone; `coterie elections` shows the leaders",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the seeds name `member` as the leader of no election, and prints what has become of its `campaigns`.
+async fn wait_for_successors(
+    seed: &AnySeed,
+    member: MemberId,
+    campaigns: &Campaigns,
+    time_max: Duration,
+) -> Result<(), Failure> {
+    let clock = Clock::start();
+    let (mut session, mut leaders) = seed
+        .query(async |mut session| {
+            let leaders = observe(&mut session, true).await?.leaders;
+            Ok((session, leaders))
+        })
+        .await?;
+    loop {
+        let led = leaders.elections.iter().filter(|(_, leader)| leader.member == member);
+        let led = led.map(|(election, _)| election.as_str()).collect::<Vec<_>>().join(", ");
+        if led.is_empty() {
+            break;
+        }
+        let is_leaders = |message| match message {
+            SessionMessage::Leaders { leaders, .. } => Some(leaders),
+            _ => None,
+        };
+        let left = time_max.saturating_sub(clock.now().since(Instant::START));
+        let cause = match timeout(left, session.wait_for(time_max + ANSWER_TIME_MAX, is_leaders)).await {
+            Ok(Ok(next)) => {
+                leaders = next;
+                continue;
+            }
+            Ok(Err(failure)) => failure.to_string(),
+            Err(_) => format!("its work has not stopped within {time_max:?}"),
+        };
+        return Err(Failure::running(format!(
+            "{} still leads {led}: {cause}; it resigns when the work has stopped, so check `coterie elections`",
+            member.address
+        )));
+    }
+    for election in campaigns.keys() {
+        print(&match leaders.elections.get(election) {
+            Some(leader) => format!("{election} is led by {}", leader.member.address),
+            None => format!("{election} has no leader, because it has no other candidate"),
+        })?;
+    }
+    Ok(())
 }
 
 /// Sets and removes tags of a member.
@@ -63,29 +161,40 @@ pub async fn tag(TagArgs { member, set, remove, seed }: TagArgs) -> Result<(), F
     if edits.is_empty() {
         return Err(Failure::usage("nothing to change; pass KEY=VALUE or --remove KEY"));
     }
-    let address = change_member(&seed, &member, MemberChange::Tags(edits)).await?;
-    print(&format!("changed the tags of {address}")).map(drop)
+    let (member, status) = look_up(&seed, &member).await?;
+    request(&seed.auth_for(&status.seed)?, &member, MemberChange::Tags(edits)).await?;
+    print(&format!("changed the tags of {}", member.id.address)).map(drop)
 }
 
-/// Looks up the member `name` at a seed, and sends it `change`. Returns its address once the change is committed.
-async fn change_member(seed: &AnySeed, name: &str, change: MemberChange) -> Result<Address, Failure> {
-    let address = seed.resolve_node(name, "").await?;
+/// Looks up the member `name` at a seed. Also returns that seed's status.
+async fn look_up(seed: &AnySeed, name: &str) -> Result<(Member, SeedStatus), Failure> {
+    let address = resolve_member(seed, name).await?;
     let (roster, status) = seed.members().await?;
-    let member = find_member(&roster, address)?;
-    let result = request(&seed.auth_for(&status.seed)?, member, change).await;
-    result.map(|()| address).map_err(|problem| Failure::running(format!("{address}: {problem}")))
+    Ok((find_member(&roster, address)?.clone(), status))
 }
 
-async fn request(auth: &Authenticator, member: &Member, change: MemberChange) -> Result<(), String> {
+/// Sends `change` to `member`, and waits for the commit. Returns the member's campaigns if it has listed them.
+async fn request(
+    auth: &Authenticator,
+    member: &Member,
+    change: MemberChange,
+) -> Result<Option<Campaigns>, Failure> {
     let address = member.id.address;
+    let failure = |problem: &str| Failure::running(format!("{address}: {problem}"));
+    let needed = if matches!(change, MemberChange::Drain { .. }) { Version::FIFTH } else { Version::FOURTH };
     if member.wire == Wire::Json {
-        return Err("this member uses the JSON protocol, so only its own program can change it".to_owned());
+        return Err(failure("this member uses the JSON protocol, so only its own program can change it"));
     }
     let identity = Identity::Member(address, member.life, member.wire);
     let dialled = auth.dial_named(&address.to_string(), identity, ANSWER_TIME_MAX).await;
     let mut stream =
-        dialled.map_err(|problem| format!("{problem}; this host must reach the member's port"))?;
+        dialled.map_err(|problem| failure(&format!("{problem}; this host must reach the member's port")))?;
+    let campaigns = Cell::new(None);
     let result = |message| match message {
+        Message::Link(LinkMessage::Campaigns(listed)) => {
+            campaigns.set(Some(listed));
+            None
+        }
         Message::Link(LinkMessage::ChangeResult(result)) => {
             Some(result.map_err(|rejection| rejection.message().to_owned()))
         }
@@ -98,14 +207,15 @@ async fn request(auth: &Authenticator, member: &Member, change: MemberChange) ->
         stream.send_message(&Message::Link(LinkMessage::ChangeRequest(change)), Wire::Native, me).await?;
         read_message(&mut stream, result).await
     };
-    match timeout(RESULT_TIME_MAX, exchange).await {
-        Ok(Ok(Some(result))) => result,
-        Ok(Err(error)) if !is_hang_up(&error) => Err(error.to_string()),
-        Ok(Ok(None) | Err(_)) => {
-            Err("closed the connection; the member has stopped, or does not support version 4 \
-                                      (see `coterie members --versions`)"
-                .to_owned())
-        }
-        Err(_) => Err("no answer; the change may still take effect, so check `coterie members`".to_owned()),
-    }
+    let problem = match timeout(RESULT_TIME_MAX, exchange).await {
+        Ok(Ok(Some(Ok(())))) => return Ok(campaigns.take()),
+        Ok(Ok(Some(Err(problem)))) => problem,
+        Ok(Err(error)) if !is_hang_up(&error) => error.to_string(),
+        Ok(Ok(None) | Err(_)) => format!(
+            "closed the connection; the member has stopped, or does not support version {needed} (see \
+             `coterie members --versions`)"
+        ),
+        Err(_) => "no answer; the change may still take effect, so check `coterie members`".to_owned(),
+    };
+    Err(failure(&problem))
 }

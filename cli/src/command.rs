@@ -140,7 +140,8 @@ pub enum Command {
     /// Show a live overview of the seeds and members
     ///
     /// For each seed, shows its epoch, open sessions, health score (1 is healthy, 8 is the worst), probes in progress,
-    /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags.
+    /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags. The services
+    /// and elections stand in between, and a banner reports an outage of one.
     ///
     /// The screen refreshes every second. Type quit or press Ctrl-C to exit. If stdin or stdout is not a terminal, the
     /// command prints the overview once.
@@ -152,8 +153,9 @@ pub enum Command {
     /// Show one seed's state, health warnings and counters
     ///
     /// Prints the leader, the Raft term and log position, the seeds and how many voters are available, the cluster ID,
-    /// the epoch, any health warnings, and the counters. The exit status is 0 whenever a seed answers, even if it is
-    /// unhealthy, unless you pass --require-leader. For a health check, use the --check option of the seed command.
+    /// the epoch, any health warnings, the availability of services and elections, and the counters. The exit status is
+    /// 0 whenever a seed answers, even if it is unhealthy, unless you pass --require-leader. For a health check, use the
+    /// --check option of the seed command.
     ///
     /// The last lines show the cluster version, and each seed's supported versions and release. For those the command
     /// queries every seed, even with --seed, and waits up to one second.
@@ -169,7 +171,7 @@ pub enum Command {
     /// Exits with status 1 if no seed has a record of the death.
     #[command(after_help = "Example:\n  coterie explain 10.0.0.7:6001")]
     Explain {
-        /// The death: a member's address, an incarnation, a node name from `coterie up` such as p3, or `last`
+        /// The death: a member's address, an incarnation, a `name` tag, a node name from `coterie up` such as p3, or `last`
         #[arg(value_name = "WHICH", default_value = "last")]
         death: DeathSelector,
         /// Output format
@@ -193,7 +195,7 @@ pub enum Command {
     /// JSON protocol cannot take this measurement, so its direction is skipped.
     #[command(after_help = "Example:\n  coterie rtt 10.0.0.7:6001 10.0.0.8:6001")]
     Rtt {
-        /// The first member: an address, or a node name from `coterie up` such as p3
+        /// The first member: an address, a `name` tag, or a node name from `coterie up` such as p3
         from: String,
         /// The second member
         to: String,
@@ -206,7 +208,8 @@ pub enum Command {
     /// range, and how seed names resolve. For each seed, checks that it answers, has no health warnings, is in the same
     /// cluster as the others, agrees with the seed list, and has a clock within one second of this host's.
     ///
-    /// Exits with status 1 if a check fails.
+    /// Exits with status 1 if a check fails. A service without an available instance, or an election without an acting
+    /// leader, gets a WARN line and does not affect the status.
     #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
     Doctor {
         #[command(flatten)]
@@ -227,7 +230,8 @@ pub enum Command {
     /// Put a member into maintenance mode, or end it
     ///
     /// A draining member stays in the cluster, but clients no longer choose its services. The mode ends with --undo or
-    /// when the member's process restarts. The command returns when the change is committed.
+    /// when the member's process restarts. The command returns when the change is committed. It lists the member's
+    /// campaigns, which continue unless you pass --resign.
     ///
     /// The command connects to the member's cluster port. By default a member accepts the request only from its own
     /// host or a seed's host (see the peer's --accept-changes-from option). In a secure cluster the command also needs
@@ -256,7 +260,7 @@ pub enum Command {
         /// Address of the new seed
         #[arg(value_name = "IP:PORT", value_parser = canonical)]
         address: String,
-        /// Public key of the new seed; required in a secure cluster
+        /// Public key of the new seed in a secure cluster [default: its key in the seed list]
         #[arg(long, help_heading = "Security")]
         key: Option<PublicKey>,
         #[command(flatten)]
@@ -265,7 +269,8 @@ pub enum Command {
     /// Remove a seed from a running cluster
     ///
     /// The removed seed shuts down gracefully when it learns of the change. The cluster rejects the request if the
-    /// remaining seeds would have no quorum.
+    /// remaining seeds would have no quorum. In a secure cluster, the join tokens that the seed has signed admit no new
+    /// addresses afterwards.
     ///
     /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
     /// secure cluster the command also needs that seed's key file. If the answer is lost, the command exits with status
@@ -388,7 +393,7 @@ pub enum Command {
     /// the lease to expire.
     #[command(after_help = "Example:\n  coterie revoke 10.0.0.7:6001")]
     Revoke {
-        /// The member: an address, or a node name from `coterie up` such as p3
+        /// The member: an address, a `name` tag, or a node name from `coterie up` such as p3
         #[arg(value_name = "MEMBER", required_unless_present = "token", conflicts_with = "token")]
         member: Option<String>,
         /// Revoke the join token in this file instead of a member
@@ -447,6 +452,12 @@ pub enum Command {
 impl Command {
     /// Runs the command and returns the process's exit code.
     pub fn execute(self) -> ExitCode {
+        // These commands start nodes, and wait only for their own children.
+        #[cfg(unix)]
+        if matches!(self, Command::Up(_) | Command::Bench(_)) && coterie_integrations::child::is_init() {
+            use coterie_integrations::child::{Terminal, exit_with, run_as_init};
+            return exit_with("coterie", run_as_init(Terminal::Shared).map_err(Into::into));
+        }
         let name = match self {
             Command::Seed(_) => "seed",
             _ => "coterie",

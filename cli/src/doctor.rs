@@ -15,7 +15,9 @@ use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
 use coterie_common::seed_list::{parse_port, split_host_port};
 
+use crate::availability::Workload;
 use crate::seed_client::{AnySeed, print};
+use crate::snapshot::{Snapshot, observe};
 
 /// The lowest acceptable open-file limit. A node needs one descriptor per connection, and more while it probes.
 const DESCRIPTORS_MIN: u64 = 4_096;
@@ -36,13 +38,24 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
     }
     let list: Option<BTreeSet<&str>> = seed.has_list().then(|| names.iter().map(String::as_str).collect());
     let mut cluster = None;
+    let mut snapshot = None;
+    let mut outages = Vec::new();
     for name in &names {
         let auth = seed.auth_for(name)?;
-        match async { Observer::open(&auth, name).await?.status().await }.await {
-            Ok(status) => {
+        let queried = async {
+            let mut session = Observer::open(&auth, name).await?;
+            Ok((session.status().await?, session))
+        };
+        match queried.await {
+            Ok((status, mut session)) => {
                 cluster = cluster.or(status.cluster);
                 results.extend(check_seed_status(&status, list.as_ref(), cluster));
                 results.extend(check_clock(&status.seed, status.metrics.clock, wall()));
+                outages.push(session.outages().clone());
+                // A seed that is out of sync is the source only if no other serves a view.
+                if snapshot.as_ref().is_none_or(|it: &Snapshot| it.status.stale_for.is_some()) {
+                    snapshot = observe(&mut session, false).await.ok().or(snapshot);
+                }
             }
             Err::<_, Failure>(failure) => {
                 results.push(Err(format!(
@@ -58,6 +71,13 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             Ok(text) => format!("ok    {text}"),
             Err(text) => format!("FAIL  {text}"),
         })?;
+    }
+    if let Some(Snapshot { catalog, leaders, .. }) = snapshot {
+        for line in
+            Workload::new(catalog, &leaders, &outages).describe("a majority of the seeds that were asked")
+        {
+            print(&format!("{}  {}", if line.is_outage { "WARN" } else { "ok  " }, line.text))?;
+        }
     }
     if failed == 0 {
         Ok(())

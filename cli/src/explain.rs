@@ -11,6 +11,7 @@ use coterie_common::{Address, Ended, Ending, Incarnation};
 use coterie_integrations::{EvidenceJson, query_confirmation_times};
 
 use crate::evidence::timeline;
+use crate::member_name::{find_dead_member, resolve_address};
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::traces::{perfetto, shiviz};
 
@@ -23,7 +24,7 @@ pub enum DeathSelector {
     At(Address),
     /// The death of this incarnation.
     Of(Incarnation),
-    /// The most recent death of the `coterie up` node with this name.
+    /// The most recent death of the `coterie up` node with this name, or of a member with this `name` tag.
     Named(String),
 }
 
@@ -39,10 +40,19 @@ impl FromStr for DeathSelector {
 }
 
 impl DeathSelector {
-    /// Resolves a node name to its address. Returns other variants unchanged.
+    /// Resolves a name to an address or an incarnation. Returns other variants unchanged.
     async fn resolve_name(self, seed: &AnySeed) -> Result<Self, Failure> {
         let DeathSelector::Named(name) = &self else { return Ok(self) };
-        Ok(DeathSelector::At(seed.resolve_node(name, ", an incarnation such as 7, `last`,").await?))
+        if let Some(address) = resolve_address(seed, name).await? {
+            return Ok(DeathSelector::At(address));
+        }
+        let unknown = || {
+            Failure::usage(format!(
+                "{name:?} is not an address such as 10.0.0.7:6001, an incarnation such as 7, `last`, or the name of a \
+                 member that has died"
+            ))
+        };
+        Ok(DeathSelector::Of(find_dead_member(seed, name).await?.ok_or_else(unknown)?.incarnation))
     }
 
     fn matches(&self, tombstone: &Ended) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
+mod availability;
 pub mod backup;
 pub mod change_member;
 pub mod command;
@@ -12,6 +13,7 @@ pub mod explain;
 pub mod keygen;
 pub mod lead;
 mod manual;
+mod member_name;
 pub mod members;
 pub mod reach;
 pub mod revoke;
@@ -21,6 +23,7 @@ pub mod seed_client;
 mod seed_key;
 pub mod services;
 pub mod share;
+mod snapshot;
 pub mod status;
 pub mod token;
 pub mod top;

@@ -10,7 +10,7 @@ use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
-use crate::services::{MembersWithServices, fetch};
+use crate::snapshot::{Snapshot, fetch};
 use crate::versions::{describe, survey_all};
 
 /// Command-line options of `coterie members`.
@@ -91,7 +91,7 @@ fn tags_cell(tags: &Tags) -> String {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, versions, format } = args;
-    let MembersWithServices { roster: Roster { epoch, mut members }, catalog, status, .. } =
+    let Snapshot { roster: Roster { epoch, mut members }, catalog, status, .. } =
         fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);

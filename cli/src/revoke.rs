@@ -144,7 +144,7 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
 }
 
 async fn resolve_member(seed: &AnySeed, member: &str) -> Result<MemberId, Failure> {
-    let address = seed.resolve_node(member, "").await?;
+    let address = crate::member_name::resolve_member(seed, member).await?;
     let (roster, _) = seed.members().await?;
     Ok(find_member(&roster, address)?.id)
 }

@@ -5,12 +5,13 @@ use coterie_common::net::request::request_node;
 use coterie_common::net::{Authenticator, Failure, Identity};
 use coterie_common::{Address, Member, Message, Wire};
 
+use crate::member_name::resolve_member;
 use crate::seed_client::{AnySeed, find_member, print};
 
 /// Asks each of the two members to ping the other, because the network may be slow in one direction only.
 pub async fn rtt(seed: AnySeed, from: String, to: String) -> Result<(), Failure> {
-    let from = seed.resolve_node(&from, "").await?;
-    let to = seed.resolve_node(&to, "").await?;
+    let from = resolve_member(&seed, &from).await?;
+    let to = resolve_member(&seed, &to).await?;
     let (roster, _) = seed.members().await?;
     let auth = seed.auth()?;
     for (member, to) in [(find_member(&roster, from)?, to), (find_member(&roster, to)?, from)] {

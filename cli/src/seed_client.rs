@@ -14,11 +14,10 @@ use coterie_common::message::{Credentials, Roster, SeedChange, SeedStatus, Sessi
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
-use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::seed_list::{SeedList, parse_host, parse_port, split_host_port};
+use coterie_common::seed_list::SeedList;
 use coterie_common::{Address, Member, RejectReason, Rejection};
 use tokio::time::timeout;
 
@@ -134,14 +133,20 @@ impl AnySeed {
     /// Fetches one seed's status. A seed that has not joined a cluster has little to report, so its status counts only
     /// if no other seed answers.
     pub(crate) async fn status(&self) -> Result<SeedStatus, Failure> {
+        Ok(self.status_with_session().await?.0)
+    }
+
+    /// Like [`status`](Self::status), and keeps the session open for further requests.
+    pub(crate) async fn status_with_session(&self) -> Result<(SeedStatus, Observer), Failure> {
         let unjoined_status = Cell::new(None);
         let fetch_status = async |mut session: Observer| {
             let status = session.status().await?;
             if !status.seeds.is_empty() {
-                return Ok(status);
+                return Ok((status, session));
             }
-            unjoined_status.set(Some(status));
-            Err(session.failure("has not joined a cluster yet"))
+            let failure = session.failure("has not joined a cluster yet");
+            unjoined_status.set(Some((status, session)));
+            Err(failure)
         };
         let answer = self.query(fetch_status).await;
         answer.or_else(|failure| unjoined_status.take().ok_or(failure))
@@ -161,46 +166,15 @@ impl AnySeed {
         self.query(request).await
     }
 
-    /// Resolves an address, a host name with a port, or a node name such as `p3` if `coterie up` created the seed list.
-    ///
-    /// `other` names the further forms of `word` that the command accepts, for the error message.
-    pub(crate) async fn resolve_node(&self, word: &str, other: &str) -> Result<Address, Failure> {
-        if let Ok(address) = word.parse() {
-            return Ok(address);
-        }
-        if let Ok((host, port)) = split_host_port(word)
-            && let (Ok(host), Ok(port)) = (parse_host(host), parse_port(port))
-        {
-            return self
-                .find_named_member(word, resolve_all(&host, port).await.map_err(Failure::running)?)
-                .await;
-        }
-        let source = self.source().ok().filter(|_| self.has_list());
-        let directory = source.as_ref().and_then(SeedSource::file).and_then(Path::parent);
-        let named =
-            directory.map_or(Ok(None), |directory| coterie_local_cluster::address_of(directory, word))?;
-        named.ok_or_else(|| {
-            Failure::usage(format!(
-                "{word:?} is not an address such as 10.0.0.7:6001{other} or the name of a `coterie up` node; to use a \
-                 name such as p3, check it in the table of `coterie up` and pass that cluster's seed list with --config"
-            ))
-        })
+    /// Returns the directory of the seed list file, unless `--seed` selects the seed.
+    pub(crate) fn list_directory(&self) -> Option<PathBuf> {
+        let source = self.source().ok().filter(|_| self.has_list())?;
+        source.file()?.parent().map(Path::to_owned)
     }
 
-    /// Returns the one of a name's `addresses` that is meant. Of several addresses, exactly one must be a member's.
-    async fn find_named_member(&self, name: &str, mut addresses: Vec<Address>) -> Result<Address, Failure> {
-        let all: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        if addresses.len() > 1 {
-            let (roster, _) = self.members().await?;
-            addresses.retain(|&address| find_member(&roster, address).is_ok());
-        }
-        match addresses[..] {
-            [address] => Ok(address),
-            _ => Err(Failure::usage(format!(
-                "{name} resolves to {}; give one of these addresses",
-                all.join(", ")
-            ))),
-        }
+    /// Returns the seed list, if there is one and the cluster is secure.
+    fn secure_list(&self) -> Option<&SeedList> {
+        self.read_seed_list().ok().filter(|list| list.is_secure())
     }
 
     /// Whether the seeds come from a seed list and not from `--seed`.
@@ -292,8 +266,19 @@ pub async fn send(seed: AnySeed, text: String) -> Result<(), Failure> {
 }
 
 /// Changes the seed set of a running cluster, and prints the operator's next step.
-pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
-    request_change(seed, &change).await?;
+pub async fn change_seeds(seed: AnySeed, mut change: SeedChange) -> Result<(), Failure> {
+    if let SeedChange::Add { address, key: key @ None } = &mut change {
+        let mut listed = seed.secure_list().into_iter().flat_map(|list| &list.seeds);
+        *key = listed.find(|entry| entry.to_string() == *address).and_then(|entry| entry.key);
+    }
+    request_change(&seed, &change).await?;
+    if matches!(change, SeedChange::Remove(_)) && seed.secure_list().is_some() {
+        diagnostics::print_line(&format!(
+            "the join tokens that {} signed admit no new addresses now; replace them with `coterie token` and the key of \
+             a remaining seed",
+            change.address()
+        ));
+    }
     print(&match change {
         SeedChange::Add { address, .. } => {
             format!("added seed {address}; it becomes a voter once it is running")
@@ -309,12 +294,12 @@ pub async fn change_seeds(seed: AnySeed, change: SeedChange) -> Result<(), Failu
 /// Sends `change` to the first reachable seed. Skips the seed that the change affects, unless `--seed` names it.
 ///
 /// If a seed does not accept changes from this host, it has done nothing, so the next seed is tried.
-async fn request_change(seed: AnySeed, change: &SeedChange) -> Result<(), Failure> {
+async fn request_change(seed: &AnySeed, change: &SeedChange) -> Result<(), Failure> {
     let target = change.address();
     let is_named = seed.seed.is_some();
     let mut attempts = Attempts::default();
     for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
-        let Some(mut session) = attempts.connect(&seed, name).await? else { continue };
+        let Some(mut session) = attempts.connect(seed, name).await? else { continue };
         session.send(SessionMessage::ChangeSeeds(change.clone()));
         let is_answer = |message| match message {
             SessionMessage::SeedsChanged(answer) => Some(answer),

@@ -1,13 +1,12 @@
 //! `coterie services`: lists the instances of services as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
-use coterie_common::message::{Roster, SeedStatus, SessionMessage};
-use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Catalog, Instance, MemberId, Version, View, check_service_name, format_tags};
 use coterie_integrations::ServicesJson;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
+use crate::snapshot::{Snapshot, fetch};
 
 /// Command-line options of `coterie services`.
 #[derive(Args, Debug)]
@@ -40,43 +39,10 @@ fn parse_name(name: &str) -> Result<String, String> {
     check_service_name(name).map(|()| name.to_owned()).map_err(|error| error.to_string())
 }
 
-/// One seed's members and their services, at one epoch.
-pub(crate) struct MembersWithServices {
-    pub(crate) roster: Roster,
-    pub(crate) catalog: Catalog,
-    pub(crate) status: SeedStatus,
-    cluster_version: Version,
-}
-
-/// Fetches the members and their services from the first seed that answers.
-pub(crate) async fn fetch(seed: &AnySeed, linearizable: bool) -> Result<MembersWithServices, Failure> {
-    let request = async |mut session: Observer| {
-        let mut catalog = Catalog::default();
-        // The services precede the view, but only if a member has ever advertised any.
-        let mut services = None;
-        let is_view = |message| match message {
-            SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
-            SessionMessage::Catalog(update) => {
-                services = Some(update);
-                None
-            }
-            _ => None,
-        };
-        let roster = session.request(SessionMessage::Observe { linearizable }, is_view).await?;
-        if let Some(services) = services {
-            catalog.apply(&services, &roster.view());
-        }
-        let status = session.status().await?;
-        Ok(MembersWithServices { roster, catalog, status, cluster_version: session.cluster_version() })
-    };
-    seed.query(request).await
-}
-
 /// Prints the instances that one seed knows.
 pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
     let ServicesArgs { name, seed, linearizable, format } = args;
-    let MembersWithServices { roster, mut catalog, status, cluster_version } =
-        fetch(&seed, linearizable).await?;
+    let Snapshot { roster, mut catalog, status, cluster_version, .. } = fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }

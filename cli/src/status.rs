@@ -9,7 +9,9 @@ use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};
 
+use crate::availability::{ElectionState, Workload};
 use crate::seed_client::{AnySeed, print};
+use crate::snapshot::observe;
 use crate::versions::{print_status_lines, survey_seeds};
 
 /// Command-line options of `coterie status`.
@@ -40,15 +42,27 @@ enum StatusFormat {
 /// Prints the status of the first seed that answers.
 pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let StatusArgs { seed, explain, format, require_leader } = args;
-    let status = seed.status().await?;
+    let (status, mut session) = seed.status_with_session().await?;
+    let outages = session.outages().clone();
+    // A seed that serves no view still has a status.
+    let snapshot = observe(&mut session, false).await.ok();
+    drop(session);
+    let work = snapshot.map(|it| Workload::new(it.catalog, &it.leaders, &[outages]));
     match format {
         StatusFormat::Text => {
             // The survey waits for seeds that hang, so print the rest first.
-            print_text(&status, explain)?;
+            print_text(&status)?;
+            for line in work.iter().flat_map(|work| work.describe("this seed")) {
+                print(&format!("{}{}", line.text, if line.is_outage { " (OUTAGE)" } else { "" }))?;
+            }
+            print_counters(&status, explain)?;
             print_status_lines(&survey_seeds(&seed, &status).await?)?;
         }
         StatusFormat::Json => {
-            print(&to_json(&status, &survey_seeds(&seed, &status).await?).to_string())?;
+            let mut json = to_json(&status, &survey_seeds(&seed, &status).await?);
+            json["services"] = work.as_ref().map(services_json).into();
+            json["elections"] = work.as_ref().map(|work| elections_json(&work.elections)).into();
+            print(&json.to_string())?;
         }
     }
     if require_leader && status.leader.is_none() {
@@ -71,8 +85,8 @@ fn describe_no_leader(status: &SeedStatus) -> String {
     }
 }
 
-/// Prints the seed's own state. If `explains` is set, prints a description below each counter.
-fn print_text(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
+/// Prints the seed's own state.
+fn print_text(status: &SeedStatus) -> Result<(), Failure> {
     let leader = status.leader.as_deref().unwrap_or("none");
     print(&format!(
         "seed {}: leader {leader}, term {}, applied {}",
@@ -100,6 +114,11 @@ fn print_text(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
     for (warning, duration) in &status.warnings {
         print(&format!("health warning for {} s: {warning}", duration.as_secs()))?;
     }
+    Ok(())
+}
+
+/// If `explains` is set, prints a description below each counter.
+fn print_counters(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
     if !status.metrics.counters.is_empty() {
         print(if explains { "counters:" } else { "counters (--explain describes them):" })?;
     }
@@ -110,6 +129,18 @@ fn print_text(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn services_json(work: &Workload) -> Value {
+    let counts = work.services().into_iter();
+    counts
+        .map(|it| json!({ "service": it.service, "available": it.available, "instances": it.total }))
+        .collect()
+}
+
+fn elections_json(elections: &[ElectionState]) -> Value {
+    let json = |it: &ElectionState| json!({ "election": it.election, "leader": it.leader.to_string(), "active": it.is_active });
+    elections.iter().map(json).collect()
 }
 
 /// Builds the JSON output. A key that `/v1/seeds` also has means the same here.

@@ -1,4 +1,4 @@
-//! `coterie top`: an overview of the seeds and members, refreshed every second.
+//! `coterie top`: an overview of the seeds, services, elections and members, refreshed every second.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,8 +12,10 @@ use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::availability::Workload;
 use crate::screen::{Dashboard, Screen};
 use crate::seed_client::{AnySeed, print};
+use crate::snapshot::{Snapshot, fetch};
 
 /// The interval between queries to the seeds.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,10 +26,14 @@ const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The interval between redraws, which is also the delay before a key press takes effect.
 const DRAW_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The maximum number of services, and of elections, on the screen. Outages come first.
+const LISTED_MAX: usize = 4;
+
 /// The state of the cluster as the seeds reported it at one moment.
 struct Overview {
     at: Instant,
     roster: Roster,
+    work: Workload,
     /// Each seed's address, with its status or the error of the query.
     seeds: Vec<(String, Result<SeedStatus, String>)>,
 }
@@ -89,20 +95,27 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
 }
 
 async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failure> {
-    let (roster, status) = seed.members().await?;
+    let Snapshot { roster, catalog, leaders, status, .. } = fetch(seed, false).await?;
     // Query concurrently, so that a silent seed does not delay the others.
     let mut queries = JoinSet::new();
     for (index, (name, _)) in status.seeds.into_iter().enumerate() {
         let auth = seed.auth_for(&name)?;
         queries.spawn(async move {
-            let status = async { Observer::open(&auth, &name).await?.status().await }.await;
-            (index, name, status.map_err(|failure: Failure| failure.to_string()))
+            let queried = async {
+                let mut session = Observer::open(&auth, &name).await?;
+                Ok((session.status().await?, session.outages().clone()))
+            };
+            let answer = queried.await.map_err(|failure: Failure| failure.to_string());
+            (index, name, answer)
         });
     }
     let mut seeds = queries.join_all().await;
     seeds.sort_by_key(|(index, ..)| *index);
-    let seeds = seeds.into_iter().map(|(_, name, status)| (name, status)).collect();
-    Ok(Overview { at: clock.now(), roster, seeds })
+    let reports: Vec<_> =
+        seeds.iter().filter_map(|(.., answer)| Some(answer.as_ref().ok()?.1.clone())).collect();
+    let work = Workload::new(catalog, &leaders, &reports);
+    let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
+    Ok(Overview { at: clock.now(), roster, work, seeds })
 }
 
 impl Overview {
@@ -116,6 +129,11 @@ impl Overview {
             self.roster.epoch.0.saturating_sub(before.roster.epoch.0) as f64
                 / self.at.since(before.at).as_secs_f64()
         });
+        // Epochs have 16 digits after a restore, and the name of a seed or an IPv6 address can be long.
+        let digits = self.roster.epoch.0.to_string().len();
+        let (epoch_width, incarnation_width) = (digits.max(7), digits.max(11));
+        let addresses = self.roster.members.iter().map(|(member, _)| member.id.address.to_string().len());
+        let width = addresses.chain(self.seeds.iter().map(|(name, _)| name.len())).fold(22, usize::max);
         let mut head = vec![
             format!(
                 "epoch {}, {} members, {changes:.1} view changes/s",
@@ -124,14 +142,17 @@ impl Overview {
             ),
             format!("{} of {} seeds answer, {leader_text}", answering.count(), self.seeds.len()),
             String::new(),
-            format!("{:<22} {:>7} {:>8} {:>6} {:>6}  state", "seed", "epoch", "sessions", "health", "probes"),
+            format!(
+                "{:<width$} {:>epoch_width$} {:>8} {:>6} {:>6}  state",
+                "seed", "epoch", "sessions", "health", "probes"
+            ),
         ];
         head.extend(self.seeds.iter().map(|(name, status)| match status {
             Ok(status) => {
                 let is_leader = status.leader.as_ref() == Some(name);
                 let warnings = status.warnings.iter().map(|(warning, _)| format!("; {warning}"));
                 format!(
-                    "{name:<22} {:>7} {:>8} {:>6} {:>6}  {}{}",
+                    "{name:<width$} {:>epoch_width$} {:>8} {:>6} {:>6}  {}{}",
                     status.epoch,
                     status.sessions,
                     status.metrics.health_score,
@@ -140,15 +161,63 @@ impl Overview {
                     warnings.collect::<String>()
                 )
             }
-            Err(reason) => format!("{name:<22} {:>7} {:>8} {:>6} {:>6}  {reason}", "-", "-", "-", "-"),
+            Err(reason) => {
+                format!("{name:<width$} {:>epoch_width$} {:>8} {:>6} {:>6}  {reason}", "-", "-", "-", "-")
+            }
         }));
+        head.extend(self.work_tables(width));
         head.push(String::new());
-        head.push(format!("{:<22} {:>11} {:>8}  tags", "member", "incarnation", "links"));
+        head.push(format!("{:<width$} {:>incarnation_width$} {:>8}  tags", "member", "incarnation", "links"));
         let rows = self.roster.members.iter().map(|(member, degree)| {
             let address = member.id.address.to_string();
             let incarnation = member.id.incarnation;
-            format!("{address:<22} {incarnation:>11} {degree:>8} {}", format_tags(&member.tags))
+            format!(
+                "{address:<width$} {incarnation:>incarnation_width$} {degree:>8} {}",
+                format_tags(&member.tags)
+            )
         });
-        Dashboard { alarm: None, head, rows: rows.collect() }
+        Dashboard { alarm: self.alarm(), head, rows: rows.collect() }
     }
+
+    /// Formats the tables of the services and the elections. `width` is the least width of their first column.
+    fn work_tables(&self, width: usize) -> Vec<String> {
+        let services = self.work.services().into_iter().map(|it| {
+            let outage = if it.available == 0 { ", OUTAGE" } else { "" };
+            (it.service, format!("{} of {}{outage}", it.available, it.total))
+        });
+        let elections = self.work.elections.iter().map(|it| {
+            (
+                it.election.as_str(),
+                format!("{}{}", it.leader, if it.is_active { "" } else { " has no lease, OUTAGE" }),
+            )
+        });
+        let mut lines = table(("service", "available instances"), &services.collect::<Vec<_>>(), width);
+        lines.extend(table(("election", "leader"), &elections.collect::<Vec<_>>(), width));
+        lines
+    }
+
+    /// Names the first outage, and counts the others.
+    fn alarm(&self) -> Option<String> {
+        let services = self.work.services().into_iter().filter(|it| it.available == 0);
+        let services = services.map(|it| format!("service {} has no available instance", it.service));
+        let elections = self.work.elections.iter().filter(|it| !it.is_active);
+        let mut outages =
+            services.chain(elections.map(|it| format!("election {} has no acting leader", it.election)));
+        let first = outages.next()?;
+        Some(match outages.count() {
+            0 => format!("OUTAGE: {first}"),
+            more => format!("OUTAGE: {first}, and {more} more"),
+        })
+    }
+}
+
+/// Formats a table of two columns after an empty line, or nothing if it has no rows.
+fn table((kind, heading): (&str, &str), rows: &[(&str, String)], width: usize) -> Vec<String> {
+    let (shown, hidden) = rows.split_at(rows.len().min(LISTED_MAX));
+    let Some(longest) = shown.iter().map(|(name, _)| name.len()).max() else { return Vec::new() };
+    let width = width.max(longest);
+    let mut lines = vec![String::new(), format!("{kind:<width$} {heading}")];
+    lines.extend(shown.iter().map(|(name, state)| format!("{name:<width$} {state}")));
+    lines.extend((!hidden.is_empty()).then(|| format!("… {} more: coterie {kind}s", hidden.len())));
+    lines
 }

@@ -79,9 +79,8 @@ fn add_other_seeds(cluster: &mut TestCluster) {
     let at_first = ["--config", text(&list), "--seed", &first];
     for seed in [1, 2] {
         let address = cluster.address(seed).to_string();
-        let key = cluster.cluster.nodes[seed].record.key.clone();
-        let key: Vec<&str> = key.iter().flat_map(|key| ["--key", key]).collect();
-        wait_for_success(&[&["seed-add", &address], &at_first[..], &key].concat());
+        // In a secure cluster, the command finds the key in the seed list.
+        wait_for_success(&[&["seed-add", &address], &at_first[..]].concat());
         cluster.start(seed);
         let voters = format!("{0} of {0} voters", seed + 1);
         let status = || succeed(&[&["status"], &at_first[..]].concat());
@@ -94,6 +93,12 @@ fn add_other_seeds(cluster: &mut TestCluster) {
             cluster.format_events(0)
         );
     }
+    // The columns of `top` fit the long epochs of a restored cluster.
+    let top = succeed(&[&["top"], &at_first[..]].concat());
+    let line = |start: &str| top.lines().find(|line| line.starts_with(start)).expect(&top);
+    let epoch_end = line("seed ").find(" sessions").unwrap();
+    let (before, after) = line(&first).split_at(epoch_end);
+    assert!(before.rsplit(' ').next().unwrap().len() == 16 && after.starts_with(' '), "{top}");
 }
 
 #[test]

@@ -7,7 +7,8 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster};
+use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, run, wait_until};
+use crate::http::client::{get, http_address};
 use crate::library_elections::{join, lead, queue, with_deadline};
 
 /// Relays connections to `seed` while `is_open` is true. Returns the relay's address.
@@ -56,4 +57,31 @@ async fn leader_without_lease_is_succeeded_and_stays_a_member() {
     second.resign().await.unwrap();
     assert!(lead(&cut_off).await.token() > last_token);
     assert_eq!(cut_off.id(), Some(id), "the member was never removed");
+}
+
+/// No other member has a lease, so the seeds do not end the campaign.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_without_lease_is_reported_as_an_outage() {
+    let options = [&["--lease", "2s", "--http", "0"], &LONG_TIMEOUTS[..]].concat();
+    let mut cluster = TestCluster::prepare(1, 0, &options, &[]);
+    cluster.start_all();
+    let (is_open, relay_state) = watch::channel(true);
+    let relay = relay(cluster.socket(0), relay_state).await.to_string();
+    let cut_off = with_deadline(coterie::join(format!("{}:0", cluster.ip)).seeds([relay])).await.unwrap();
+    let leadership = lead(&cut_off).await;
+    let (leader, seed, http) =
+        (leadership.id().address, cluster.address(0).to_string(), http_address(&cluster, 0));
+    let shows = |command: &str, text: &str| {
+        String::from_utf8(run(&[command, "--seed", &seed]).stdout).unwrap().contains(text)
+    };
+    tokio::task::block_in_place(|| {
+        wait_until("an acting leader", || shows("status", &format!("election jobs: {leader} leads\n")));
+        is_open.send_replace(false);
+        let gauge = "coterie_election_leader_active{election=\"jobs\"} 0\n";
+        wait_until("the metric", || get(http, "/metrics").2.contains(gauge));
+        assert!(get(http, "/v1/seeds").2.contains(r#""leaders_without_grant":["jobs"]"#));
+        assert!(shows("status", "is first, but has no lease from this seed (OUTAGE)"));
+        assert!(shows("doctor", &format!("WARN  election jobs: {leader} is first")));
+        assert!(shows("top", "OUTAGE: election jobs has no acting leader"));
+    });
 }

@@ -126,3 +126,23 @@ async fn campaign_in_an_older_cluster_asks_for_an_upgrade() {
         assert!(lead(&member).await.is_leader());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drained_leader_is_succeeded_only_when_it_has_resigned() {
+    let cluster = form(1, &[]);
+    let (drained, other) = (join(&cluster).await, join(&cluster).await);
+    let first = lead(&drained).await;
+    let next = queue(&other).await;
+    let (address, seed) = (first.id().address.to_string(), cluster.address(0).to_string());
+    let drain = tokio::task::spawn_blocking(move || {
+        crate::common::run(&["drain", &address, "--resign", "--seed", &seed])
+    });
+    assert_eq!(with_deadline(first.lost()).await, LossReason::Drained);
+    // A resignation at the time of the loss would commit before these two entries.
+    drop(with_deadline(other.election("uncontested").campaign()).await.unwrap());
+    assert!(!first.is_leader() && !next.is_finished() && !drain.is_finished());
+    drop(first);
+    let second = with_deadline(next).await.unwrap().unwrap();
+    let report = String::from_utf8(with_deadline(drain).await.unwrap().stdout).unwrap();
+    assert!(report.ends_with(&format!("jobs is led by {}\n", second.id().address)), "{report}");
+}

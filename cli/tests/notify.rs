@@ -118,7 +118,7 @@ fn nodes_start_without_a_quorum_and_report_their_state() {
 }
 
 #[test]
-fn waiting_node_reports_the_cause_and_extends_the_start_timeout() {
+fn waiting_peer_reports_the_cause_and_does_not_hold_up_the_boot() {
     let mut cluster = TestCluster::prepare(1, 1, &[], &[]);
     let manager = Manager::new();
     let mut peer = manager.manage(command());
@@ -131,11 +131,35 @@ fn waiting_node_reports_the_cause_and_extends_the_start_timeout() {
         &cluster.address(1).to_string(),
     ]);
     let _peer = spawn(peer.arg("--config").arg(seed_list_path(cluster.path())));
-    let lines = manager.wait_for("EXTEND_TIMEOUT_USEC=60000000", 3);
+    let lines = manager.wait_for("WATCHDOG=1", 3);
     let seed = cluster.address(0).to_string();
     assert!(lines.iter().any(|line| line.starts_with("STATUS=") && line.contains(&seed)), "{lines:?}");
-    assert!(!has(&lines, "READY=1") && !has(&lines, "WATCHDOG=1"), "{lines:?}");
+    assert!(has(&lines, "READY=1"), "{lines:?}");
     cluster.start(0);
+    // The peer finds the address 127.0.0.1, at which it does not listen, so it starts and keeps joining.
+    assert!(!has(&manager.wait_for("STATUS=joining", 1), "READY=1"), "READY=1 is sent once");
+}
+
+#[test]
+fn starting_seed_extends_the_start_timeout() {
+    let cluster = TestCluster::prepare(1, 0, &[], &[]);
+    let manager = Manager::new();
+    let _seed = spawn(&mut manager.node(&cluster, 0));
+    let lines = manager.wait_for("READY=1", 1);
+    assert!(has(&lines, "EXTEND_TIMEOUT_USEC=60000000"), "{lines:?}");
+}
+
+#[test]
+fn abstract_socket_is_notified() {
+    use std::os::linux::net::SocketAddrExt;
+
+    let cluster = TestCluster::prepare(1, 0, &[], &[]);
+    let name = format!("coterie-{}", cluster.address(0));
+    let socket =
+        UnixDatagram::bind_addr(&std::os::unix::net::SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let manager = Manager { socket, ..Manager::new() };
+    let _seed = spawn(manager.node(&cluster, 0).env("NOTIFY_SOCKET", format!("@{name}")));
     manager.wait_for("READY=1", 1);
 }
 

@@ -228,6 +228,7 @@ fn stop_drains_before_it_signals_the_command() {
     assert!(!peer.read("stdout").contains("got INT"));
     client.wait_for("the member to stay while the command stops", |_| true);
     peer.type_line("3");
+    send(peer.processes()[1], Signal::KILL);
     peer.assert_exits_with(3);
     assert!(peer.is_group_dead() && !has_died(&mut cluster, mark));
 }
@@ -236,12 +237,52 @@ fn stop_drains_before_it_signals_the_command() {
 fn command_that_dies_of_the_stop_signal_is_a_success() {
     let mut cluster = form(&[]);
     for signal in [Signal::TERM, Signal::QUIT] {
-        let mut peer = Peer::serve(&cluster, &[], "ulimit -c 0; trap 'exit 131' QUIT");
+        let mut peer = Peer::serve(&cluster, &["--stop-timeout", "1s"], "ulimit -c 0; trap 'exit 131' QUIT");
         let mark = cluster.mark();
         peer.signal(signal);
         peer.assert_exits_with(0);
         assert!(peer.is_group_dead() && !has_died(&mut cluster, mark));
     }
+}
+
+#[test]
+fn stop_waits_for_the_whole_group() {
+    let mut cluster = form(&[]);
+    let mut peer = Peer::serve(&cluster, &["--stop-timeout", "10m"], "");
+    let [shell, grandchild] = peer.processes()[..] else { panic!("the command prints two IDs") };
+    let mark = cluster.mark();
+    peer.signal(Signal::TERM);
+    wait_until("the shell to be reaped", || describe(shell).is_none());
+    // A peer that did not wait would have killed the group by the end of this join.
+    let _client = Client::join(&cluster);
+    assert!(is_alive(grandchild) && peer.child.try_wait().unwrap().is_none());
+    send(grandchild, Signal::KILL);
+    peer.assert_exits_with(0);
+    assert!(!has_died(&mut cluster, mark) && !peer.read("stderr").contains("killing"));
+
+    let mut peer = Peer::serve(&cluster, &["--stop-timeout", "2s"], "");
+    peer.signal(Signal::TERM);
+    peer.assert_exits_with(0);
+    assert!(
+        peer.is_group_dead()
+            && peer.read("stderr").contains("killing the rest of the command's process group")
+    );
+}
+
+/// Starts a worker that has no signal handlers and ends when the file `done` exists.
+pub(crate) const WORKER: &str = "(until test -e done; do sleep 0.05; done; echo worker finished) &
+for name in TERM HUP; do trap \"echo got $name\" $name; done";
+
+#[test]
+fn mixed_kill_mode_signals_only_the_command() {
+    let cluster = form(&[]);
+    let peer = Peer::serve(&cluster, &["--kill-mode", "mixed", "--stop-timeout", "10m"], WORKER);
+    for (signal, name) in [(Signal::HUP, "got HUP"), (Signal::TERM, "got TERM")] {
+        peer.signal(signal);
+        peer.wait_for("stdout", name);
+    }
+    File::create(peer.files.path().join("done")).unwrap();
+    peer.wait_for("stdout", "worker finished");
 }
 
 #[test]

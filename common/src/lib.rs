@@ -85,7 +85,7 @@ pub use proof::Proof;
 pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use service::{
-    Advertisement, Catalog, CatalogUpdate, Instance, InvalidServiceName, Service, ServiceError,
+    Advertisement, Availability, Catalog, CatalogUpdate, Instance, InvalidServiceName, Service, ServiceError,
     ServiceUpdate, check_service_name,
 };
 pub use timeouts::{ProbeConditions, Timeouts};

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
-pub use catalog::{Catalog, Instance};
+pub use catalog::{Availability, Catalog, Instance};
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

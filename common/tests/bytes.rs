@@ -14,9 +14,9 @@ use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, Credentials, DeathProposal, DeathReport,
     DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse, LapseProposal, Lease, LinkMessage,
     Links, LogHello, LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage,
-    OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked, Roster, Rumor,
-    RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
+    Outages, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked,
+    Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus,
+    SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
@@ -500,7 +500,14 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
             "05050d007f000001fb7117fb7117040309",
         ),
     ];
-    messages.map(|(message, bytes)| (Message::Mesh(message), bytes)).into()
+    let outages =
+        Outages { leaders_without_grant: vec!["a".to_owned()], lost_services: vec!["b".to_owned()] };
+    let others = [
+        (Message::Link(LinkMessage::ChangeRequest(MemberChange::Drain { resigns: true })), "0503090201"),
+        (Message::Link(LinkMessage::Campaigns([("a".to_owned(), true)].into())), "05030b01016101"),
+        (Message::Session(SessionMessage::Outages(outages)), "050436010161010162"),
+    ];
+    messages.map(|(message, bytes)| (Message::Mesh(message), bytes)).into_iter().chain(others).collect()
 }
 
 #[test]

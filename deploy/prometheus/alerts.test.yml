@@ -261,3 +261,47 @@ tests:
         exp_samples:
           - labels: '{alertname="CoterieNodeOverloaded", instance="p1"}'
             value: 1
+
+  - name: a service loses its last available instance, which a seed that is cut off does not see
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_ready{job="coterie", instance="s2"}'
+        values: 1 1 1 0x5
+      - series: 'coterie_service_instances_available{job="coterie", instance="s1", service="web"}'
+        values: 2 2 1 1 0x4
+      - series: 'coterie_service_instances_available{job="coterie", instance="s2", service="web"}'
+        values: 2x8
+      - series: 'coterie_service_instances_available{job="coterie", instance="s1", service="db"}'
+        values: 1x8
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieServiceUnavailable"}'
+            value: 1
+
+  - name: a leader loses the grant of one seed, and then that of a second
+    interval: 1m
+    input_series:
+      - series: 'coterie_led{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_election_leader_active{job="coterie", instance="s1", election="jobs"}'
+        values: 0x8
+      - series: 'coterie_election_leader_active{job="coterie", instance="s2", election="jobs"}'
+        values: 1x3 0x4
+      - series: 'coterie_election_leader_active{job="coterie", instance="s3", election="jobs"}'
+        values: 1x8
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieElectionBlocked"}'
+            value: 1

@@ -116,3 +116,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has the health score {{ $value }}, so it detects failures later."
           runbook: docs/operate/alerts.md#coterienodeoverloaded
+
+      # A seed that is cut off keeps its last counts, so only ready seeds count.
+      - alert: CoterieServiceUnavailable
+        expr: |
+          max by (job, service) (coterie_service_instances_available and on (job, instance) coterie_ready == 1) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The service {{ $labels.service }} of {{ $labels.job }} has no available instance."
+          runbook: docs/operate/alerts.md#coterieserviceunavailable
+
+      # A lease needs the grants of a majority. Without a quorum, CoterieNoLeader reports the cause once.
+      - alert: CoterieElectionBlocked
+        expr: |
+          avg by (job, election) (coterie_election_leader_active) <= 0.5
+          and on (job) max by (job) (coterie_led) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The election {{ $labels.election }} of {{ $labels.job }} has candidates, but no acting leader."
+          runbook: docs/operate/alerts.md#coterieelectionblocked

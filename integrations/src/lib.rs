@@ -25,10 +25,13 @@ mod shell_command;
 mod ui;
 mod versions;
 
-pub use checks::{CheckTarget, HealthChange, HealthCheck, HealthTracker, spawn_checks_thread};
+pub use checks::{
+    CheckTarget, HealthChange, HealthCheck, HealthTracker, parse_check_time, spawn_checks_thread,
+};
 pub use confirmed::query_confirmation_times;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;
+pub use hooks::command::RunningHooks;
 pub use http::deaths::EvidenceJson;
 pub use http::elections::{ElectionJson, ElectionsJson, elections_unsupported};
 pub use http::members::MemberJson;
@@ -36,6 +39,6 @@ pub use http::metrics::common_metric_catalog;
 pub use http::services::ServicesJson;
 pub use known::KnownMembers;
 pub use node::{NodeApi, NodeFuture};
-pub use options::IntegrationArgs;
+pub use options::{IntegrationArgs, parse_listen_address};
 pub use runtime::Integrations;
 pub use versions::{BuildJson, NodeBuild, SurveyScope, VersionSurvey};

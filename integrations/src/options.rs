@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use coterie_common::net::options::parse_bind_address;
 use coterie_common::net::ports::bind_advice;
+use coterie_common::net::variables::{keeps_white_space, list_items};
 use coterie_common::net::{Authenticator, Failure, tcp};
 
 use crate::dns::DnsArgs;
@@ -18,7 +19,7 @@ use crate::http::tls::parse_config;
 use crate::runtime::{BoundHttp, Integrations};
 
 /// Options for the HTTP server, the DNS server and the hooks.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
@@ -76,7 +77,7 @@ pub struct IntegrationArgs {
     /// Render the Jinja template IN to the file OUT when the view changes; repeatable
     ///
     /// The template receives `epoch`, `members` and `services`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
-    #[arg(long, value_name = "IN:OUT", env = "COTERIE_TEMPLATE", value_delimiter = ',')]
+    #[arg(long, value_name = "IN:OUT", env = "COTERIE_TEMPLATE")]
     #[arg(help_heading = "Hooks")]
     template: Vec<String>,
 
@@ -87,6 +88,14 @@ pub struct IntegrationArgs {
     #[arg(long, value_name = "CMD", env = "COTERIE_ON_EVENT")]
     #[arg(help_heading = "Hooks")]
     on_event: Option<String>,
+
+    /// Run this shell command when --template or --hosts-file has written a new text
+    ///
+    /// Use it to reload a proxy. The command also runs after the node's first write. It is killed after 10 s, and is
+    /// retried until it succeeds.
+    #[arg(long, value_name = "CMD", env = "COTERIE_ON_FILE_CHANGE")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new(), help_heading = "Hooks")]
+    on_file_change: Option<String>,
 
     /// Run this shell command for each death, with the evidence as JSON on stdin
     ///
@@ -106,14 +115,22 @@ pub struct IntegrationArgs {
 }
 
 impl IntegrationArgs {
+    /// Returns the options of a program that has only `--http-monitor`.
+    pub fn with_monitor(http_monitor: Option<SocketAddr>) -> Self {
+        IntegrationArgs { http_monitor, ..Self::default() }
+    }
+
     /// Binds the HTTP and DNS ports and reads the token, the certificate, the templates and the checkpoint.
     pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
-        let templates = self.template.iter().map(|names| {
+        let templates = self.template.iter().flat_map(|list| split_templates(list)).map(|names| {
             ManagedFile::from_template(names)
                 .map_err(|reason| Failure::usage(format!("--template {names}: {reason}")))
         });
         let hosts = self.hosts_file.iter().map(|file| Ok(ManagedFile::hosts(file.clone())));
-        let files = hosts.chain(templates).collect::<Result<_, Failure>>()?;
+        let files: Vec<ManagedFile> = hosts.chain(templates).collect::<Result<_, Failure>>()?;
+        if self.on_file_change.is_some() && files.is_empty() {
+            return Err(Failure::usage("--on-file-change would never run; add --template or --hosts-file"));
+        }
         let http = self.bind_http(auth)?;
         let file = &self.on_death_file;
         let on_death = self.on_death.as_ref().map(|run| DeathCommand::new(run.clone(), file.clone()));
@@ -124,7 +141,7 @@ impl IntegrationArgs {
         Ok(Integrations::new(
             http,
             self.dns.start(auth)?,
-            ViewHooks::new(files, self.on_event.clone()),
+            ViewHooks::new(files, self.on_event.clone()).with_file_command(self.on_file_change.clone()),
             on_death,
         )?)
     }
@@ -163,10 +180,35 @@ impl IntegrationArgs {
     }
 }
 
+/// Splits a list of `IN:OUT` pairs. The commas of a single pair belong to its paths.
+fn split_templates(list: &str) -> Vec<&str> {
+    let items = list_items(list, ',');
+    let is_one_pair = list.matches(':').count() == 1 && items.len() > 1;
+    if !list.contains(',') || is_one_pair {
+        vec![list]
+    } else if keeps_white_space("COTERIE_TEMPLATE".as_ref(), list.as_ref()) {
+        list.split(',').filter(|item| !item.trim().is_empty()).collect()
+    } else {
+        items
+    }
+}
+
 /// Parses the value of `--http`, `--http-monitor` or `--dns`. A bare port binds to 127.0.0.1.
-pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),
         Err(_) => parse_bind_address(text).ok_or_else(|| format!("expected PORT or IP:PORT, got {text:?}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commas_of_a_single_template_belong_to_its_paths() {
+        assert_eq!(split_templates("a:b, c:d,"), ["a:b", "c:d"]);
+        assert_eq!(split_templates("a:b,"), ["a:b"]);
+        assert_eq!(split_templates("a,1:b, 2"), ["a,1:b, 2"]);
     }
 }

@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
 use crate::dns::DnsServer;
+use crate::hooks::command::RunningHooks;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
 use crate::hooks::view_hooks::ViewHooks;
@@ -142,9 +143,9 @@ impl Integrations {
         local: SocketAddr,
         auth: Authenticator,
         node: Arc<dyn NodeApi>,
-    ) -> Result<(), Failure> {
+    ) -> Result<RunningHooks, Failure> {
         if self.http.is_none() && self.dns.is_none() && self.view_hooks.is_idle() && self.on_death.is_none() {
-            return Ok(());
+            return Ok(RunningHooks::default());
         }
         let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let hooks = Arc::new(HookHealth::default());
@@ -178,11 +179,11 @@ impl Integrations {
             }
             None => dns_runtime.clone().map_or_else(spawn_integrations_thread, Ok)?,
         };
-        let warned = Arc::clone(&node);
+        let (warned, commands) = (Arc::clone(&node), hooks.commands.clone());
         runtime.spawn(async move { hooks.warn(&*warned).await });
         // DNS answers must not wait for a thread of low priority to learn of a death.
         dns_runtime.unwrap_or(runtime).spawn(async move { node.follow(known).await });
-        Ok(())
+        Ok(commands)
     }
 }
 

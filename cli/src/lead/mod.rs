@@ -3,15 +3,21 @@
 //! [`coterie_integrations::child`] describes the processes involved. The supervisor's deadline is the end of the
 //! lease.
 
+mod health;
 #[cfg(unix)]
 mod wrapper;
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args};
 use coterie_common::net::options::{NodeArgs, parse_duration};
+use coterie_integrations::child::KillMode;
+use coterie_integrations::parse_listen_address;
 use coterie_peer::tokio_shell::{MemberArgs, parse_election};
+
+use health::HealthArgs;
 
 /// Command-line options of `coterie lead`.
 #[derive(Args, Debug)]
@@ -30,14 +36,27 @@ pub struct LeadArgs {
     #[arg(value_name = "COMMAND", last = true, required = true)]
     command: Vec<OsString>,
 
-    /// Time that the command has to exit after SIGTERM, SIGINT or SIGQUIT before it is killed
+    /// Time that the command and its process group have to exit after the stop signal, before they are killed
     #[arg(long, value_name = "TIME", default_value = "10s", env = "COTERIE_GRACE", value_parser = parse_duration)]
     #[arg(help_heading = "Membership")]
     grace: Duration,
 
-    /// Exit 1 when leadership is lost, instead of campaigning again
+    /// Processes that receive the stop signal and forwarded signals
+    #[arg(long, value_name = "MODE", default_value = "group", env = "COTERIE_KILL_MODE")]
+    #[arg(help_heading = "Membership")]
+    kill_mode: KillMode,
+
+    /// Exit 1 when leadership is lost or the health check fails, instead of campaigning again
     #[arg(long, help_heading = "Membership")]
     exit_on_loss: bool,
+
+    /// Serve /health, /ready and /metrics at this address; a bare port binds to 127.0.0.1 [default: off]
+    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_LEAD_HTTP_MONITOR", value_parser = parse_listen_address)]
+    #[arg(help_heading = "HTTP")]
+    http_monitor: Option<SocketAddr>,
+
+    #[command(flatten)]
+    health: HealthArgs,
 
     #[command(flatten)]
     node: NodeArgs,

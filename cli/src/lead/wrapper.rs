@@ -11,10 +11,13 @@ use coterie_common::net::process::block_on;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{MemberId, Role};
 use coterie_integrations::child::{
-    Group, Launcher, Progress, Reaping, Request, Signal, Signals, Supervisor, exit_with, suspend,
+    Group, Launcher, Progress, Request, Signal, Signals, Supervisor, Terminal, exit_with, is_init,
+    run_as_init, suspend,
 };
+use coterie_integrations::{IntegrationArgs, spawn_checks_thread};
 use coterie_peer::core::{CampaignState, LossReason};
-use coterie_peer::tokio_shell::{CampaignHandle, Handle};
+use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::LeadArgs;
@@ -32,6 +35,9 @@ const KILL_MARGIN_MIN: Duration = Duration::from_millis(20);
 
 /// Runs `coterie lead`.
 pub(crate) fn lead(args: LeadArgs) -> ExitCode {
+    if is_init() {
+        return exit_with("coterie", run_as_init(Terminal::Detached).map_err(Failure::from));
+    }
     let launcher = Launcher::new(args.command.clone());
     let mut status = 0;
     let result = block_on(async {
@@ -59,11 +65,16 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     inform(&format!("waiting to lead {}", args.election));
     let auth = Authenticator::for_seeds(&list.seeds)?;
     let startup = args.member.begin_startup();
-    let preparing = args.member.prepare(&args.node, &place, list, auth, &startup);
+    let monitor = IntegrationArgs::with_monitor(args.http_monitor).prepare(&auth)?;
+    let checks = args.health.is_enabled().then(spawn_checks_thread).transpose()?;
+    let preparing = args.member.prepare(&args.node, &place, list, auth.clone(), &startup);
+    let preparing = monitor.serve_while_starting(startup.cause(), preparing);
     let Some(mut prepared) = signals.unless_stopped(preparing).await.transpose()? else { return Ok(0) };
     prepared.options.journal.stdout = false;
+    prepared.options.http_monitor = monitor.http_monitor();
     let (peer, running) = prepared.start()?;
-    let mut wrapper = Wrapper { args, launcher, peer, signals, has_warned_of_overlap: false };
+    start_integrations(monitor, &peer, auth)?;
+    let mut wrapper = Wrapper { args, launcher, peer, signals, checks, has_warned_of_overlap: false };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;
     // If the peer has failed, its error is the cause of any other.
@@ -95,6 +106,23 @@ struct Term<'a> {
     supervisor: Supervisor,
     /// Whether a signal has asked the wrapper to exit.
     is_stopping: bool,
+    /// Why the wrapper has stopped the command by itself.
+    step_down: Option<StepDown>,
+}
+
+/// A reason to stop the command gracefully, and then to campaign again.
+#[derive(Debug)]
+enum StepDown {
+    Drained,
+    /// The health check has failed for this reason.
+    Unhealthy(String),
+}
+
+impl Term<'_> {
+    /// Returns whether the command has received a stop signal.
+    fn is_ending(&self) -> bool {
+        self.is_stopping || self.step_down.is_some()
+    }
 }
 
 struct Wrapper {
@@ -102,6 +130,8 @@ struct Wrapper {
     launcher: Launcher,
     peer: Handle,
     signals: Signals,
+    /// The thread for the health check, if there is one.
+    checks: Option<tokio::runtime::Handle>,
     has_warned_of_overlap: bool,
 }
 
@@ -113,7 +143,7 @@ impl Wrapper {
                 return Ok(0);
             };
             let supervisor = supervisor?;
-            let campaign = self.peer.elections().campaign(self.args.election.clone());
+            let campaign = self.peer.elections().campaign_handling_drain(self.args.election.clone());
             if let Some(status) = self.follow_campaign(&campaign, supervisor).await? {
                 return Ok(status);
             }
@@ -152,9 +182,11 @@ impl Wrapper {
             Some(CampaignState::Lost(_) | CampaignState::Waiting) => return Ok(None),
         };
         inform(&format!("leading {election} with token {token}"));
-        let group = self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, Reaping::All));
+        let group =
+            self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, self.args.kill_mode));
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
-        let mut term = Term { campaign, member, needs_lease, group, supervisor, is_stopping: false };
+        let mut term =
+            Term { campaign, member, needs_lease, group, supervisor, is_stopping: false, step_down: None };
         let ending = self.run_command(&mut term).await;
         let status = term.group.kill().await;
         term.supervisor.release();
@@ -163,7 +195,13 @@ impl Wrapper {
         match ending {
             Ending::Finished => {
                 let _ = timeout(RESIGN_TIME_MAX, campaign.finished()).await;
-                Ok(Some(status))
+                match term.step_down.filter(|_| !term.is_stopping) {
+                    None => Ok(Some(status)),
+                    Some(StepDown::Unhealthy(reason)) if self.args.exit_on_loss => Err(Failure::running(
+                        format!("resigned from {election}, because the health check failed: {reason}"),
+                    )),
+                    Some(StepDown::Unhealthy(_) | StepDown::Drained) => Ok(None),
+                }
             }
             Ending::Lost(reason) => {
                 let loss = format!("lost the leadership of {election} ({reason}) and killed the command");
@@ -199,6 +237,10 @@ impl Wrapper {
         let mut deadline = if term.needs_lease { Duration::ZERO } else { Duration::MAX };
         let mut is_paused = true;
         let mut grace = std::pin::pin!(sleep(Duration::MAX));
+        let mut check = JoinSet::new();
+        if let Some(thread) = &self.checks {
+            check.spawn_on(self.args.health.clone().wait_for_failure(), thread);
+        }
         loop {
             let lease_changed = lease.changed();
             if let Some((incarnation, until)) = lease.get()
@@ -208,7 +250,7 @@ impl Wrapper {
                 lease_end = until;
                 deadline = kill_time(time_including_suspend(), until);
             }
-            if let CampaignState::Lost(reason) = term.campaign.state() {
+            if let CampaignState::Lost(reason) = term.campaign.state_ignoring_drain() {
                 return Ending::Lost(reason);
             }
             if time_including_suspend() >= deadline {
@@ -220,26 +262,42 @@ impl Wrapper {
             if std::mem::take(&mut is_paused) {
                 term.group.signal(Signal::CONT);
             }
+            let was_ending = term.is_ending();
             tokio::select! {
                 biased;
-                _ = term.group.progress_from(Progress::Ready) => {
+                _ = term.group.exited(was_ending) => {
                     let was_killed = term.supervisor.take_kill_notice();
                     return if was_killed { Ending::Lost(LossReason::LeaseLapsed) } else { Ending::Finished };
                 }
                 has_killed = term.supervisor.ended() => return after_supervisor(has_killed),
-                _ = term.campaign.wait_for(|_| false) => {}
+                () = term.campaign.lost_ignoring_drain() => {}
+                CampaignState::Lost(LossReason::Drained) = term.campaign.wait_for(|_| false), if !was_ending => {
+                    print_line("coterie: stopping the command, because this member is drained");
+                    term.step_down = Some(StepDown::Drained);
+                    term.group.request_stop(Signal::TERM);
+                }
+                Some(Ok(reason)) = check.join_next(), if !was_ending => {
+                    print_line(&format!("coterie: stopping the command, because its health check failed: {reason}"));
+                    term.step_down = Some(StepDown::Unhealthy(reason));
+                    term.group.request_stop(Signal::TERM);
+                }
                 () = &mut grace => {
-                    print_line(&format!("coterie: killing the command, which did not exit within {:?}", self.args.grace));
+                    let running = term.group.describe_running();
+                    print_line(&format!("coterie: killing {running}, which did not exit within {:?}", self.args.grace));
                     return Ending::Finished;
                 }
                 request = self.signals.next() => match request {
-                    Request::Stop(signal) => {
-                        term.group.signal(signal);
-                        if !std::mem::replace(&mut term.is_stopping, true) {
-                            grace.set(sleep(self.args.grace));
-                        }
+                    Request::Stop(Signal::INT) if term.is_stopping && term.group.has_exited() => {
+                        return Ending::Finished;
                     }
-                    Request::Forward(signal) => term.group.signal(signal),
+                    Request::Stop(signal) => {
+                        // A second signal makes many programs abort their work.
+                        if term.step_down.is_none() || term.is_stopping {
+                            term.group.request_stop(signal);
+                        }
+                        term.is_stopping = true;
+                    }
+                    Request::Forward(signal) => term.group.forward(signal),
                     Request::Suspend => {
                         // The kernel would discard SIGTSTP, because the group's parent is in another session.
                         term.group.signal(Signal::STOP);
@@ -248,6 +306,10 @@ impl Wrapper {
                     }
                 },
                 () = lease_changed => {}
+            }
+            if term.is_ending() && !was_ending {
+                check.abort_all();
+                grace.set(sleep(self.args.grace));
             }
         }
     }

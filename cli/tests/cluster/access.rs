@@ -42,7 +42,14 @@ fn loopback_and_join_token_do_not_allow_changes() {
     }
     let own_key = key_of(&cluster, 0);
     wait_until("the change with the seed's key", || {
-        run(&["seed-remove", &last, "--seed", &first, "--key-file", own_key.to_str().unwrap()]).0
+        let (succeeded, printed) =
+            run(&["seed-remove", &last, "--seed", &first, "--key-file", own_key.to_str().unwrap()]);
+        assert_eq!(
+            printed.contains(&format!("the join tokens that {last} signed admit no new")),
+            succeeded,
+            "{printed}"
+        );
+        succeeded
     });
 }
 

@@ -68,7 +68,10 @@ fn long_polls_and_metrics_follow_an_election() {
     let token = answer["leader"]["token"].as_u64().unwrap();
     let second = add_candidate(&mut cluster, "jobs", "role=spare");
     let seed_series = |cluster: &TestCluster, leader| {
-        [format!(r#"coterie_election_leader{{election="jobs",address="{}"}} 1"#, cluster.address(leader))]
+        [
+            r#"coterie_election_leader_active{election="jobs"} 1"#.to_owned(),
+            format!(r#"coterie_election_leader{{election="jobs",address="{}"}} 1"#, cluster.address(leader)),
+        ]
     };
     let wait_for_leading = |cluster: &TestCluster, peer, value: u8| {
         let series = format!(r#"coterie_election_leading{{election="jobs"}} {value}"#);

@@ -87,3 +87,40 @@ fn failing_hook_warns_until_it_succeeds() {
     wait_until("the warning to clear", || !status(seed).contains("is failing"));
     assert!(!get(at, "/metrics").2.contains("coterie_hook_failures_total 0\n"));
 }
+
+#[test]
+fn file_hook_runs_only_for_new_text_and_may_finish_at_a_stop() {
+    let files = tempfile::tempdir().unwrap();
+    let directory = files.path().display();
+    let template = "{% for m in members if m.tags.role == 'web' %}web {% endfor %}end";
+    std::fs::write(files.path().join("a,b.j2"), template).unwrap();
+    let hook = format!(
+        "cd {directory} && test -e repaired && echo $(cat out) >> runs && while test -e busy; do sleep 0.02; done && echo >> ends"
+    );
+    let options = [
+        "--http",
+        "0",
+        "--template",
+        &format!("{directory}/a,b.j2:{directory}/out"),
+        "--on-file-change",
+        &hook,
+    ];
+    let mut cluster = TestCluster::prepare(1, 1, &options, &[]);
+    cluster.start_all();
+    let read = |name: &str| std::fs::read_to_string(files.path().join(name)).unwrap_or_default();
+    let at = http_address(&cluster, 0);
+    wait_until("a failure", || get(at, "/metrics").2.contains("coterie_hooks_failing 1\n"));
+    std::fs::write(files.path().join("repaired"), "").unwrap();
+    wait_until("the retry", || read("ends").len() == 1);
+    add_peer(&mut cluster, &["role=db"]);
+    std::fs::write(files.path().join("busy"), "").unwrap();
+    add_peer(&mut cluster, &["role=web"]);
+    wait_until("the second run", || read("runs").contains("web"));
+    assert_eq!(read("runs"), "end\nweb end\n");
+
+    let mut seed = cluster.cluster.nodes[0].process.take().unwrap();
+    seed.terminate();
+    wait_until("the seed to close its port", || TcpStream::connect(cluster.socket(0)).is_err());
+    std::fs::remove_file(files.path().join("busy")).unwrap();
+    assert_eq!((seed.wait_or_kill(crate::common::DEADLINE), read("ends").len()), (Some(0), 2));
+}

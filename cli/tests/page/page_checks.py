@@ -7,7 +7,7 @@ import unittest
 
 from browser import Browser, wait
 
-TABS = ("events", "members", "seeds")
+TABS = ("events", "members", "services", "seeds")
 
 SCREENS = {"desktop": (1300, 800), "phone": (360, 740)}
 

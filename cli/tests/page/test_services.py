@@ -10,7 +10,7 @@ from pathlib import Path
 
 from browser import d3, reserve_port, serve, wait
 from page_checks import PageCase
-from test_degraded import P1, P2, STUB, view
+from test_degraded import P1, P2, S1, S2, S3, STUB, ready, seed_list, view
 from test_page import AXE, PROGRAM
 
 
@@ -28,28 +28,53 @@ class ServicesTest(PageCase):
         check = ["--health-check", "web=cmd:test ! -e broken", "--health-interval", "1s"]
         self.start("seed", "127.0.0.1", seed)
         self.start("peer", "127.0.0.1", peer, "--http", http, *services, *check)
-        ready = [PROGRAM, "peer", "--check", f"127.0.0.1:{peer}"]
-        wait("the peer", lambda: subprocess.run(ready, cwd=self.directory, capture_output=True).returncode == 0)
+        probe = [PROGRAM, "peer", "--check", f"127.0.0.1:{peer}"]
+        wait("the peer", lambda: subprocess.run(probe, cwd=self.directory, capture_output=True).returncode == 0)
         self.browser.get(f"http://127.0.0.1:{http}/")
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 healthy$")
+        self.expect("#agreement", "^2 of 2 nodes at epoch")
+        self.assert_readable("services-healthy", tabs=["services"])
         (self.directory / "broken").touch()
+        self.expect("#agreement", "^service web has no available instance$")
+        self.assertEqual(self.headline_state(), "outage")
+        self.expect_tab("services", "web 0 1 .* port 8000 unhealthy admin 1 1 .* port 9000 healthy$")
+        self.expect_tab("events", f"127.0.0.1:{peer}: web is unhealthy")
+        self.assert_readable("services-outage", tabs=["services", "events"])
+        self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 unhealthy$")
         urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{http}/v1/drain", method="PUT")).close()
         self.expect("td.services", "^draining admin:9000 healthy web:8000 unhealthy$")
         self.browser.execute_script(AXE.read_text())
         self.assertEqual(self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"], [])
-        self.assert_readable("services", tabs=["members"])
+        self.assert_readable("services", tabs=["members", "services"])
+
+    def test_outages_that_only_the_seeds_see_reach_the_headline(self):
+        blocked = {"leaders_without_grant": ["jobs"]}
+        seeds = seed_list(ready(S1, **blocked), ready(S2, lost_services=["web"], **blocked), ready(S3))
+        elections = [{"election": "jobs", "leader": {"address": P1, "incarnation": 1, "token": 9, "name": None}}]
+        self.visit({"/v1/view": view({}, {}), "/v1/seeds": seeds, "/v1/elections": {"elections": elections}})
+        self.expect("#agreement", "^service web has no available instance, election jobs has no acting leader$")
+        self.expect("#elections", f"jobs: {P1} is first, but has no lease$")
+        self.expect_tab("services", "web 0 0 its last instance has died$")
+        self.assert_readable("seed-outages", tabs=["services"])
+        seeds = seed_list(ready(S1, **blocked), ready(S2), ready(S3))
+        self.browser.execute_script("answers['/v1/seeds'] = arguments[0]", seeds)
+        self.expect("#elections", "leads with token 9$")
+        self.assertNotEqual(self.headline_state(), "outage")
+
+    def visit(self, answers):
+        answers = {"/health": "ok", "/v1/orders": {"names": {}}, **answers}
+        source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
+        self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
+        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
 
     def test_long_names_fit_and_the_search_finds_a_service(self):
         members = view({}, {})
         services = {f"{number:063}": {"port": 65535, "healthy": True} for number in range(8)}
         members["members"][1] |= {"services": services | {"billing": {"port": 80, "healthy": False}}}
-        answers = {"/health": "ok", "/v1/view": members, "/v1/orders": {"names": {}}}
-        source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
-        self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
-        self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
+        self.visit({"/v1/view": members})
         self.expect_tab("members", f"{P1} .*{P2} .* billing:80 unhealthy")
-        self.assert_readable("long-services", tabs=["members"])
+        self.assert_readable("long-services", tabs=["services", "members"])
         self.browser.all(".search input")[0].send_keys("billing")
         self.expect("#panel tbody", f"^{P2} ")

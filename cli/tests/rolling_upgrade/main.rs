@@ -272,6 +272,12 @@ fn upgrade_from(release: Release, secure: bool) {
     // The old program opens the log and the snapshot that the new one wrote.
     mixed.restart_seed(0, old.clone());
     mixed.wait_for_agreement();
+    let old_seed = mixed.cluster.address(0).to_string();
+    for (overview, expected) in [("status", "3 of 3 voters"), ("top", "3 of 3 seeds answer")] {
+        let show =
+            || command().args([overview, "--seed", &old_seed]).current_dir(mixed.cluster.path()).output();
+        wait_until(expected, || text(&show().unwrap()).contains(expected));
+    }
     mixed.restart_seed(0, program());
     mixed.restart_seed(2, program());
 
@@ -286,10 +292,16 @@ fn upgrade_from(release: Release, secure: bool) {
     });
     // The new command changes an old peer, or says why it cannot.
     let address = mixed.cluster.address(old_peer).to_string();
-    let changed =
-        command().args(["drain", &address, "--undo"]).current_dir(mixed.cluster.path()).output().unwrap();
-    let outcome = if mixed.has_services { "is not draining" } else { "does not support version 4" };
-    assert!(text(&changed).contains(outcome), "{changed:?}");
+    let if_supported = |outcome| if mixed.has_services { outcome } else { "does not support version 4" };
+    for (options, outcome) in [
+        (&["--resign"][..], "--resign needs a member of release 0.2.0"),
+        (&[], if_supported("is draining")),
+        (&["--undo"], if_supported("is not draining")),
+    ] {
+        let drain =
+            command().args(["drain", &address]).args(options).current_dir(mixed.cluster.path()).output();
+        assert!(text(drain.as_ref().unwrap()).contains(outcome), "{drain:?}");
+    }
     mixed.add_peer(old.clone());
     mixed.wait_for_agreement();
 

@@ -138,3 +138,53 @@ fn older_cluster_changes_tags_but_cannot_drain() {
     stdout(&cluster, &["tag", address, "a=1"]);
     assert_eq!(member(&cluster)["tags"], json!({"a": "1"}));
 }
+
+#[test]
+fn commands_accept_the_name_tag() {
+    let mut cluster = seeds(1, &[]);
+    let [web, ..] =
+        ["name=web", "name=db", "name=twin", "name=twin"].map(|tag| add_peer(&mut cluster, &["--tag", tag]));
+    let address = cluster.address(web);
+    assert_eq!(stdout(&cluster, &["drain", "web"]), format!("{address} is draining\n"));
+    assert_eq!(stdout(&cluster, &["tag", "web", "a=b"]), format!("changed the tags of {address}\n"));
+    wait_until("a round trip", || operate(&cluster, &["rtt", "web", "db"]).status.success());
+    assert_fails(&operate(&cluster, &["drain", "twin"]), 2, "several members have the name");
+    assert_fails(&operate(&cluster, &["revoke", "absent"]), 2, "no member has that name");
+    assert_fails(&operate(&cluster, &["explain", "web"]), 2, "the name of a member that has died");
+    cluster.kill(web);
+    cluster.wait_for_all("DEAD_CONFIRMED", &[0]);
+    assert!(stdout(&cluster, &["explain", "web"]).contains(&address.to_string()));
+}
+
+#[test]
+fn tag_values_may_contain_commas() {
+    let mut cluster = seeds(1, &[]);
+    let url = "http://h/?a=1,b=2";
+    let options = [
+        "--tag",
+        "list=a,b",
+        "--tag",
+        r#"json={"a":1,"b":2}"#,
+        "--tag",
+        &format!("cut={url}"),
+        "--literal-tag",
+        &format!("url={url}"),
+    ];
+    add_peer(&mut cluster, &options);
+    let expected =
+        json!({"list": "a,b", "json": r#"{"a":1,"b":2}"#, "cut": "http://h/?a=1", "b": "2", "url": url});
+    assert_eq!(member(&cluster)["tags"], expected);
+}
+
+#[test]
+fn http_drain_can_resign() {
+    let mut cluster = seeds(1, &[]);
+    let peer = add_peer(&mut cluster, &["--campaign", "jobs"]);
+    cluster.wait_for_all("LEADING", &[peer]);
+    assert_eq!(write(&cluster, peer, "PUT /v1/drain?resign=maybe", "").0, 400);
+    assert_eq!(write(&cluster, peer, "PUT /v1/drain?resign=true", "").0, 204);
+    cluster.wait_for_all("ELECTION_VACANT", &[0]);
+    let mark = cluster.mark();
+    assert_eq!(write(&cluster, peer, "DELETE /v1/drain", "").0, 204);
+    cluster.wait_for("the next leadership", mark, &[peer], |_, e| e.event == "LEADING");
+}

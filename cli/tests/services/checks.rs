@@ -131,7 +131,7 @@ fn bad_definition_is_a_one_line_usage_error() {
         ("--service=a:1 --health-check=b=tcp", "there is no service b"),
         ("--service=a:1 --health-check=tcp --health-check=http", "already has a check"),
         ("--service=a:1 --health-check=pi\nng", "expected tcp, tcp://HOST:PORT"),
-        ("--service=a:1 --health-check=https://a/", "HTTPS is not supported"),
+        ("--service=a:1 --health-check=https:a", "expected tcp,"),
         ("--health-interval=9ms", "between 10ms and 1h"),
         ("--health-timeout=61m", "between 10ms and 1h"),
         ("--health-rise=0", "--health-rise"),
@@ -142,4 +142,25 @@ fn bad_definition_is_a_one_line_usage_error() {
     let variables = [("COTERIE_SERVICE", "a:1, b:2"), ("COTERIE_HEALTH_CHECK", "a=cmd:echo 1,2, b=ping")];
     let output = command().args(peer).envs(variables).output().unwrap();
     assert_fails(&output, 2, "--health-check \"b=ping\": expected tcp");
+}
+
+/// The server is a node's own HTTPS API, with a self-signed certificate for another name.
+#[test]
+fn https_check_accepts_any_certificate_and_reads_the_status() {
+    let files = tempfile::tempdir().unwrap();
+    let [certificate, key] = ["tls.crt", "tls.key"].map(|name| files.path().join(name).display().to_string());
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout";
+    let mut openssl = std::process::Command::new("openssl");
+    let output = openssl.args(request.split(' ')).args([&key, "-out", &certificate]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let mut cluster = seeds(1, &["--http", "0", "--http-cert", &certificate, "--http-key", &key]);
+    let (server, plain) = (http_address(&cluster, 0), Backend::start(cluster.ip, 200));
+    let checks = format!("up=https://{server}/health,absent=https://{server}/absent,plain=https:/up");
+    let services = format!("up:9,absent:9,plain:{}", plain.address.port());
+    let peer = add_peer(&mut cluster, &["--service", &services, "--health-check", &checks]);
+    wait_for_health(&cluster, "up", true);
+    wait_for_reason(&mut cluster, peer, "CHECK_FAILED", "answered 404");
+    cluster.wait_for("the plain server's failure", 0, &[peer], |_, e| {
+        e.event == "CHECK_FAILED" && e.get("service") == "plain"
+    });
 }

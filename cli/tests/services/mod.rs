@@ -3,6 +3,7 @@
 mod backend;
 mod changes;
 mod checks;
+mod outages;
 
 use std::process::Output;
 

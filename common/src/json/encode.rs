@@ -74,6 +74,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
         // Only the operator tools use these, and they use the binary protocol.
         LinkMessage::RoundTripRequest(_)
         | LinkMessage::RoundTrip(_)
+        | LinkMessage::Campaigns(_)
         | LinkMessage::ChangeRequest(_)
         | LinkMessage::ChangeResult(_) => None,
     }
@@ -151,6 +152,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::ViewDigest(_)
         | SessionMessage::ReportsRequest
         | SessionMessage::Reports(_)
+        | SessionMessage::Outages(_)
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)

@@ -86,6 +86,10 @@ pub enum LinkMessage {
     ChangeRequest(MemberChange),
     /// The answer to `ChangeRequest`, after the change is committed or has failed.
     ChangeResult(Result<(), Rejection>),
+
+    // ---- version 5 ----
+    /// The elections in which the member campaigned when it received [`MemberChange::Drain`], each with whether it led.
+    Campaigns(std::collections::BTreeMap<String, bool>),
 }
 
 impl LinkMessage {
@@ -101,7 +105,11 @@ impl LinkMessage {
             | LinkMessage::SuspectUndecided { .. }
             | LinkMessage::RoundTripRequest(_)
             | LinkMessage::RoundTrip(_) => Version::FIRST,
-            LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_) => Version::FOURTH,
+            LinkMessage::ChangeRequest(MemberChange::Draining(_) | MemberChange::Tags(_))
+            | LinkMessage::ChangeResult(_) => Version::FOURTH,
+            LinkMessage::ChangeRequest(MemberChange::Drain { .. }) | LinkMessage::Campaigns(_) => {
+                Version::FIFTH
+            }
         }
     }
 }

@@ -16,4 +16,11 @@ pub enum MemberChange {
     Draining(bool),
     /// Sets and removes some tags, and keeps the others.
     Tags(TagEdits),
+
+    // ---- version 5 ----
+    /// Starts maintenance mode. The member lists its campaigns before it sends the result.
+    Drain {
+        /// Whether the member also gives up its leaderships, and wins no others until the mode ends.
+        resigns: bool,
+    },
 }

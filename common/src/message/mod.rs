@@ -46,8 +46,8 @@ pub use own_request::{OwnAction, OwnRequest, TagUpdate};
 pub use revocation::{Revocation, Revoked};
 pub use roster::{Roster, SharedRoster};
 pub use session::{
-    Candidate, Credentials, DeathReport, JurorVote, Links, MemberProgress, Registration, SeedMetrics,
-    SeedStatus, SessionMessage,
+    Candidate, Credentials, DeathReport, JurorVote, Links, MemberProgress, Outages, Registration,
+    SeedMetrics, SeedStatus, SessionMessage,
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 

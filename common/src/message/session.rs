@@ -243,6 +243,19 @@ pub enum SessionMessage {
         /// The reason.
         rejection: Rejection,
     },
+
+    // ---- version 5 ----
+    /// Seed: precedes the answer to `StatusRequest`, if the seed sees an outage.
+    Outages(Outages),
+}
+
+/// The outages that a seed sees, and that the catalog and the leaders do not show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outages {
+    /// The elections whose leader needs a lease and holds no grant from this seed.
+    pub leaders_without_grant: Vec<String>,
+    /// The services whose last instance has recently died.
+    pub lost_services: Vec<String>,
 }
 
 impl SessionMessage {
@@ -299,6 +312,7 @@ impl SessionMessage {
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
+            SessionMessage::Outages(_) => Version::FIFTH,
             SessionMessage::Own(request) => request.version(),
             SessionMessage::Revoke(revoked) => revoked.version(),
         }

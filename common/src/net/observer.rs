@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::Failure;
 use super::connection;
 use super::{Authenticator, ConnectionEvent, Identity, Outbox};
-use crate::message::{CloseReason, SeedStatus, SessionMessage};
+use crate::message::{CloseReason, Outages, SeedStatus, SessionMessage};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Build, Message, Version, Wire};
 
@@ -31,6 +31,8 @@ pub struct Observer {
     build: Option<Build>,
     /// The cluster version that the seed last announced.
     cluster_version: Version,
+    /// The outages that the seed reported before its last status.
+    outages: Outages,
 }
 
 impl Observer {
@@ -47,7 +49,16 @@ impl Observer {
         // The outbox is empty, so it cannot overflow.
         let _ = outbox.send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me);
         let cluster_version = Version::FIRST;
-        let observer = Observer { name, outbox, inbox, me, unanswered: 0, build: None, cluster_version };
+        let observer = Observer {
+            name,
+            outbox,
+            inbox,
+            me,
+            unanswered: 0,
+            build: None,
+            cluster_version,
+            outages: Outages::default(),
+        };
         if let Some(credentials) = auth.credentials() {
             observer.send(SessionMessage::Authorize(Box::new(credentials)));
         }
@@ -75,6 +86,12 @@ impl Observer {
         self.cluster_version
     }
 
+    /// Returns the outages that the seed sees. It is current after [`status`](Self::status). Seeds before version 5
+    /// report none.
+    pub fn outages(&self) -> &Outages {
+        &self.outages
+    }
+
     /// Returns whether the seed accepts the messages of `version`. Call it after an answer, such as a status.
     pub fn supports(&self, version: Version) -> bool {
         Build::versions_of(self.build()).contains(version)
@@ -99,6 +116,10 @@ impl Observer {
                     }
                     Message::Session(SessionMessage::ClusterVersion(version)) => {
                         self.cluster_version = version;
+                        continue;
+                    }
+                    Message::Session(SessionMessage::Outages(outages)) => {
+                        self.outages = outages;
                         continue;
                     }
                     Message::Session(message) => return Ok(message),
@@ -153,6 +174,7 @@ impl Observer {
             SessionMessage::Status(status) => Some(*status),
             _ => None,
         };
+        self.outages = Outages::default();
         self.request(SessionMessage::StatusRequest, is_status).await
     }
 

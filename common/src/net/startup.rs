@@ -3,10 +3,11 @@
 //! Every such wait goes through one [`Startup`]. The user thus always learns the cause, and one time limit covers all
 //! waits together.
 
+use std::convert::Infallible;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{lock, notify};
@@ -19,6 +20,9 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 /// The minimum time between two warnings. A joining peer warns at the same rate.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The time after which a first attempt that has not ended counts as a wait. A DNS lookup can hang for much longer.
+const FIRST_ATTEMPT_TIME_MAX: Duration = Duration::from_secs(3);
+
 /// The clock, the time limit and the current cause of a node's wait.
 #[derive(Debug)]
 pub struct Startup {
@@ -26,6 +30,7 @@ pub struct Startup {
     limit: Option<Duration>,
     cause: watch::Sender<String>,
     pacing: Mutex<Pacing>,
+    paused: Notify,
 }
 
 #[derive(Debug)]
@@ -39,7 +44,7 @@ impl Startup {
     pub fn begin(limit: Option<Duration>) -> Self {
         let pacing = Pacing { backoff: Backoff::new(RETRY.0, RETRY.1), next_warning: Instant::START };
         let cause = watch::Sender::new("starting".to_owned());
-        Startup { clock: Clock::start(), limit, cause, pacing: Mutex::new(pacing) }
+        Startup { clock: Clock::start(), limit, cause, pacing: Mutex::new(pacing), paused: Notify::new() }
     }
 
     /// Returns the clock that began with the startup. A peer that runs on it counts its join timeout from then.
@@ -75,7 +80,19 @@ impl Startup {
             tracing::warn!("waiting to start: {cause}");
         }
         self.set_cause(cause);
+        self.paused.notify_one();
         sleep(delay).await;
+    }
+
+    /// Reports the service as started once the node has to wait, and then feeds the watchdog. Otherwise the service
+    /// manager would hold up the boot until the wait ends.
+    pub async fn report_started(&self) -> Infallible {
+        let _ = timeout(FIRST_ATTEMPT_TIME_MAX, self.paused.notified()).await;
+        let mut heartbeat = notify::Heartbeat::start();
+        loop {
+            heartbeat.due().await;
+            heartbeat.send(&self.cause.borrow());
+        }
     }
 
     /// Runs `work` until the time limit. The error names the limit and the last cause.

@@ -33,7 +33,7 @@ pub(super) fn trimmed(name: &OsStr, value: OsString) -> Option<OsString> {
 /// Whether `value` names an existing path that begins or ends with white space.
 ///
 /// Earlier releases took such a value literally. Without the white space, a seed would start on an empty directory.
-pub(super) fn keeps_white_space(name: &OsStr, value: &OsStr) -> bool {
+pub fn keeps_white_space(name: &OsStr, value: &OsStr) -> bool {
     let Some(value) = value.to_str() else { return false };
     let mut paths = value.split([',', ':']).chain([value]);
     PATH_VARIABLES.iter().any(|known| name == *known) && paths.any(|path| path.trim() != path && exists(path))

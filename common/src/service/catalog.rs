@@ -32,6 +32,17 @@ impl Instance {
     }
 }
 
+/// The number of instances of one service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Availability<'a> {
+    /// The name of the service.
+    pub service: &'a str,
+    /// The instances that are healthy and not draining.
+    pub available: usize,
+    /// All instances.
+    pub total: usize,
+}
+
 /// The services of all current members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
@@ -66,6 +77,22 @@ impl Catalog {
     /// index, and does not scan the instances.
     pub fn available(&self, service: &str) -> &[Instance] {
         self.services.get(service).map_or(&[], |instances| &instances.available)
+    }
+
+    /// Counts the instances of each service. Services without an available instance come first, and fully available
+    /// ones last. `lost` names further services to list, which may have no instance.
+    #[doc(hidden)]
+    pub fn availability<'a>(&'a self, lost: &'a [String]) -> Vec<Availability<'a>> {
+        let counts = self.services.iter().map(|(service, instances)| Availability {
+            service,
+            available: instances.available.len(),
+            total: instances.all.len(),
+        });
+        let lost = lost.iter().filter(|service| !self.services.contains_key(*service));
+        let lost = lost.map(|service| Availability { service, available: 0, total: 0 });
+        let mut counts: Vec<Availability<'_>> = lost.chain(counts).collect();
+        counts.sort_by_key(|it| (it.available > 0, it.available == it.total));
+        counts
     }
 
     /// Returns the advertisement of `member`, or `None` if it has no service and is not draining.

@@ -1,14 +1,22 @@
 //! The syntax of one health check.
 
+use std::ops::RangeInclusive;
 use std::str::FromStr;
+use std::time::Duration;
 
+use coterie_common::net::options::parse_duration;
 use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
 
 /// The accepted forms, for error messages.
-const FORMS: &str = "tcp, tcp://HOST:PORT, http:/PATH, http://HOST:PORT/PATH or cmd:COMMAND";
+const FORMS: &str =
+    "tcp, tcp://HOST:PORT, http:/PATH, http://HOST:PORT/PATH, the same with https, or cmd:COMMAND";
 
-/// The port of an HTTP URL that names none.
+/// The ports of URLs that name none.
 const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+/// The range of `--health-interval` and `--health-timeout`.
+const TIME_RANGE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(3_600);
 
 /// A test of whether a service works.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +25,8 @@ pub enum HealthCheck {
     Tcp(CheckTarget),
     /// Passes if the target answers a `GET` of this path and query with a 2xx status.
     Http(CheckTarget, String),
+    /// Like `Http`, but over TLS. The certificate is not verified.
+    Https(CheckTarget, String),
     /// Passes if this shell command exits with status 0.
     Command(String),
 }
@@ -37,17 +47,9 @@ impl FromStr for HealthCheck {
         match text.split_once(':').unwrap_or((text, "")) {
             ("tcp", "") => Ok(HealthCheck::Tcp(CheckTarget::Service)),
             ("tcp", rest) if rest.starts_with("//") => parse_target(&rest[2..], None).map(HealthCheck::Tcp),
-            ("http", "") => Ok(HealthCheck::Http(CheckTarget::Service, "/".to_owned())),
-            ("http", rest) if rest.starts_with("//") => {
-                let url = &rest[2..];
-                let (authority, path) = url.split_at(url.find(['/', '?']).unwrap_or(url.len()));
-                Ok(HealthCheck::Http(parse_target(authority, Some(HTTP_PORT))?, parse_path(path)?))
-            }
-            ("http", path) if path.starts_with('/') => {
-                Ok(HealthCheck::Http(CheckTarget::Service, parse_path(path)?))
-            }
-            ("https", _) => {
-                Err("HTTPS is not supported; use a command, such as cmd:curl -fsS URL".to_owned())
+            ("http", url) => parse_url(url, HTTP_PORT).map(|(target, path)| HealthCheck::Http(target, path)),
+            ("https", url) => {
+                parse_url(url, HTTPS_PORT).map(|(target, path)| HealthCheck::Https(target, path))
             }
             ("cmd", command) if command.trim().is_empty() => {
                 Err("the command is empty; write it after cmd:".to_owned())
@@ -55,6 +57,36 @@ impl FromStr for HealthCheck {
             ("cmd", command) => Ok(HealthCheck::Command(command.to_owned())),
             _ => Err(format!("expected {FORMS}")),
         }
+    }
+}
+
+impl HealthCheck {
+    /// Returns whether the check connects to the advertised address of a service.
+    pub fn needs_service(&self) -> bool {
+        match self {
+            HealthCheck::Tcp(target) | HealthCheck::Http(target, _) | HealthCheck::Https(target, _) => {
+                *target == CheckTarget::Service
+            }
+            HealthCheck::Command(_) => false,
+        }
+    }
+}
+
+/// Parses the interval or the timeout of a check.
+pub fn parse_check_time(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text)?;
+    if TIME_RANGE.contains(&time) { Ok(time) } else { Err("must be between 10ms and 1h".to_owned()) }
+}
+
+/// Parses what follows `http:` or `https:` into a target and a path.
+fn parse_url(text: &str, default_port: u16) -> Result<(CheckTarget, String), String> {
+    match text.strip_prefix("//") {
+        Some(url) => {
+            let (authority, path) = url.split_at(url.find(['/', '?']).unwrap_or(url.len()));
+            Ok((parse_target(authority, Some(default_port))?, parse_path(path)?))
+        }
+        None if text.is_empty() || text.starts_with('/') => Ok((CheckTarget::Service, parse_path(text)?)),
+        None => Err(format!("expected {FORMS}")),
     }
 }
 
@@ -81,7 +113,7 @@ fn parse_path(path: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::HealthCheck::{Command, Http, Tcp};
+    use super::HealthCheck::{Command, Http, Https, Tcp};
     use super::*;
 
     #[test]
@@ -95,6 +127,8 @@ mod tests {
             ("http:/up?deep=1,2", Http(CheckTarget::Service, "/up?deep=1,2".into())),
             ("http://localhost:81/a/b", Http(named("localhost", 81), "/a/b".into())),
             ("http://[::1]?a", Http(named("::1", 80), "/?a".into())),
+            ("https:/up", Https(CheckTarget::Service, "/up".into())),
+            ("https://db", Https(named("db", 443), "/".into())),
             ("cmd:test -e a:b", Command("test -e a:b".into())),
         ] {
             assert_eq!(text.parse(), Ok(check), "{text}");
@@ -112,7 +146,7 @@ mod tests {
             ("tcp://db:0", "port 0"),
             ("http://a:b@db/", "a user name"),
             ("http:/a\r\nb", "contains '\\r'"),
-            ("https://db/", "HTTPS is not supported"),
+            ("https:healthz", "expected tcp,"),
             ("cmd: ", "the command is empty"),
         ] {
             let found = text.parse::<HealthCheck>().unwrap_err();

@@ -1,12 +1,13 @@
 //! Health checks of the services that a peer advertises.
 //!
 //! - `definition` parses a check.
-//! - `probe` runs it once, and `command` does so for a shell command.
+//! - `probe` runs it once, and `command` does so for a shell command. `https` adds TLS.
 //! - `damping` turns the results into a health state that changes rarely.
 
 mod command;
 mod damping;
 mod definition;
+mod https;
 mod probe;
 
 use std::io;
@@ -14,7 +15,7 @@ use std::io;
 use tokio::runtime::{Builder, Handle};
 
 pub use damping::{HealthChange, HealthTracker};
-pub use definition::{CheckTarget, HealthCheck};
+pub use definition::{CheckTarget, HealthCheck, parse_check_time};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coterie_common::net::dial::dial_host;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, copy, sink,
+};
 use tokio::time::timeout;
 
-use super::command;
 use super::definition::{CheckTarget, HealthCheck};
+use super::{command, https};
 
 /// The maximum number of bytes that a check reads of an HTTP response.
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
@@ -25,7 +27,7 @@ impl HealthCheck {
         let (target, path) = match self {
             HealthCheck::Command(command) => return command::run(command, time_limit).await,
             HealthCheck::Tcp(target) => (target, None),
-            HealthCheck::Http(target, path) => (target, Some(path)),
+            HealthCheck::Http(target, path) | HealthCheck::Https(target, path) => (target, Some(path)),
         };
         let (host, port) = match target {
             CheckTarget::Service => (service.ip().to_string(), service.port()),
@@ -34,23 +36,36 @@ impl HealthCheck {
         let authority =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let exchange = async {
-            let mut stream = dial_host(&host, port, time_limit).await?;
+            let stream = dial_host(&host, port, time_limit).await?;
             let Some(path) = path else { return Ok(()) };
             let request = format!(
                 "GET {path} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: coterie-health-check\r\nAccept: */*\r\n\
                  Connection: close\r\n\r\n"
             );
-            stream.write_all(request.as_bytes()).await.map_err(|error| error.to_string())?;
-            let mut response = BufReader::new(stream.take(RESPONSE_BYTES_MAX));
-            let result = read_status(&mut response).await;
-            // Closing with unread data resets the connection, which many servers log as an error.
-            tokio::spawn(async move { timeout(REST_TIME_MAX, copy(&mut response, &mut sink())).await });
-            result
+            if matches!(self, HealthCheck::Https(..)) {
+                send_request(https::connect(&host, stream).await?, &request).await
+            } else {
+                send_request(stream, &request).await
+            }
         };
         let late = |_| Err(format!("no answer within {}", humantime::format_duration(time_limit)));
         let result = timeout(time_limit, exchange).await.unwrap_or_else(late);
         result.map_err(|reason: String| format!("{authority}: {reason}"))
     }
+}
+
+/// Sends `request`, and fails unless the response has a 2xx status.
+async fn send_request(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: &str,
+) -> Result<(), String> {
+    stream.write_all(request.as_bytes()).await.map_err(|error| error.to_string())?;
+    stream.flush().await.map_err(|error| error.to_string())?;
+    let mut response = BufReader::new(stream.take(RESPONSE_BYTES_MAX));
+    let result = read_status(&mut response).await;
+    // Closing with unread data resets the connection, which many servers log as an error.
+    tokio::spawn(async move { timeout(REST_TIME_MAX, copy(&mut response, &mut sink())).await });
+    result
 }
 
 /// Reads a response up to its final status line. Fails unless the status is 2xx.

@@ -7,16 +7,23 @@ use std::time::Duration;
 use coterie_common::net::diagnostics::print_line;
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait, waitpid,
+    Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, test_kill_process_group, wait,
+    waitpid,
 };
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
+
+use super::KillMode;
+use super::orphans::OWN_THREAD;
 
 /// How long the wrapper waits for killed processes to disappear.
 const KILL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The interval between checks of whether the killed processes have disappeared.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The interval between checks of whether the processes that outlive the command have exited.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The status that a shell reports for a process that SIGKILL ended.
 const KILLED: u8 = 137;
@@ -32,34 +39,26 @@ pub enum Progress {
     Exited(u8),
 }
 
-/// The children that the wrapper reaps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reaping {
-    /// All, including the command's orphans, which the wrapper adopts. It then does not depend on the init process.
-    All,
-    /// Only the command, because other tasks of the wrapper wait for children of their own.
-    Command,
-}
-
 /// The command's process group. Its ID is that of its first process.
 #[derive(Debug)]
 pub struct Group {
     id: Pid,
     progress: Progress,
-    reaping: Reaping,
+    kill_mode: KillMode,
     child_changes: unix::Signal,
 }
 
 impl Group {
-    /// Starts the launcher. On Linux, it dies when the calling thread exits.
-    pub fn spawn(mut launcher: Command, reaping: Reaping) -> io::Result<Self> {
+    /// Starts the launcher. Call it from the main thread.
+    ///
+    /// On Linux, the launcher dies with that thread. The wrapper also adopts the command's orphans there, because a
+    /// zombie that the init process does not reap would keep the group from becoming empty.
+    pub fn spawn(mut launcher: Command, kill_mode: KillMode) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
-        if reaping == Reaping::All {
-            rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-        }
+        rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let child_changes = unix::signal(SignalKind::child())?;
         let child = launcher.spawn()?;
-        Ok(Group { id: Pid::from_child(&child), progress: Progress::Starting, reaping, child_changes })
+        Ok(Group { id: Pid::from_child(&child), progress: Progress::Starting, kill_mode, child_changes })
     }
 
     /// Returns the ID of the group.
@@ -70,6 +69,47 @@ impl Group {
     /// Sends `signal` to every process of the group.
     pub fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.id, signal);
+    }
+
+    /// Sends `signal` to the processes that the kill mode selects.
+    pub fn forward(&self, signal: Signal) {
+        match (self.kill_mode, self.progress) {
+            (KillMode::Group, _) => self.signal(signal),
+            (KillMode::Mixed, Progress::Starting | Progress::Ready) => drop(kill_process(self.id, signal)),
+            (KillMode::Mixed, Progress::Exited(_)) => {}
+        }
+    }
+
+    /// Forwards a stop signal, and resumes the group, because a paused process cannot handle it.
+    pub fn request_stop(&self, signal: Signal) {
+        self.forward(signal);
+        self.signal(Signal::CONT);
+    }
+
+    /// Waits until the command has exited, and returns its status. With `waits_for_all`, it also waits for the other
+    /// processes of the group.
+    pub async fn exited(&mut self, waits_for_all: bool) -> u8 {
+        loop {
+            self.reap();
+            match self.progress {
+                Progress::Starting | Progress::Ready => drop(self.child_changes.recv().await),
+                // The last process may be the child of one that has left the group, so no signal reports its exit.
+                Progress::Exited(_) if waits_for_all && test_kill_process_group(self.id).is_ok() => {
+                    sleep(STOP_POLL_INTERVAL).await;
+                }
+                Progress::Exited(status) => return status,
+            }
+        }
+    }
+
+    /// Returns whether the command has exited. Other processes of its group may still run.
+    pub fn has_exited(&self) -> bool {
+        matches!(self.progress, Progress::Exited(_))
+    }
+
+    /// Names what still runs, for the message that precedes a kill.
+    pub fn describe_running(&self) -> &'static str {
+        if self.has_exited() { "the rest of the command's process group" } else { "the command" }
     }
 
     /// Waits until the first process has moved on from `known`, and returns its state.
@@ -109,10 +149,10 @@ impl Group {
     /// Reaps the children that have exited, and updates the first process's state.
     fn reap(&mut self) {
         let options = WaitOptions::NOHANG | WaitOptions::UNTRACED;
-        while let Ok(Some((child, status))) = match (self.reaping, self.progress) {
-            (Reaping::All, _) => wait(options),
-            (Reaping::Command, Progress::Starting | Progress::Ready) => waitpid(Some(self.id), options),
-            (Reaping::Command, Progress::Exited(_)) => Ok(None),
+        while let Ok(Some((child, status))) = match self.progress {
+            _ if cfg!(target_os = "linux") => wait(options | OWN_THREAD),
+            Progress::Starting | Progress::Ready => waitpid(Some(self.id), options),
+            Progress::Exited(_) => Ok(None),
         } {
             if child == self.id {
                 self.progress = shell_status(status).map_or(Progress::Ready, Progress::Exited);

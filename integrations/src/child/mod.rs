@@ -16,6 +16,8 @@ mod init;
 #[cfg(unix)]
 mod launcher;
 #[cfg(unix)]
+mod orphans;
+#[cfg(unix)]
 mod signals;
 #[cfg(unix)]
 mod supervisor;
@@ -27,10 +29,11 @@ use coterie_common::net::process::exit;
 
 #[cfg(unix)]
 pub use {
-    group::{Group, Progress, Reaping},
+    group::{Group, Progress},
     helper::run_helper,
-    init::{is_init, run_as_init},
+    init::{Terminal, is_init, run_as_init},
     launcher::{Launcher, check_program},
+    orphans::reap_orphans,
     rustix::process::Signal,
     signals::{Request, Signals, suspend},
     supervisor::Supervisor,
@@ -40,6 +43,19 @@ pub use {
 #[cfg(not(unix))]
 pub fn run_helper() -> Option<ExitCode> {
     None
+}
+
+/// Does nothing, because only Unix systems have zombies.
+#[cfg(not(unix))]
+pub fn reap_orphans() {}
+
+/// The processes of a command that receive a forwarded signal or the stop signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum KillMode {
+    /// Every process of the command's group
+    Group,
+    /// Only the command, which stops its own workers; the final SIGKILL still reaches the group
+    Mixed,
 }
 
 /// Flushes the diagnostics, and returns the status or the failure's exit code. `name` precedes an error.

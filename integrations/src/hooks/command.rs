@@ -5,12 +5,14 @@
 
 use std::io;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::log_event::escape_controls;
 use coterie_common::net::diagnostics;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::RwLock;
 use tokio::time::timeout;
 
 use crate::shell_command::{self, Input, kill_group};
@@ -18,8 +20,30 @@ use crate::shell_command::{self, Input, kill_group};
 /// The length at which a line of a command's output is split, if stderr is JSON.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
-/// Runs `command` with `event` on its stdin. Kills the command after `time_max`, or when the node exits.
-pub(crate) async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
+/// How long a node that stops waits for the commands of its hooks.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The commands that a node's hooks are running. Each holds the lock for reading.
+#[derive(Clone, Debug, Default)]
+pub struct RunningHooks(Arc<RwLock<()>>);
+
+impl RunningHooks {
+    /// Gives the running commands time to finish, and starts no more. The process must exit afterwards.
+    pub async fn finish(self) {
+        match timeout(STOP_TIME_MAX, self.0.write()).await {
+            Ok(lock) => std::mem::forget(lock),
+            Err(_) => tracing::warn!("killing a hook's command, which did not exit within {STOP_TIME_MAX:?}"),
+        }
+    }
+
+    /// Runs `command` with `event` on its stdin. Kills the command after `time_max`, or when the node exits.
+    pub(crate) async fn run(&self, command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
+        let _running = self.0.read().await;
+        run(command, event, time_max).await
+    }
+}
+
+async fn run(command: &str, event: &Value, time_max: Duration) -> Result<(), String> {
     let mut shell = shell_command::prepare(command, Input::Pipe);
     // Redirect stdout, because the node's stdout is its event log, which other programs parse.
     shell.stdout(io::stderr());

@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::hooks::command::run;
+use crate::hooks::command::RunningHooks;
 use crate::hooks::death_checkpoint::Checkpoint;
 use crate::hooks::health::HookHealth;
 use crate::http::deaths::{EndedJson, EvidenceJson, is_death};
@@ -77,7 +77,7 @@ impl DeathCommand {
                 self.quiet_through = epoch;
                 Ok(())
             } else {
-                self.handle_deaths(SeedClient { auth: &auth, node: &*node }, epoch).await
+                self.handle_deaths(SeedClient { auth: &auth, node: &*node }, epoch, &health.commands).await
             };
             let result = result.map_err(|reason| format!("{reason}; later deaths stay queued"));
             health.record(&hook, &result);
@@ -95,7 +95,12 @@ impl DeathCommand {
     }
 
     /// Runs the command for each death that is not handled yet, oldest first. `epoch` is that of the node's view.
-    async fn handle_deaths(&mut self, seeds: SeedClient<'_>, epoch: Epoch) -> Result<(), String> {
+    async fn handle_deaths(
+        &mut self,
+        seeds: SeedClient<'_>,
+        epoch: Epoch,
+        commands: &RunningHooks,
+    ) -> Result<(), String> {
         self.first.get_or_insert(epoch);
         let mut record = seeds.departures(Consistency::Local).await.map_err(|problem| problem.1)?;
         if self.done.is_some_and(|done| done.cluster == record.cluster && !done.is_in(&record)) {
@@ -117,7 +122,7 @@ impl DeathCommand {
             for (tombstone, tags) in &deaths {
                 let input =
                     describe(record.cluster, *tombstone, tags.clone(), evidence(seeds, tombstone.id).await?)?;
-                run(&self.command, &input, TIME_MAX).await?;
+                commands.run(&self.command, &input, TIME_MAX).await?;
             }
             // Write the checkpoint only after the whole epoch, because an epoch may contain several deaths.
             if !deaths.is_empty() {

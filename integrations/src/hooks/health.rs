@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 use crate::Metric;
+use crate::hooks::command::RunningHooks;
 use crate::node::NodeApi;
 
 /// The hooks that are failing, for the log, the metrics and the node's health warnings.
@@ -14,6 +15,8 @@ pub(crate) struct HookHealth {
     /// The last error of each failing hook, by the option that configures the hook.
     failing: watch::Sender<BTreeMap<String, String>>,
     failures: AtomicU64,
+    /// Runs the hooks' commands.
+    pub(crate) commands: RunningHooks,
 }
 
 impl HookHealth {

@@ -1,6 +1,7 @@
 //! Hooks: file updates and shell commands that run when the view changes or a member dies.
 //!
-//! - `view_hooks` writes the `--hosts-file` and `--template` files, and then runs `--on-event`.
+//! - `view_hooks` writes the `--hosts-file` and `--template` files, and then runs `--on-event` and
+//!   `--on-file-change`.
 //! - `death_command` runs `--on-death` at least once per death. `death_checkpoint` stores its progress.
 //! - `command` runs one shell command with a timeout.
 //! - `health` turns failures into log messages, metrics and health warnings.

@@ -1,16 +1,15 @@
-//! The hooks that follow the view: `--hosts-file`, `--template` and `--on-event`.
+//! The hooks that follow the view: `--hosts-file`, `--template`, `--on-event` and `--on-file-change`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::{Backoff, Catalog, Epoch, View};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cursor::Cursor;
 use crate::files::managed_file::ManagedFile;
-use crate::hooks::command::run;
 use crate::hooks::health::HookHealth;
 use crate::http::events::as_json;
 use crate::known::KnownMembers;
@@ -37,6 +36,8 @@ struct Written {
     known: KnownMembers,
     /// How often a file was written for another reason than a change of the view.
     rewrites: u64,
+    /// How often a file was written for any reason.
+    writes: u64,
 }
 
 /// The content of the files for which the command has run.
@@ -52,11 +53,17 @@ pub(crate) struct ViewHooks {
     files: Vec<ManagedFile>,
     /// The `--on-event` command.
     command: Option<String>,
+    /// The `--on-file-change` command.
+    on_file_change: Option<String>,
 }
 
 impl ViewHooks {
     pub(crate) fn new(files: Vec<ManagedFile>, command: Option<String>) -> Self {
-        ViewHooks { files, command }
+        ViewHooks { files, command, on_file_change: None }
+    }
+
+    pub(crate) fn with_file_command(self, on_file_change: Option<String>) -> Self {
+        ViewHooks { on_file_change, ..self }
     }
 
     /// Whether no file and no command is configured.
@@ -72,17 +79,19 @@ impl ViewHooks {
         // The command reads from here, so it is never given a change that the files lack. `None` while a file fails.
         let written = watch::Sender::new(None);
         let commands = run_commands(self.command.take(), written.subscribe(), &health);
+        let reloads = run_after_writes(self.on_file_change.take(), written.subscribe(), &health);
         let files = async {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             let mut polls = interval(POLL_DISK_EVERY);
             polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut rewrites = 0;
+            let (mut rewrites, mut writes) = (0, 0);
             let mut is_disk_changed = false;
             loop {
                 let latest = known.borrow_and_update().clone();
                 let (is_written, has_new_text) = self.write(latest.view(), latest.catalog(), &health);
                 rewrites += u64::from(is_disk_changed && has_new_text);
-                written.send_replace(is_written.then_some(Written { known: latest, rewrites }));
+                writes += u64::from(has_new_text);
+                written.send_replace(is_written.then_some(Written { known: latest, rewrites, writes }));
                 if is_written {
                     backoff.reset();
                     is_disk_changed = false;
@@ -98,6 +107,7 @@ impl ViewHooks {
         tokio::select! {
             () = files => {}
             () = commands => {}
+            () = reloads => {}
         }
     }
 
@@ -129,6 +139,33 @@ impl ViewHooks {
     }
 }
 
+/// Runs `command` after a file has got a new text, and retries it until it succeeds. One run covers all earlier writes.
+async fn run_after_writes(
+    command: Option<String>,
+    mut written: watch::Receiver<Option<Written>>,
+    health: &HookHealth,
+) {
+    let Some(command) = command else { return std::future::pending().await };
+    let hook = format!("--on-file-change {command}");
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut done = 0;
+    loop {
+        let is_new = |written: &Option<Written>| written.as_ref().is_some_and(|it| it.writes > done);
+        let Ok(Some(Written { known, writes, .. })) = written.wait_for(is_new).await.map(|it| it.clone())
+        else {
+            return;
+        };
+        let result = health.commands.run(&command, &json!({ "epoch": known.view().epoch.0 }), TIME_MAX).await;
+        health.record(&hook, &result);
+        if result.is_ok() {
+            done = writes;
+            backoff.reset();
+        } else {
+            sleep(backoff.next_delay()).await;
+        }
+    }
+}
+
 /// Runs `command` for each change that the files contain, one at a time. Retries it until it succeeds.
 async fn run_commands(
     command: Option<String>,
@@ -141,7 +178,7 @@ async fn run_commands(
     let mut failures = 0;
     let mut done: Option<Position> = None;
     while let Some((position, event)) = next_event(&mut written, done).await {
-        let result = run(&command, &event, TIME_MAX).await;
+        let result = health.commands.run(&command, &event, TIME_MAX).await;
         health.record(&hook, &result);
         if result.is_err() {
             failures += 1;
@@ -168,7 +205,7 @@ async fn next_event(
     done: Option<Position>,
 ) -> Option<(Position, Value)> {
     let next = |written: &Option<Written>| {
-        let Written { known, rewrites } = written.as_ref()?;
+        let Written { known, rewrites, .. } = written.as_ref()?;
         let is_rewritten = done.is_some_and(|done| done.rewrites != *rewrites);
         let change = known.next_update(done.map(|done| done.cursor));
         let (cursor, change) = change.or_else(|| known.next_update(None).filter(|_| is_rewritten))?;

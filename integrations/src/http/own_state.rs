@@ -1,6 +1,7 @@
 //! The routes that change a peer's own state: maintenance mode and tags.
 
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coterie_common::RejectReason;
 use coterie_common::message::MemberChange;
@@ -27,12 +28,26 @@ impl utoipa::PartialSchema for TagEditsJson {
 
 impl ToSchema for TagEditsJson {}
 
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct DrainQuery {
+    #[serde(default)]
+    resign: bool,
+}
+
 /// Start maintenance mode
 ///
 /// The peer stays a member, but clients no longer choose its services. The response follows the commit.
-#[utoipa::path(put, path = "/v1/drain", responses((status = 204, description = "The peer is draining"), Problem))]
-pub(crate) async fn drain(State(shared): State<HttpState>) -> Result<StatusCode, Problem> {
-    commit(&shared, MemberChange::Draining(true)).await
+#[utoipa::path(
+    put,
+    path = "/v1/drain",
+    params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends")),
+    responses((status = 204, description = "The peer is draining"), Problem)
+)]
+pub(crate) async fn drain(
+    State(shared): State<HttpState>,
+    query: Result<Query<DrainQuery>, QueryRejection>,
+) -> Result<StatusCode, Problem> {
+    commit(&shared, MemberChange::Drain { resigns: query?.resign }).await
 }
 
 /// End maintenance mode

@@ -79,6 +79,11 @@ struct SeedStatusJson {
     /// Deprecated alias of `health_warnings`.
     #[schema(deprecated)]
     troubles: Vec<HealthWarningJson>,
+    /// The elections whose leader needs a lease and holds no grant from this seed. A leader acts only with the grants of
+    /// a majority.
+    leaders_without_grant: Vec<String>,
+    /// The services whose last instance died within the last hour, while this seed was running.
+    lost_services: Vec<String>,
     /// The cluster version in this seed's log. Null if the seed is not in a cluster.
     cluster_version: Option<u8>,
     /// The seed's release and supported versions.
@@ -116,6 +121,8 @@ impl SeedStatusJson {
             behind_seconds: status.stale_for.unwrap_or_default().as_secs_f64(),
             health_warnings: warnings.clone(),
             troubles: warnings,
+            leaders_without_grant: session.outages().leaders_without_grant.clone(),
+            lost_services: session.outages().lost_services.clone(),
             cluster_version: status.cluster.map(|_| session.cluster_version().0),
             build: (&NodeBuild::of(session.build())).into(),
         }

@@ -19,6 +19,12 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 const USE_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
                          this port serves HTTPS; use an https:// URL\n";
 
+/// Returns the algorithms of HTTPS.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms, but the cluster's TLS already uses it")]
+pub(crate) fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Builds the configuration for TLS 1.2 and 1.3 from a PEM certificate chain and a PEM private key.
 pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<Arc<ServerConfig>, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_file.content.as_bytes()).collect();
@@ -28,12 +34,7 @@ pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<A
     let key = PrivateKeyDer::from_pem_slice(key_file.content.as_bytes()).map_err(|_| {
         key_file.error("no unencrypted PEM private key found; convert the key with `openssl pkey`")
     })?;
-    #[expect(
-        deprecated,
-        reason = "ring has no post-quantum algorithms, but the cluster's TLS already uses it"
-    )]
-    let provider = rustls::crypto::ring::default_provider();
-    let builder = ServerConfig::builder_with_provider(Arc::new(provider));
+    let builder = ServerConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| match error {
         Error::InconsistentKeys(_) => key_file.error(

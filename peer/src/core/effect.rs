@@ -60,6 +60,9 @@ pub enum LossReason {
     LeaseLapsed,
     /// The seeds were restored, or recovered as a new cluster.
     ClusterChanged,
+    /// An operator ran `coterie drain --resign`. The next leader starts when the application has resigned, or at the
+    /// latest 30 s after the current lease.
+    Drained,
 }
 
 impl std::fmt::Display for LossReason {
@@ -70,6 +73,7 @@ impl std::fmt::Display for LossReason {
             LossReason::Removed => "removed",
             LossReason::LeaseLapsed => "lease_lapsed",
             LossReason::ClusterChanged => "cluster_changed",
+            LossReason::Drained => "drained",
         })
     }
 }
@@ -186,6 +190,9 @@ pub enum Input {
     /// The application has found the lease of a leading campaign expired, on a clock that includes suspend. It may not
     /// have stopped acting as the leader yet.
     LeaseExpired(CampaignId),
+    /// Withdraws the campaigns that wait, and submits none until this peer stops draining. Leaderships continue until the
+    /// application resigns. It has no effect on a peer that is not draining.
+    PauseCampaigns,
     /// The result of [`Effect::ReadToken`], or `None` if the file is missing or invalid.
     TokenRead(Option<Box<Token>>),
     /// Leave the cluster gracefully, then exit. Idempotent.

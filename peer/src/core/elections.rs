@@ -55,6 +55,8 @@ pub(crate) struct Elections {
     leaders: Arc<Leaders>,
     /// Whether a leader must hold a lease.
     needs_lease: bool,
+    /// Whether an operator keeps this peer from winning elections.
+    is_paused: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -81,6 +83,7 @@ impl Default for Elections {
             attempts: 0,
             leaders: Arc::default(),
             needs_lease: false,
+            is_paused: false,
         }
     }
 }
@@ -159,6 +162,24 @@ impl Elections {
         } else {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
         }
+    }
+
+    /// Withdraws the campaigns that wait, and submits none until [`resume`](Self::resume).
+    pub(crate) fn pause(&mut self) {
+        self.is_paused = true;
+        let waiting = self.campaigns.values_mut().filter(|campaign| campaign.token.is_none());
+        if waiting.filter_map(|campaign| campaign.number.take()).count() > 0 {
+            self.change_set();
+        }
+    }
+
+    /// Lets the campaigns start again, at the end of their queues.
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
     }
 
     /// Interrupts the campaigns if `id` leads, because the application has found its lease expired.
@@ -293,7 +314,7 @@ impl Elections {
 
     /// Adds the campaigns that are not submitted to the current set.
     pub(crate) fn submit(&mut self) {
-        while let Some(id) = self.next_to_submit() {
+        while let Some(id) = self.next_to_submit().filter(|_| !self.is_paused) {
             self.change_set();
             self.campaigns.entry(id).and_modify(|campaign| campaign.number = Some(self.sequence));
         }

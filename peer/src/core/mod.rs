@@ -315,6 +315,11 @@ impl Peer {
         self.cx.warnings.active(self.cx.now).count()
     }
 
+    /// Returns whether [`Input::PauseCampaigns`] is in effect.
+    pub fn has_paused_campaigns(&self) -> bool {
+        self.elections.is_paused()
+    }
+
     /// Returns the names of the current seeds.
     pub fn seeds(&self) -> Vec<String> {
         self.seeds.names_in_use()

@@ -135,6 +135,11 @@ impl Services {
         }
     }
 
+    /// Returns whether the desired advertisement drains this peer.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.desired.is_draining
+    }
+
     /// Makes an update due at once.
     fn restart(&mut self) {
         self.rejection = None;

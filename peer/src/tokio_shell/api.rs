@@ -5,17 +5,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
-use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection};
-use coterie_integrations::{KnownMembers, Metric, NodeFuture};
+use coterie_common::net::{Authenticator, Failure};
+use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
+use coterie_integrations::{Integrations, KnownMembers, Metric, NodeFuture, RunningHooks};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent};
 
+/// Starts `integrations` for a running peer.
+pub fn start_integrations(
+    integrations: Integrations,
+    peer: &Handle,
+    auth: Authenticator,
+) -> Result<RunningHooks, Failure> {
+    integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(PeerApi(peer.clone())))
+}
+
 /// A `NodeApi` backed by a running peer.
 #[derive(Debug)]
-pub(super) struct PeerApi(pub(super) Handle);
+struct PeerApi(Handle);
 
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {

@@ -17,6 +17,8 @@ mod options;
 mod relocation;
 #[cfg(feature = "cli")]
 mod services;
+#[cfg(feature = "cli")]
+mod tags;
 #[cfg(coterie_simulated)]
 pub mod tap;
 #[cfg(feature = "cli")]
@@ -29,4 +31,8 @@ pub use node::{
 };
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
-pub use options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election, parse_tag};
+pub use {
+    api::start_integrations,
+    options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election},
+    tags::parse_tag,
+};

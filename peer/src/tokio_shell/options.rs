@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
@@ -21,14 +20,15 @@ use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
-use coterie_integrations::child::{exit_with, run_helper};
+use coterie_integrations::child::{exit_with, reap_orphans, run_helper};
 use tokio::task::JoinHandle;
 
-use super::api::PeerApi;
+use super::api::start_integrations;
 use super::candidate::keep_campaigning;
 use super::node::{Handle, Options, start_since};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
+use super::tags::{TagList, parse_tag, parse_tag_list};
 use super::wrapped::{WrapArgs, Wrapper, take_command};
 use crate::core::{Config, OverlayKind};
 
@@ -87,9 +87,17 @@ pub struct MemberArgs {
     max_neighbours: u16,
 
     /// Metadata that every member sees in the view; repeatable or comma-separated [example: zone=a]
-    #[arg(long, value_name = "KEY=VALUE", env = "COTERIE_TAG", value_parser = parse_tag, value_delimiter = ',')]
+    ///
+    /// A value may contain commas, as in `ports=80,443`. A comma before `KEY=` starts another tag; use --literal-tag to
+    /// prevent that.
+    #[arg(long, value_name = "KEY=VALUE", env = "COTERIE_TAG", value_parser = parse_tag_list)]
     #[arg(help_heading = "Membership")]
-    tag: Vec<(String, String)>,
+    tag: Vec<TagList>,
+
+    /// One tag, whose value is everything after the first `=`; repeatable [example: url=http://h/?a=1,b=2]
+    #[arg(long, value_name = "KEY=VALUE", env = "COTERIE_LITERAL_TAG", value_parser = parse_tag)]
+    #[arg(help_heading = "Membership")]
+    literal_tag: Vec<(String, String)>,
 
     /// File with the join token for a secure cluster; create one with `coterie token`
     ///
@@ -158,6 +166,9 @@ impl PeerArgs {
             let auth = self.node.auth()?;
             return check::check(&auth, Role::Peer, address, Identity::Any(Wire::Native)).await.map(|()| 0);
         }
+        if wrapper.is_none() {
+            reap_orphans();
+        }
         let elections = self.elections()?;
         let plan = self.services.plan()?;
         let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
@@ -189,14 +200,19 @@ impl PeerArgs {
         let (handle, running) = prepared.start()?;
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         let mut checks = plan.start(&handle)?;
-        integrations.start(Role::Peer, handle.local_address(), auth, Arc::new(PeerApi(handle.clone())))?;
+        let hooks = start_integrations(integrations, &handle, auth)?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
-        match wrapper {
-            Some(wrapper) => wrapper.run(&handle, running, || checks.stop()).await,
-            None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0),
+        let status = match wrapper {
+            Some(wrapper) => wrapper.run(&handle, running, || checks.stop()).await?,
+            None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0)?,
+        };
+        // After a failure, waiting would delay the restart.
+        if status == 0 {
+            hooks.finish().await;
         }
+        Ok(status)
     }
 
     /// Returns the distinct elections of `--campaign`.
@@ -257,7 +273,11 @@ impl MemberArgs {
             listen: node.listen,
             listen_option: "--listen",
         };
-        let listening = startup.limited(own.listen(&list.seeds, startup)).await;
+        let listening = tokio::select! {
+            biased;
+            listening = startup.limited(own.listen(&list.seeds, startup)) => listening,
+            never = startup.report_started() => match never {},
+        };
         let Listening { address, listener, .. } =
             listening.map_err(|late| Failure::running(format!("failed to join {late}")))??;
         let options = Options {
@@ -297,21 +317,13 @@ impl MemberArgs {
     }
 
     fn tags(&self) -> Result<Tags, Failure> {
-        let tags: Tags = self.tag.iter().cloned().collect();
+        let tags: Tags = self.tag.iter().flat_map(|list| &list.0).chain(&self.literal_tag).cloned().collect();
         match tag_bytes(&tags) {
             0..=TAG_BYTES_MAX => Ok(tags),
             bytes => Err(Failure::usage(format!(
                 "--tag: the tags take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes"
             ))),
         }
-    }
-}
-
-/// Parses a `key=value` tag.
-pub fn parse_tag(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }
 

@@ -427,6 +427,7 @@ impl script::Player for Player {
                 Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))
             }
             ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
+            ("pause-campaigns", ..) => Input::PauseCampaigns,
             ("lease-expired", ..) => Input::LeaseExpired(CampaignId(number(words.at(1)))),
             ("dialled", ..) => Input::Dialled {
                 address: address(words.at(1)),

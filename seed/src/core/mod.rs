@@ -40,6 +40,7 @@ mod forwarding;
 pub mod hello;
 mod leader;
 mod leadership;
+mod lost_services;
 mod presence;
 mod progress;
 pub mod registry;
@@ -92,6 +93,7 @@ pub struct Seed {
     startup: Startup,
     /// Whether the view is still incomplete after a restore.
     rejoin: Rejoin,
+    lost_services: lost_services::LostServices,
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
     /// Whether a disk write is stalled. The other seeds then commit without this one.
@@ -122,6 +124,7 @@ impl Seed {
             presence: Presence::default(),
             startup: Startup::WithoutQuorum,
             rejoin: Rejoin::Undecided,
+            lost_services: lost_services::LostServices::default(),
             log_end: LogPosition::default(),
             is_disk_stalled: false,
             missed: Tally::default(),

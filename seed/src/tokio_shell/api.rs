@@ -11,7 +11,7 @@ use coterie_common::{Build, Catalog, KnownLeaders, Version};
 use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
 use tokio::sync::watch;
 
-use super::metrics::{election_leader_gauge, metrics};
+use super::metrics::{election_leader_gauge, leader_active_gauge, metrics, service_gauges};
 use super::node::Handle;
 
 /// The `via` label of a broadcast that was submitted through this API.
@@ -50,11 +50,17 @@ impl coterie_integrations::NodeApi for SeedApi {
         let auth = self.auth.clone();
         let local = self.local.to_string();
         let build = Metric::build_info(Build::own(self.max_version));
-        let local_metrics = [build, election_leader_gauge(&self.leaders.borrow().announced)];
+        let leaders = Arc::clone(&self.leaders.borrow().announced);
+        let local_metrics = [build, election_leader_gauge(&leaders)];
+        let catalog = self.catalog.borrow().clone();
         let queried = async move {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;
-            Ok::<_, Failure>(metrics(&status, session.cluster_version()))
+            let mut metrics = metrics(&status, session.cluster_version());
+            metrics.push(leader_active_gauge(&leaders, &session.outages().leaders_without_grant));
+            metrics
+                .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
+            Ok::<_, Failure>(metrics)
         };
         Box::pin(async move { queried.await.unwrap_or_default().into_iter().chain(local_metrics).collect() })
     }

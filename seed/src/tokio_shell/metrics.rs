@@ -2,7 +2,7 @@
 
 use coterie_common::message::SeedStatus;
 use coterie_common::metric::{Metric, Metrics};
-use coterie_common::{Build, Histogram, Leaders, Version};
+use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Version};
 
 use crate::core::{Counter, Seed};
 
@@ -30,6 +30,54 @@ const GAUGES: [Gauge; 10] = [
 
 const HISTOGRAMS: [&str; 6] =
     ["wake_delay", "log_write", "death_jury", "death_ballot", "death_waits_for_others", "death_commit"];
+
+/// The maximum number of services that have series of their own.
+const SERVICE_SERIES_MAX: usize = 256;
+
+/// Returns the gauges of the services. Above the limit, those with the worst availability have series.
+pub(super) fn service_gauges(catalog: &Catalog, lost: &[String]) -> [Metric; 4] {
+    let counts = catalog.availability(lost);
+    let family = |name, help, read: fn(&Availability<'_>) -> usize| {
+        let listed = counts.iter().take(SERVICE_SERIES_MAX);
+        Metric::gauge_family(
+            name,
+            help,
+            listed.map(|it| (vec![("service", it.service.to_owned())], read(it) as u64)),
+        )
+    };
+    let unavailable = counts.iter().filter(|it| it.available == 0).count();
+    [
+        Metric::gauge(
+            "services",
+            "Number of services, including those whose last instance died within an hour; absent while the seed serves no view",
+            counts.len() as u64,
+        ),
+        Metric::gauge(
+            "services_unavailable",
+            "Number of services without an available instance",
+            unavailable as u64,
+        ),
+        family("service_instances", "Number of instances of the service in the label `service`", |it| {
+            it.total
+        }),
+        family(
+            "service_instances_available",
+            "Number of instances of the service in the label `service` that are healthy and not draining",
+            |it| it.available,
+        ),
+    ]
+}
+
+/// Returns the gauge that shows, for each election, whether this seed lets its leader act.
+pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -> Metric {
+    let help = "0 if the leader of the election in the label `election` needs a lease and holds no grant from this \
+                seed, otherwise 1";
+    let series = leaders
+        .elections
+        .keys()
+        .map(|name| (vec![("election", name.clone())], u64::from(!without_grant.contains(name))));
+    Metric::gauge_family("election_leader_active", help, series)
+}
 
 fn cluster_version_gauge(version: Version) -> Metric {
     let help = "Cluster version in this seed's log; absent until the seed is in a cluster";
@@ -67,9 +115,24 @@ pub(super) fn metrics(status: &SeedStatus, cluster_version: Version) -> Vec<Metr
 pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let status = core.status();
     let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
-    let others =
-        [Metric::build_info(Build::own(max_version)), election_leader_gauge(&core.registry().leaders())];
-    metrics(&status, core.registry().version()).into_iter().chain(others).chain(node).collect()
+    let (leaders, outages) = (core.registry().leaders(), core.outages());
+    let others = [
+        Metric::build_info(Build::own(max_version)),
+        election_leader_gauge(&leaders),
+        leader_active_gauge(&leaders, &outages.leaders_without_grant),
+    ];
+    let mut catalog = Catalog::default();
+    for update in core.registry().whole_catalog().iter().flat_map(|whole| &whole.members) {
+        catalog.set(update.member, Some(update.advertisement.clone()));
+    }
+    let services =
+        core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
+    metrics(&status, core.registry().version())
+        .into_iter()
+        .chain(others)
+        .chain(services)
+        .chain(node)
+        .collect()
 }
 
 /// Returns the value of `name`, or the empty value if the seed has recorded none.
@@ -83,6 +146,41 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    let others = [cluster_version_gauge(Version(0)), election_leader_gauge(&Leaders::default())];
-    counters.chain(gauges).chain(histograms).chain(others).collect()
+    let leaders = Leaders::default();
+    let others = [
+        cluster_version_gauge(Version(0)),
+        election_leader_gauge(&leaders),
+        leader_active_gauge(&leaders, &[]),
+    ];
+    counters
+        .chain(gauges)
+        .chain(histograms)
+        .chain(others)
+        .chain(service_gauges(&Catalog::default(), &[]))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Advertisement, Incarnation, MemberId, Service};
+
+    use super::*;
+
+    #[test]
+    fn series_are_bounded_and_include_the_outage() {
+        let mut catalog = Catalog::default();
+        for port in 100..400 {
+            let member =
+                MemberId { address: Address::new([10, 0, 0, 1].into(), port), incarnation: Incarnation(1) };
+            let services = [(format!("s{port}"), Service { port, is_healthy: port != 399 })].into();
+            catalog.set(member, Some(Advertisement { services, is_draining: false }));
+        }
+        let text = Metrics::from_iter(service_gauges(&catalog, &[])).to_string();
+        assert_eq!(text.matches("{service=").count(), 2 * SERVICE_SERIES_MAX);
+        for line in
+            ["services 300", "services_unavailable 1", "service_instances_available{service=\"s399\"} 0"]
+        {
+            assert!(text.contains(&format!("\ncoterie_{line}\n")), "{line}");
+        }
+    }
 }

@@ -218,6 +218,7 @@ impl SeedArgs {
             return check::check(&auth, Role::Seed, address, Identity::Any(Wire::Native)).await;
         }
         process::survive_file_size_limit()?;
+        coterie_integrations::child::reap_orphans();
         let (place, list) = self.node.place(Role::Seed)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;
@@ -248,8 +249,10 @@ impl SeedArgs {
         let catalog = tokio::sync::watch::Sender::default();
         let api =
             SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders, catalog };
-        integrations.start(Role::Seed, local, auth, Arc::new(api))?;
-        until_stopped(running, stopped, async || handle.stop().await).await
+        let hooks = integrations.start(Role::Seed, local, auth, Arc::new(api))?;
+        until_stopped(running, stopped, async || handle.stop().await).await?;
+        hooks.finish().await;
+        Ok(())
     }
 
     /// Validates the options and listens, waiting for the seed's address if necessary. The first listener is the one

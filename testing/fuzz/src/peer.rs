@@ -134,6 +134,7 @@ fn inputs(
         13 => Input::Resign(CampaignId(campaigns.saturating_sub(stream.below(4)))),
         14 => Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
         // The shell passes only valid advertisements.
+        17 if stream.below(4) == 0 => Input::PauseCampaigns,
         17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     };

@@ -52,7 +52,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
     ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
     ("coterie bench shards", "shards_times_incremental_and_full_assignment"),
-    ("coterie peer 10.0.0.7 6001 --hosts-file", "hooks_follow_membership_changes"),
+    ("coterie peer 10.0.0.7 6001 --template", "hooks_follow_membership_changes"),
     ("coterie peer 10.0.0.7 6001 --http", "every_node_serves_members_and_readiness"),
     ("coterie peer", "peers_wait_for_seeds_that_start_after_them"),
     ("coterie seed 10.0.0.1 5011 --first-epoch", "new_cluster_starts_above_the_first_epoch"),

@@ -1,6 +1,7 @@
 //! The thread that writes to the service manager's socket.
 
 use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -69,5 +70,17 @@ fn send(notification: &Notification) -> io::Result<()> {
         notification.feeds_watchdog.then_some(NotifyState::Watchdog),
         notification.status.as_deref().map(NotifyState::Status),
     ];
-    sd_notify::notify(&parts.into_iter().flatten().collect::<Vec<_>>())
+    let text: String = parts.into_iter().flatten().map(|part| format!("{part}\n")).collect();
+    UnixDatagram::unbound()?.send_to_addr(text.as_bytes(), &manager_address()?).map(drop)
+}
+
+/// Returns the address of the manager's socket. `sd_notify::notify` would take an abstract name for a path.
+fn manager_address() -> io::Result<SocketAddr> {
+    let [socket, ..] = VARIABLES;
+    let name = std::env::var_os(socket).unwrap_or_default();
+    #[cfg(target_os = "linux")]
+    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
+        return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(name)
 }

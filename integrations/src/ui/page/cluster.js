@@ -3,6 +3,7 @@
 import { request } from './api.js';
 import { Elections } from './elections.js';
 import { openEvents } from './events.js';
+import { describeUpdate } from './services.js';
 
 /** The first cluster version with elections. */
 const ELECTIONS_VERSION = 3;
@@ -26,6 +27,9 @@ const OVERDUE_MS = 3000;
 
 /** Longer names are abbreviated in sentences. The tables show them in full. */
 const NAME_LENGTH_MAX = 40;
+
+/** The number of changes of health that the page keeps. */
+const UPDATES_MAX = 300;
 
 const HOUR = 3600 * 1000;
 
@@ -59,6 +63,8 @@ export class Cluster extends EventTarget {
   members = new Map();
   /** The lives that are over, as far as the seeds remember, the last first. */
   former = [];
+  /** The changes of health and drain state that this page has seen, the last first. The seeds keep no such history. */
+  updates = [];
   /** When an epoch was made, as far as the seeds remember it. */
   times = new Map();
   /** What `coterie up` calls the nodes, by their addresses. */
@@ -259,6 +265,7 @@ export class Cluster extends EventTarget {
     this.hasHistory = false;
     this.builds = new Map();
     this.#news = [];
+    this.updates = this.updates.filter((update) => update.epoch <= epoch);
     this.members = new Map(members.map((member) => [member.address, member]));
     this.#found();
     this.look();
@@ -275,6 +282,10 @@ export class Cluster extends EventTarget {
         this.#news = [life, ...this.#news];
         this.former = [life, ...this.former];
         if (what === 'died') died = life;
+      }
+      if (before && what === 'updated') {
+        const seen = describeUpdate(before, member).map((update) => ({ ...update, epoch, life: member, at: new Date() }));
+        this.updates = [...seen, ...this.updates].slice(0, UPDATES_MAX);
       }
       if (member) this.members.set(place, member);
       else if (before?.incarnation === incarnation) this.members.delete(place);

@@ -38,8 +38,11 @@ export class Elections {
     return [...this.#all].filter(([, { leader }]) => leader?.incarnation === incarnation).map(([name]) => name);
   }
 
-  /** Lists the elections, the latest change first. `labelOf` names a leader, and `select` receives a clicked address. */
-  show({ isHidden, labelOf, select }) {
+  /**
+   * Lists the elections, the latest change first. `blocked` has those whose leader lacks its lease. `labelOf` names a
+   * leader, and `select` receives a clicked address.
+   */
+  show({ isHidden, blocked, labelOf, select }) {
     const section = the('elections');
     section.hidden = isHidden || this.#all.size === 0;
     const row = ([name, { leader, former, changedAt }]) => {
@@ -47,7 +50,8 @@ export class Elections {
       if (leader) {
         const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
         button.dataset.election = name;
-        state = [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
+        state = blocked.includes(name) ? [button, make('span', { className: 'outage' }, ' is first, but has no lease')]
+          : [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
       }
       const change = former && (leader ? `took over from ${labelOf(former)} at` : `${labelOf(former)} led until`);
       return make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },

@@ -5,6 +5,7 @@ import { abbreviate, Cluster, escapeControls, isReady, nameOf } from './cluster.
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
+import { blockedElections, describeOutages } from './outages.js';
 import { Panel } from './panel.js';
 import { serviceNames } from './services.js';
 
@@ -79,6 +80,8 @@ const agreement = () => {
   if (isForming()) return ['unknown', 'waiting for a cluster: the queried seed has not bootstrapped or joined one'];
   if (lacksQuorum()) return ['stuck', describeOutage()];
   const faults = seedFaults();
+  const outages = cluster.hasView ? describeOutages(cluster) : [];
+  if (outages.length > 0) return ['outage', firstTwo([...outages, ...faults.values()])];
   const withFaults = (state, text) =>
     (faults.size === 0 ? [state, text] : ['behind', `${text}; ${firstTwo([...faults.values()])}`]);
   if (cluster.isEmpty) return withFaults('unknown', 'waiting for the first member');
@@ -190,7 +193,7 @@ const show = () => {
   drawing.show(scene);
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
-  cluster.elections.show({ isHidden: past !== null, labelOf, select: choose });
+  cluster.elections.show({ isHidden: past !== null, blocked: blockedElections(cluster), labelOf, select: choose });
 
   const [state, text] = agreement();
   the('agreement').dataset.state = state;

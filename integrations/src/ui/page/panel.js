@@ -3,7 +3,8 @@
 import { escapeControls, isReady, nameOf } from './cluster.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
-import { showServices } from './services.js';
+import { listServices } from './outages.js';
+import { serviceRow, showServices } from './services.js';
 
 const ROWS_MAX = 300;
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
@@ -16,7 +17,7 @@ const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before s
 const DIVERGED = 'view differs from this node at the same epoch';
 
 /** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
-const WIDE = new Set(['services', 'tags', 'state', 'version']);
+const WIDE = new Set(['services', 'instances', 'tags', 'state', 'version']);
 
 const columnClass = (head) => (WIDE.has(head) ? `wide ${head}` : '');
 
@@ -49,6 +50,7 @@ export class Panel {
   #lists = {
     events: (scene) => this.#events(scene),
     members: (scene) => this.#members(scene),
+    services: (scene) => this.#services(scene),
     seeds: (scene) => this.#seeds(scene),
   };
   /** Draws the open list anew. */
@@ -112,23 +114,23 @@ export class Panel {
   }
 
   #events({ epoch, isKnown }) {
-    const { members, former, hasHistory } = this.#cluster;
+    const { members, former, updates, hasHistory } = this.#cluster;
     const came = [...members.values(), ...former].map((life) => ({ epoch: life.incarnation, how: 'joined', life }));
     const went = former.map((life) => ({ epoch: life.epoch, how: life.how, life }));
     // Who was started again comes and goes at one epoch: that is one event.
     const again = new Set(went.filter(({ how }) => how === 'replaced').map((event) => event.epoch));
-    const events = [...came.filter((event) => !again.has(event.epoch)), ...went]
+    const events = [...came.filter((event) => !again.has(event.epoch)), ...went, ...updates]
       .filter((event) => event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
     const gap = hasHistory ? null : note(NO_HISTORY);
     if (events.length === 0) return isKnown ? gap ?? note('No events yet.') : note(NO_VIEW);
-    const list = make('ol', {}, ...events.map(({ epoch, how, life }) => {
+    const list = make('ol', {}, ...events.map(({ epoch, how, life, text, at }) => {
       const why = make('button', { onclick: () => this.explain(life) }, 'explain');
       why.dataset.key = life.incarnation;
-      const time = this.#cluster.times.get(epoch);
+      const time = this.#cluster.times.get(epoch) ?? at;
       return make('li', { className: how },
         make('span', { title: `epoch ${epoch}` }, `${epoch}`),
         make('time', { title: time?.toLocaleString() ?? 'time unknown' }, time ? CLOCK.format(time) : ''),
-        make('span', { className: 'what' }, `${nameOf(life)} ${WHAT[how] ?? how}`),
+        make('span', { className: 'what' }, text ? `${nameOf(life)}: ${text}` : `${nameOf(life)} ${WHAT[how] ?? how}`),
         how === 'died' ? why : null);
     }));
     return make('div', {}, gap, list);
@@ -168,6 +170,16 @@ export class Panel {
     const shown = table(heads, sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
     return more > 0 ? make('div', {}, shown, note(`${more} more not shown. Use the search field.`)) : shown;
+  }
+
+  #services({ past, isKnown }) {
+    if (!isKnown) return note(NO_VIEW);
+    if (past) return note('The seeds keep no history of services. Return to live to see them.');
+    const services = listServices(this.#cluster);
+    if (services.length === 0) return note('No member advertises a service. Start a peer with --service NAME:PORT.');
+    const rows = services.slice(0, ROWS_MAX).map((service) => serviceRow(service, nameOf, this.#choose));
+    const more = services.length - ROWS_MAX;
+    return make('div', {}, table(['service', 'available', 'total', 'instances'], rows), more > 0 ? note(`${more} more not shown.`) : null);
   }
 
   #seeds({ lit }) {

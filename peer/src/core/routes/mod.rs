@@ -93,7 +93,14 @@ impl Peer {
                 }
             }
             Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
-            Input::SetServices(advertisement) => self.services.set(advertisement),
+            Input::SetServices(advertisement) => {
+                if !advertisement.is_draining {
+                    self.elections.resume();
+                }
+                self.services.set(advertisement);
+            }
+            Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
+            Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),

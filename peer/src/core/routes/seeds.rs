@@ -181,6 +181,7 @@ impl Peer {
             | SessionMessage::ViewDigest(_)
             | SessionMessage::ReportsRequest
             | SessionMessage::Reports(_)
+            | SessionMessage::Outages(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_)
             | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use coterie_common::KnownLeaders;
+use coterie_common::clock::time_including_suspend;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::activity::ActiveUntil;
 use crate::core::{CampaignId, CampaignState, Input, LossReason};
@@ -13,9 +17,19 @@ use crate::core::{CampaignId, CampaignState, Input, LossReason};
 /// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most three.
 #[derive(Debug)]
 enum Request {
-    Start(CampaignId, String, watch::Sender<CampaignState>),
+    Start(CampaignId, String, Published),
     LeaseExpired(CampaignId),
     Resign(CampaignId),
+}
+
+/// What the node publishes about one campaign.
+#[derive(Debug)]
+struct Published {
+    state: watch::Sender<CampaignState>,
+    /// Whether an operator has asked the leader to stop its work and resign.
+    is_drained: Arc<AtomicBool>,
+    /// Whether the application resigns by itself after a drain. Other programs may keep a lost leadership for ever.
+    handles_drain: bool,
 }
 
 /// The application's end: it starts campaigns and reads the leaders.
@@ -30,10 +44,21 @@ pub struct Elections {
 impl Elections {
     /// Starts a campaign in `election`. Dropping the result resigns.
     pub fn campaign(&self, election: String) -> CampaignHandle {
+        self.start(election, false)
+    }
+
+    /// Like [`campaign`](Self::campaign), but a drained leader has no time limit. The caller must resign.
+    pub fn campaign_handling_drain(&self, election: String) -> CampaignHandle {
+        self.start(election, true)
+    }
+
+    fn start(&self, election: String, handles_drain: bool) -> CampaignHandle {
         let id = CampaignId(self.last_id.fetch_add(1, Ordering::Relaxed));
         let (sender, state) = watch::channel(CampaignState::Waiting);
         // If the peer has stopped, the sender is dropped and the handle sees that.
-        let _ = self.requests.send(Request::Start(id, election, sender));
+        let published = Published { state: sender, is_drained: Arc::default(), handles_drain };
+        let is_drained = Arc::clone(&published.is_drained);
+        let _ = self.requests.send(Request::Start(id, election, published));
         let requests = self.requests.clone();
         CampaignHandle {
             id,
@@ -42,6 +67,7 @@ impl Elections {
             lease: self.lease.clone(),
             has_resigned: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
+            is_drained,
         }
     }
 
@@ -61,12 +87,25 @@ pub struct CampaignHandle {
     has_resigned: AtomicBool,
     /// Whether a caller has found the lease expired. The leadership stays lost, even if the lease is renewed.
     has_lapsed: AtomicBool,
+    is_drained: Arc<AtomicBool>,
 }
 
 impl CampaignHandle {
     /// Returns the state at this moment. It reads the clock, so a leadership ends with its lease even if the peer's
     /// thread is stalled.
     pub fn state(&self) -> CampaignState {
+        match self.state_ignoring_drain() {
+            CampaignState::Leading { .. } | CampaignState::Lost(LossReason::Resigned)
+                if self.is_drained.load(Ordering::Acquire) =>
+            {
+                CampaignState::Lost(LossReason::Drained)
+            }
+            state => state,
+        }
+    }
+
+    /// Like [`state`](Self::state), but a drained leader leads until it resigns. It may finish its work meanwhile.
+    pub fn state_ignoring_drain(&self) -> CampaignState {
         let state = self.state.borrow().clone();
         if let CampaignState::Leading { member, needs_lease: true, .. } = state
             && self.lease.get().is_none_or(|(incarnation, _)| incarnation != member.incarnation)
@@ -88,10 +127,23 @@ impl CampaignHandle {
 
     /// Waits until the state satisfies `is_wanted`, or is final, and returns it.
     pub async fn wait_for(&self, is_wanted: impl Fn(&CampaignState) -> bool) -> CampaignState {
+        self.poll_until(Self::state, is_wanted).await
+    }
+
+    /// Waits until [`state_ignoring_drain`](Self::state_ignoring_drain) is final.
+    pub async fn lost_ignoring_drain(&self) {
+        self.poll_until(Self::state_ignoring_drain, |_| false).await;
+    }
+
+    async fn poll_until(
+        &self,
+        read: fn(&Self) -> CampaignState,
+        is_wanted: impl Fn(&CampaignState) -> bool,
+    ) -> CampaignState {
         let mut changes = self.state.clone();
         loop {
             changes.mark_unchanged();
-            let state = self.state();
+            let state = read(self);
             if is_wanted(&state) || matches!(state, CampaignState::Lost(_) | CampaignState::Rejected(_)) {
                 return state;
             }
@@ -136,8 +188,11 @@ impl Drop for CampaignHandle {
 #[derive(Debug)]
 pub(super) struct CampaignTable {
     requests: mpsc::UnboundedReceiver<Request>,
-    states: BTreeMap<CampaignId, watch::Sender<CampaignState>>,
+    states: BTreeMap<CampaignId, Published>,
     leaders: watch::Sender<KnownLeaders>,
+    lease: ActiveUntil,
+    /// One timer for each drained leadership. It returns the campaign when the table must resign it.
+    drain_timers: JoinSet<CampaignId>,
 }
 
 impl CampaignTable {
@@ -145,13 +200,22 @@ impl CampaignTable {
     pub(super) fn new(lease: ActiveUntil) -> (Self, Elections) {
         let (sender, requests) = mpsc::unbounded_channel();
         let (leaders, receiver) = watch::channel(KnownLeaders::default());
-        let elections = Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease };
-        (CampaignTable { requests, states: BTreeMap::new(), leaders }, elections)
+        let elections =
+            Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease: lease.clone() };
+        (
+            CampaignTable { requests, states: BTreeMap::new(), leaders, lease, drain_timers: JoinSet::new() },
+            elections,
+        )
     }
 
     /// Waits for the next request of a handle.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        Some(match self.requests.recv().await? {
+        let request = tokio::select! {
+            biased;
+            Some(Ok(id)) = self.drain_timers.join_next() => Request::Resign(id),
+            request = self.requests.recv() => request?,
+        };
+        Some(match request {
             Request::Start(id, election, state) => {
                 self.states.insert(id, state);
                 Input::Campaign(id, election)
@@ -159,7 +223,7 @@ impl CampaignTable {
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
             Request::Resign(id) => {
                 // Wake the tasks that wait for the loss. They read the resignation from their handle.
-                self.states.get(&id).inspect(|state| state.send_modify(|_| {}));
+                self.states.get(&id).inspect(|published| published.state.send_modify(|_| {}));
                 Input::Resign(id)
             }
         })
@@ -168,11 +232,31 @@ impl CampaignTable {
     /// Publishes a campaign's new state, and forgets the campaign if the state is final.
     pub(super) fn set_state(&mut self, id: CampaignId, state: CampaignState) {
         let is_final = matches!(state, CampaignState::Lost(_) | CampaignState::Rejected(_));
-        if let Some(sender) = self.states.get(&id) {
-            sender.send_replace(state);
+        if let Some(published) = self.states.get(&id) {
+            published.state.send_replace(state);
         }
         if is_final {
             self.states.remove(&id);
+        }
+    }
+
+    /// Asks each campaign that leads to stop its work and resign. The table resigns for it `time_max` after the end of
+    /// the current lease, until which the application may have planned to work.
+    pub(super) fn drain_leaders(&mut self, time_max: Duration) {
+        let lease_end = self.lease.get().map_or(Duration::ZERO, |(_, until)| until);
+        let time_max = time_max + lease_end.saturating_sub(time_including_suspend());
+        for (&id, Published { state, is_drained, handles_drain }) in &self.states {
+            if matches!(*state.borrow(), CampaignState::Leading { .. })
+                && !is_drained.swap(true, Ordering::AcqRel)
+            {
+                state.send_modify(|_| {});
+                if !handles_drain {
+                    self.drain_timers.spawn(async move {
+                        sleep(time_max).await;
+                        id
+                    });
+                }
+            }
         }
     }
 
@@ -205,5 +289,25 @@ mod tests {
         assert!(table.requests.is_empty());
         drop(campaign);
         assert_eq!(table.next().await, Some(Input::Resign(id)));
+    }
+
+    #[tokio::test]
+    async fn table_resigns_a_drained_leadership_that_the_program_keeps() {
+        let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
+        let _wrapper = elections.campaign_handling_drain("cron".to_owned());
+        let kept = elections.campaign("jobs".to_owned());
+        let member =
+            MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
+        for _ in 0..2 {
+            let Some(Input::Campaign(id, _)) = table.next().await else { panic!("no campaign started") };
+            table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: false });
+        }
+        for _ in 0..2 {
+            table.drain_leaders(Duration::ZERO);
+        }
+        assert_eq!(table.drain_timers.len(), 1);
+        assert_eq!(table.next().await, Some(Input::Resign(kept.id)));
+        table.set_state(kept.id, CampaignState::Lost(LossReason::Resigned));
+        assert_eq!(kept.state(), CampaignState::Lost(LossReason::Drained));
     }
 }

@@ -83,7 +83,12 @@ impl Node {
         let needs_seed_host =
             self.operators.policy.source == ChangeSource::Host && !outbox.is_from_this_host();
         let (me, requester) = (self.options.address, outbox.remote());
-        let answer = move |result| {
+        let campaigns = matches!(change, MemberChange::Drain { .. }).then(|| self.core.campaigns());
+        let answer = move |result: Result<(), Rejection>| {
+            if let Some(campaigns) = campaigns.filter(|_| result.is_ok()) {
+                let _ =
+                    outbox.send_message(&Message::Link(LinkMessage::Campaigns(campaigns)), Wire::Native, me);
+            }
             let _ = outbox.send_message(&Message::Link(LinkMessage::ChangeResult(result)), Wire::Native, me);
             outbox.close();
         };

@@ -16,12 +16,17 @@ use crate::core::Input;
 /// How long a change may take to commit. It matches the seeds' own limit for a request.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// How long after its lease a program may keep a drained leadership. It is less than the default wait of `coterie drain`.
+const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// A request to the node's task about the peer's own state.
 #[derive(Debug)]
 pub(super) enum OwnEvent {
     Read(oneshot::Sender<OwnState>),
     /// Edits the desired tags. The reply has the edits that undo this.
     EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
+    /// Withdraws the campaigns that wait, and asks those that lead to resign.
+    DrainCampaigns(oneshot::Sender<()>),
     Log(EventLine),
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
     SetPolicy(ChangePolicy),
@@ -51,6 +56,13 @@ impl Node {
             }
             OwnEvent::EditTags(edits, reply) => {
                 let _ = reply.send(self.edit_tags(edits));
+            }
+            OwnEvent::DrainCampaigns(reply) => {
+                self.step(Input::PauseCampaigns);
+                if self.core.has_paused_campaigns() {
+                    self.campaigns.drain_leaders(DRAINED_LEADER_TIME_MAX);
+                }
+                let _ = reply.send(());
             }
             OwnEvent::Log(line) => self.event_log.log(&line),
             OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
@@ -103,7 +115,8 @@ impl Handle {
     /// A rejected change is undone. After the reason `NoQuorum`, the peer keeps trying.
     pub(crate) async fn commit_change(&self, change: MemberChange, requester: &str) -> Result<(), Rejection> {
         let name = match change {
-            MemberChange::Draining(true) => "drain",
+            MemberChange::Draining(true) | MemberChange::Drain { resigns: false } => "drain",
+            MemberChange::Drain { resigns: true } => "drain_and_resign",
             MemberChange::Draining(false) => "undo_drain",
             MemberChange::Tags(_) => "tags",
         };
@@ -111,6 +124,16 @@ impl Handle {
         let committed = async {
             match change {
                 MemberChange::Draining(is_draining) => self.commit_draining(is_draining).await,
+                MemberChange::Drain { resigns: false } => self.commit_draining(true).await,
+                MemberChange::Drain { resigns: true } => {
+                    // The drain can commit after the requester has given up, so the task outlives this call.
+                    let handle = self.clone();
+                    let task = tokio::spawn(async move {
+                        handle.commit_draining(true).await?;
+                        handle.request_own(OwnEvent::DrainCampaigns).await
+                    });
+                    task.await.map_err(|_| stopping())?
+                }
                 MemberChange::Tags(edits) => self.commit_tags(edits).await,
             }
         };

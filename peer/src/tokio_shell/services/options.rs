@@ -8,15 +8,12 @@ use clap::{Args, value_parser};
 use coterie_common::check_service_name;
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::net::Failure;
-use coterie_common::net::options::parse_duration;
 use coterie_common::seed_list::parse_port;
+use coterie_integrations::parse_check_time;
 
 use super::monitor::Schedule;
 use super::{PlannedService, ServicePlan};
 use crate::tokio_shell::node::{ChangePolicy, ChangeSource};
-
-/// The range of `--health-interval` and `--health-timeout`.
-const TIME_RANGE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(3_600);
 
 /// The range of `--health-rise` and `--health-fall`.
 const COUNT_RANGE: RangeInclusive<i64> = 1..=100;
@@ -29,21 +26,22 @@ pub(crate) struct ServiceArgs {
     #[arg(help_heading = "Services")]
     service: Vec<(String, u16)>,
 
-    /// Check a service by TCP, HTTP or a command; repeatable [example: web=http:/healthz]
+    /// Check a service by TCP, HTTP, HTTPS or a command; repeatable [example: web=http:/healthz]
     ///
-    /// CHECK is `tcp`, `tcp://HOST:PORT`, `http:/PATH`, `http://HOST:PORT/PATH` or `cmd:COMMAND`. Without a host, the
-    /// peer connects to the advertised address of the service. NAME may be omitted if there is only one service. One
-    /// value may hold several named checks, as in `web=http:/healthz,db=tcp`.
+    /// CHECK is `tcp`, `tcp://HOST:PORT`, `http:/PATH`, `http://HOST:PORT/PATH` or `cmd:COMMAND`. Write `https` for
+    /// TLS; the certificate is not verified. Without a host, the peer connects to the advertised address of the service.
+    /// NAME may be omitted if there is only one service. One value may hold several named checks, as in
+    /// `web=http:/healthz,db=tcp`.
     #[arg(long, value_name = "[NAME=]CHECK", env = "COTERIE_HEALTH_CHECK", help_heading = "Services")]
     health_check: Vec<String>,
 
     /// Time from the end of one check to the start of the next, from 10ms to 1h
-    #[arg(long, value_name = "TIME", default_value = "2s", env = "COTERIE_HEALTH_INTERVAL", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "2s", env = "COTERIE_HEALTH_INTERVAL", value_parser = parse_check_time)]
     #[arg(help_heading = "Services")]
     health_interval: Duration,
 
     /// Time after which a check fails, from 10ms to 1h
-    #[arg(long, value_name = "TIME", default_value = "1s", env = "COTERIE_HEALTH_TIMEOUT", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "1s", env = "COTERIE_HEALTH_TIMEOUT", value_parser = parse_check_time)]
     #[arg(help_heading = "Services")]
     health_timeout: Duration,
 
@@ -162,11 +160,6 @@ fn parse_service(text: &str) -> Result<(String, u16), String> {
     let (name, port) = text.split_once(':').ok_or("expected NAME:PORT, such as web:8000")?;
     check_service_name(name).map_err(|error| error.to_string())?;
     Ok((name.to_owned(), parse_port(port)?))
-}
-
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let time = parse_duration(text)?;
-    if TIME_RANGE.contains(&time) { Ok(time) } else { Err("must be between 10ms and 1h".to_owned()) }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::net::options::parse_duration;
+use coterie_integrations::child::KillMode;
 
 #[cfg(not(unix))]
 pub(super) use unsupported::{Wrapper, take_command};
@@ -33,10 +34,15 @@ pub(super) struct WrapArgs {
     #[arg(help_heading = "Services")]
     drain_time: Option<Duration>,
 
-    /// Time that COMMAND has to exit after the stop signal, before the peer kills it
+    /// Time that COMMAND and its process group have to exit after the stop signal, before the peer kills them
     #[arg(long, value_name = "TIME", default_value = "5s", env = "COTERIE_STOP_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Services")]
     stop_timeout: Duration,
+
+    /// Processes that receive the stop signal and forwarded signals
+    #[arg(long, value_name = "MODE", default_value = "group", env = "COTERIE_KILL_MODE")]
+    #[arg(help_heading = "Services")]
+    kill_mode: KillMode,
 }
 
 /// Parses a duration that may be zero.

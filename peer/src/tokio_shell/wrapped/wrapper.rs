@@ -12,7 +12,7 @@ use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::process::reopen_log_files;
 use coterie_common::net::{Failure, notify};
 use coterie_integrations::child::{
-    self, Group, Launcher, Progress, Reaping, Request, Signal, Signals, Supervisor, suspend,
+    self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ pub(in crate::tokio_shell) struct Wrapper {
 impl Wrapper {
     /// If this is the first process of a container, runs the peer as a child and returns its status.
     pub(in crate::tokio_shell) fn run_as_init() -> Option<Result<u8, Failure>> {
-        child::is_init().then(|| Ok(child::run_as_init()?))
+        child::is_init().then(|| Ok(child::run_as_init(child::Terminal::Detached)?))
     }
 
     /// Installs the signal handlers.
@@ -61,7 +61,7 @@ impl Wrapper {
         stop_checks: impl FnOnce(),
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
-        let mut command = match Child::start(&launcher, signals).await {
+        let mut command = match Child::start(&launcher, args.kill_mode, signals).await {
             Ok(command) => command,
             Err(error) => {
                 leave(peer, running).await?;
@@ -141,16 +141,18 @@ struct Child {
     /// `None` if the supervisor has died and no new one could start.
     supervisor: Option<Supervisor>,
     signals: Signals,
+    /// Whether the stop signal was sent. The command's exit then counts only when its whole group has exited.
+    is_stopping: bool,
 }
 
 impl Child {
-    async fn start(launcher: &Launcher, signals: Signals) -> std::io::Result<Self> {
-        let mut group = Group::spawn(launcher.command()?, Reaping::Command)?;
+    async fn start(launcher: &Launcher, kill_mode: KillMode, signals: Signals) -> std::io::Result<Self> {
+        let mut group = Group::spawn(launcher.command()?, kill_mode)?;
         group.progress_from(Progress::Starting).await;
         match supervise(&group).await {
             Ok(supervisor) => {
                 group.signal(Signal::CONT);
-                Ok(Child { group, supervisor: Some(supervisor), signals })
+                Ok(Child { group, supervisor: Some(supervisor), signals, is_stopping: false })
             }
             Err(error) => {
                 group.kill().await;
@@ -171,7 +173,7 @@ impl Child {
                         if signal == Signal::HUP {
                             reopen_log_files();
                         }
-                        self.group.signal(signal);
+                        self.group.forward(signal);
                     }
                     Request::Suspend => {
                         self.group.signal(Signal::STOP);
@@ -179,7 +181,7 @@ impl Child {
                         self.group.signal(Signal::CONT);
                     }
                 },
-                Progress::Exited(status) = self.group.progress_from(Progress::Ready) => return Event::Exited(status),
+                status = self.group.exited(self.is_stopping) => return Event::Exited(status),
                 Some(_) = async { Some(self.supervisor.as_mut()?.ended().await) } => {
                     let replacement = supervise(&self.group).await;
                     match &replacement {
@@ -204,12 +206,13 @@ impl Child {
         }
     }
 
-    /// Sends `signal`, and kills the command if it still runs after `time_max`. Returns the peer's exit status.
+    /// Sends `signal`, and kills what is left of the group after `time_max`. Returns the peer's exit status.
     async fn stop(mut self, signal: Signal, time_max: Duration) -> u8 {
-        self.group.signal(signal);
-        self.group.signal(Signal::CONT);
+        self.is_stopping = true;
+        self.group.request_stop(signal);
         if self.wait_during(sleep(time_max)).await {
-            print_line(&format!("peer: killing the command, which did not exit within {time_max:?}"));
+            let running = self.group.describe_running();
+            print_line(&format!("peer: killing {running}, which did not exit within {time_max:?}"));
         }
         let status = self.kill().await;
         // A command without a handler for the signal has also stopped as it was asked to.

@@ -44,6 +44,7 @@ impl Seed {
 
     fn apply(&mut self, index: u64, entry: &Entry) {
         let version_before = self.registry.version();
+        self.record_lost_instances(index, &entry.body);
         let outcome = self.registry.apply(index, entry);
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);

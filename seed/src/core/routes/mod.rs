@@ -11,6 +11,7 @@ mod elections;
 mod lapse;
 mod lease;
 mod log;
+mod outages;
 mod queries;
 mod rejoin;
 mod revocation;

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use coterie_common::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
 use coterie_common::message::{
-    CloseReason, Evidence, ForwardedRequest, SeedChange, SeedFinding, SeedId, SeedMetrics, SeedStatus,
-    SessionMessage, Vote,
+    CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
+    SeedStatus, SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, MemberId};
+use coterie_common::{Address, Epoch, MemberId, Version};
 
 use super::rejoin;
 use crate::core::Counter;
@@ -51,6 +51,11 @@ impl Seed {
             return Some(CATCHING_UP.to_owned());
         }
         self.is_in_rejoin_period().then(rejoin::warning)
+    }
+
+    /// Returns whether an observer would get the view now.
+    pub fn serves_view(&self) -> bool {
+        self.unavailable_reason().is_none() && self.incomplete_reason().is_none()
     }
 
     /// Sends an observer the view. A rejection closes the session, so that the observer retries.
@@ -189,6 +194,10 @@ impl Seed {
 
     pub(super) fn handle_status_request(&mut self, id: SessionId) {
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
+        let outages = self.outages();
+        if outages != Outages::default() && self.sessions.version(id) >= Version::FIFTH {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Outages(outages));
+        }
         let status = SessionMessage::Status(Box::new(self.status()));
         self.sessions.send(&mut self.cx, id, status);
     }

@@ -166,6 +166,7 @@ impl Seed {
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgraded(_)
             | SessionMessage::Reports(_)
+            | SessionMessage::Outages(_)
             | SessionMessage::Backup(_)
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)

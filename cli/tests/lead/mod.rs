@@ -2,6 +2,8 @@
 
 #![cfg(target_os = "linux")]
 
+mod maintenance;
+
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -34,6 +36,16 @@ fn form(seed_args: &[&str]) -> TestCluster {
     cluster
 }
 
+/// Runs an operator's command, and returns its stdout, its stderr and its exit code.
+fn operate(cluster: &TestCluster, args: &[&str]) -> (String, String, Option<i32>) {
+    let output = run(&[args, &["--config", seed_list_path(cluster.path()).to_str().unwrap()]].concat());
+    (
+        String::from_utf8(output.stdout).unwrap(),
+        String::from_utf8(output.stderr).unwrap(),
+        output.status.code(),
+    )
+}
+
 /// One run of the command.
 #[derive(Clone, Copy, Debug)]
 struct Run {
@@ -45,6 +57,10 @@ struct Run {
 impl Run {
     fn is_dead(self) -> bool {
         [self.shell, self.grandchild].iter().all(|process| matches!(state(*process), None | Some('Z')))
+    }
+
+    fn kill_grandchild(self) {
+        kill_process(Pid::from_raw(self.grandchild).unwrap(), Signal::KILL).unwrap();
     }
 
     /// Returns a script that prints `overlap` if a process of this run is alive.
@@ -210,6 +226,9 @@ fn stopping_wrapper_leads_until_the_command_exits() {
     let second = Wrapper::serve(&cluster, &[], &run.overlap_check());
     assert!(!first.read("log").contains("LEADERSHIP_ENDED"));
     first.type_line("3");
+    wait_until("the shell to be reaped", || state(run.shell).is_none());
+    assert!(operate(&cluster, &["elections", "--linearizable"]).0.contains(&format!("token={}", run.token)));
+    run.kill_grandchild();
     assert_eq!(first.status(), Some(3));
     second.wait_for_run(0);
     assert!(!second.read("stdout").contains("overlap"));

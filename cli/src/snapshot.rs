@@ -1,0 +1,56 @@
+//! Reads one seed's members, services, leaders and status.
+
+use std::sync::Arc;
+
+use coterie_common::message::{Roster, SeedStatus, SessionMessage};
+use coterie_common::net::Failure;
+use coterie_common::net::observer::Observer;
+use coterie_common::{Catalog, Leaders, Version};
+
+use crate::seed_client::AnySeed;
+
+/// The state of one seed.
+pub(crate) struct Snapshot {
+    pub(crate) roster: Roster,
+    /// The services at the roster's epoch.
+    pub(crate) catalog: Catalog,
+    pub(crate) leaders: Arc<Leaders>,
+    pub(crate) status: SeedStatus,
+    pub(crate) cluster_version: Version,
+}
+
+/// Fetches a snapshot from the first seed that serves one.
+pub(crate) async fn fetch(seed: &AnySeed, linearizable: bool) -> Result<Snapshot, Failure> {
+    seed.query(async |mut session| observe(&mut session, linearizable).await).await
+}
+
+/// Requests a snapshot. The seed then pushes later changes on `session`, and `leaders` is the last that it has sent.
+pub(crate) async fn observe(session: &mut Observer, linearizable: bool) -> Result<Snapshot, Failure> {
+    // The services precede the view, but only if a member has ever advertised any.
+    let mut services = None;
+    let is_view = |message| match message {
+        SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
+        SessionMessage::Catalog(update) => {
+            services = Some(update);
+            None
+        }
+        _ => None,
+    };
+    let roster = session.request(SessionMessage::Observe { linearizable }, is_view).await?;
+    let mut catalog = Catalog::default();
+    if let Some(services) = services {
+        catalog.apply(&services, &roster.view());
+    }
+    // The leaders follow the view, but only if an election was ever held. The status arrives after them.
+    let mut leaders = Arc::default();
+    let is_status = |message| match message {
+        SessionMessage::Status(status) => Some(*status),
+        SessionMessage::Leaders { leaders: sent, .. } => {
+            leaders = sent;
+            None
+        }
+        _ => None,
+    };
+    let status = session.request(SessionMessage::StatusRequest, is_status).await?;
+    Ok(Snapshot { roster, catalog, leaders, status, cluster_version: session.cluster_version() })
+}

@@ -1,0 +1,33 @@
+// The services without an available instance, and the elections without an acting leader.
+
+/** Returns what each seed that answered reports under `key` of its status. */
+const reports = ({ seeds }, key) => (seeds?.seeds ?? []).filter(({ status }) => status).map(({ status }) => status[key] ?? []);
+
+/** Returns each service's `name`, `instances` and number of `available` ones. Outages come first. */
+export const listServices = (cluster) => {
+  const instances = new Map(reports(cluster, 'lost_services').flat().map((name) => [name, []]));
+  for (const member of cluster.members.values()) {
+    for (const [name, { port, healthy }] of Object.entries(member.services ?? {})) {
+      if (!instances.has(name)) instances.set(name, []);
+      const state = !healthy ? 'unhealthy' : member.draining ? 'draining' : 'healthy';
+      instances.get(name).push({ member, port, state });
+    }
+  }
+  const rank = ({ available, instances: all }) => (available === 0 ? 0 : available < all.length ? 1 : 2);
+  return [...instances]
+    .map(([name, all]) => ({ name, instances: all, available: all.filter(({ state }) => state === 'healthy').length }))
+    .sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
+};
+
+/** Returns the names of the elections whose leader lacks the grants of a majority of the seeds that answered. */
+export const blockedElections = (cluster) => {
+  const all = reports(cluster, 'leaders_without_grant');
+  return [...new Set(all.flat())].filter((name) => 2 * all.filter((names) => names.includes(name)).length >= all.length);
+};
+
+/** Returns a phrase for each outage. */
+export const describeOutages = (cluster) => [
+  ...listServices(cluster).filter(({ available }) => available === 0)
+    .map(({ name }) => `service ${name} has no available instance`),
+  ...blockedElections(cluster).map((name) => `election ${name} has no acting leader`),
+];

@@ -1,0 +1,73 @@
+//! Remembers the services whose last instance has died, so that operators see their outage.
+//!
+//! The catalog has no service without an instance. This list is not replicated, so a seed that restarts forgets it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::{Advertisement, Epoch, Instant};
+
+use super::registry::Registry;
+
+/// How long a service stays in the list. Nothing else would end the outage of a service that was retired by a kill.
+const KEPT_FOR: Duration = Duration::from_secs(3_600);
+
+/// The maximum number of services in the list.
+const SERVICES_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LostServices {
+    /// The time of the last death of an instance, by service. Until the next poll, other instances may remain.
+    died_at: BTreeMap<String, Instant>,
+    /// The epoch of the view at the last search for other instances.
+    searched: Option<Epoch>,
+}
+
+impl LostServices {
+    /// Records the death of a member with this advertisement. A draining member was out of service on purpose.
+    pub(super) fn record_death(&mut self, now: Instant, advertisement: &Advertisement) {
+        if !advertisement.is_draining {
+            self.died_at.extend(advertisement.services.keys().map(|service| (service.clone(), now)));
+            self.searched = None;
+        }
+    }
+
+    /// Forgets the services that have an instance or have been lost for long, and returns the others.
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        registry: &Registry,
+    ) -> impl Iterator<Item = &String> + use<'_> {
+        self.died_at.retain(|_, at| now.since(*at) < KEPT_FOR);
+        if !self.died_at.is_empty() && self.searched.replace(registry.epoch()) != Some(registry.epoch()) {
+            for update in registry.whole_catalog().iter().flat_map(|whole| &whole.members) {
+                for service in update.advertisement.services.keys() {
+                    self.died_at.remove(service);
+                }
+            }
+            while self.died_at.len() > SERVICES_MAX {
+                self.died_at.pop_last();
+            }
+        }
+        self.died_at.keys()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::Service;
+
+    use super::*;
+
+    #[test]
+    fn list_is_bounded_in_size_and_time() {
+        let services = (0..300).map(|port| (format!("s{port}"), Service { port, is_healthy: true }));
+        let advertisement = Advertisement { services: services.collect(), is_draining: false };
+        let (mut lost, registry) = (LostServices::default(), Registry::default());
+        lost.record_death(Instant::START, &Advertisement { is_draining: true, ..advertisement.clone() });
+        assert_eq!(lost.poll(Instant::START, &registry).count(), 0);
+        lost.record_death(Instant::START, &advertisement);
+        assert_eq!(lost.poll(Instant::START + KEPT_FOR / 2, &registry).count(), SERVICES_MAX);
+        assert_eq!(lost.poll(Instant::START + KEPT_FOR, &registry).count(), 0);
+    }
+}

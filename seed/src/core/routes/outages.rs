@@ -1,0 +1,31 @@
+//! The outages of services and elections that only a seed can see.
+
+use coterie_common::message::Outages;
+
+use crate::core::Seed;
+use crate::core::entry::Body;
+
+impl Seed {
+    /// Returns the outages that the catalog and the leaders do not show.
+    pub fn outages(&mut self) -> Outages {
+        let lacks_grant = |member| !self.lease().is_zero() && !self.has_granted(member);
+        let queues = self.registry.campaigns().iter();
+        let blocked =
+            queues.filter(|(_, queue)| queue.first().is_some_and(|first| lacks_grant(first.member)));
+        Outages {
+            leaders_without_grant: blocked.map(|(election, _)| election.clone()).collect(),
+            lost_services: self.lost_services.poll(self.cx.now, &self.registry).cloned().collect(),
+        }
+    }
+
+    /// Records the services of the members that a new entry declares dead. Call it before the registry drops them.
+    pub(super) fn record_lost_instances(&mut self, index: u64, body: &Body) {
+        if let Body::Deaths(deaths) = body
+            && self.leadership.is_new_entry(index)
+        {
+            for (_, update) in deaths.iter().filter_map(|death| self.registry.services_of(death.dead)) {
+                self.lost_services.record_death(self.cx.now, &update.advertisement);
+            }
+        }
+    }
+}
