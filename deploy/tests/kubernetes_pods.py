@@ -1,8 +1,8 @@
 """Runs the pods of an API server as Docker containers, in place of a kubelet and CoreDNS.
 
 Each pod has one container of the Coterie image, and gets an address that no earlier pod had. Mounts have the owners,
-modes and links that a kubelet gives them, which needs root. A container that exits stays down, and probes have no
-initial delay.
+modes and links that a kubelet gives them, which needs root. A container that exits stays down. To save time, the
+readiness probe has its initial delay only for a seed with an empty volume, which gets its vote meanwhile.
 """
 
 import base64
@@ -56,6 +56,7 @@ class Pod:
     container: dict
     docker_name: str
     address: str
+    probed_from: float = 0
     ready_until: float = 0
 
     def get(self, port_name, path):
@@ -78,7 +79,7 @@ class Pod:
     def is_ready(self):
         """Probes the pod. As under a kubelet, a ready pod stays ready during a short failure, such as an election."""
         probe = self.container["readinessProbe"]
-        if self.passes("readinessProbe"):
+        if time.monotonic() >= self.probed_from and self.passes("readinessProbe"):
             self.ready_until = time.monotonic() + probe["periodSeconds"] * probe["failureThreshold"]
         return time.monotonic() < self.ready_until
 
@@ -260,9 +261,14 @@ class Pods(Kubelet):
         entries.append((time.monotonic() + delay, self[name].address))
 
     def start_pod(self, pod):
-        self._start_container(pod)
-        if "subdomain" in pod["spec"] and self.publishes_names:
-            self.publish(pod["metadata"]["name"], STALE_SECONDS)
+        known_directories = set(self.claim_directories.values())
+        started, name = self._start_container(pod), pod["metadata"]["name"]
+        if "subdomain" not in pod["spec"]:
+            return
+        if self.claim_directories[f"data-{name}"] not in known_directories:
+            started.probed_from = time.monotonic() + started.container["readinessProbe"]["initialDelaySeconds"]
+        if self.publishes_names:
+            self.publish(name, STALE_SECONDS)
 
     def stop_pod(self, pod):
         name = pod["metadata"]["name"]
