@@ -163,6 +163,12 @@ def test_post_is_never_sent_twice(host, file):
     assert cause_fault(host, proxy, "kill", "POST") == (502, ["one"])
 
 
+@pytest.mark.parametrize(("file", "arrivals"), [("haproxy-services.j2", 1), ("nginx-services.j2", 2)])
+def test_only_nginx_repeats_a_put(host, file, arrivals):
+    proxy, _ = start_all(host, file)
+    assert len(cause_fault(host, proxy, "kill", "PUT")[1]) == arrivals
+
+
 @every_file
 def test_post_avoids_an_instance_that_refuses_connections(host, file):
     host.start_seed("--dns 8600")

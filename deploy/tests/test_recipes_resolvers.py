@@ -11,6 +11,8 @@ PAGE = "integrate/discovery.md"
 WEB = "web.service.coterie"
 # The name server that the host had before, and a name that only it knows.
 SITE, SITE_NAME, SITE_IP = "10.0.1.53", "www.corp.example", "198.51.100.9"
+# No server has the key with this digest. With it as the trust anchor, only exempt domains resolve.
+UNKNOWN_KEY = "ab" * 32
 
 STUB = "ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf"
 RESOLVED_HOSTS = {
@@ -142,12 +144,19 @@ def test_systemd_resolved_needs_fallback_servers_as_global_ones(host):
     assert_both_domains_resolve(host)
 
 
-def test_dnsmasq_that_filters_private_addresses_serves_both_domains(host):
+def test_dnsmasq_that_validates_and_filters_serves_both_domains(host):
     start_site_server(host)
     peers = start_cluster(host)
     use_local_resolver(host)
-    settings = f"no-resolv\nserver={SITE}\nstop-dns-rebind\nrebind-domain-ok=/example/\n"
-    host.path("/etc/dnsmasq.d/site.conf").write_text(settings)
+    host.path("/etc/dnsmasq.d/site.conf").write_text(f"""
+        no-resolv
+        server={SITE}
+        dnssec
+        trust-anchor=.,1,8,2,{UNKNOWN_KEY}
+        server=/example/{SITE}
+        stop-dns-rebind
+        rebind-domain-ok=/example/
+    """)
     host.run(*blocks(PAGE, "dnsmasq"))
     assert_both_domains_resolve(host)
     assert_follows_a_death(host, peers)
@@ -157,10 +166,9 @@ def test_unbound_that_validates_and_filters_serves_both_domains(host):
     start_site_server(host)
     peers = start_cluster(host)
     use_local_resolver(host)
-    # No server has the key of this trust anchor, so only an exempt domain resolves.
     host.path("/etc/unbound/unbound.conf.d/root-auto-trust-anchor-file.conf").write_text(f"""
         server:
-            trust-anchor: ". DS 1 8 2 {"ab" * 32}"
+            trust-anchor: ". DS 1 8 2 {UNKNOWN_KEY}"
             domain-insecure: example
             private-address: 10.0.0.0/8
         forward-zone:
