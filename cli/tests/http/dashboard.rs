@@ -91,7 +91,7 @@ fn every_dashboard_query_has_data() {
     wait_until("all members", || nodes.iter().all(|at| member_count(*at) == 4));
     let mut victim = 6;
     for query in queries {
-        let query = query.replace("$__rate_interval", "1m");
+        let query = query.replace("$__rate_interval", "1m").replace("$job", "coterie");
         wait_until(&format!("an answer to {query}"), || {
             let is_answered = prometheus.has_result(&query);
             // The quantile of a death's stage needs one death before a scrape and another after it.
