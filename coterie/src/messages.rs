@@ -23,8 +23,9 @@ pub struct Delivery {
     pub origin: MemberId,
     /// The sender's sequence number, which rises by one with each message of an incarnation.
     ///
-    /// Numbering starts at 1, or at a large value after [epochs were reset](crate::ViewEvent::EpochsReset). Messages
-    /// may arrive out of order. The number is 0 if the sender is a JSON client that does not number its messages.
+    /// Numbering starts at 1, or at a large value after [epochs were reset](crate::ViewEvent::EpochsReset). It skips
+    /// the numbers that a process of a discarded history has used under the same ID. Messages may arrive out of order.
+    /// The number is 0 if the sender is a JSON client that does not number its messages.
     pub sequence: u64,
     /// The payload.
     pub content: Bytes,

@@ -131,7 +131,13 @@ impl Elections {
 
     /// Returns whether this peer has campaigns that cannot lead, because they need a lease.
     pub(crate) fn lacks_lease(&self, has_lease: bool) -> bool {
-        self.needs_lease && !has_lease && !self.campaigns.is_empty()
+        // Seeds whose history has no leaders yet announce nothing, so the last announcement may be of another history.
+        self.needs_lease && self.leaders.epoch > Epoch(0) && !has_lease && !self.campaigns.is_empty()
+    }
+
+    /// Lets campaigns lead without a lease, because the last seed that required one is gone.
+    pub(crate) fn handle_leases_disabled(&mut self) {
+        self.needs_lease = false;
     }
 
     // ---- the application ----

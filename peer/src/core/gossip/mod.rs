@@ -91,16 +91,16 @@ impl Gossip {
             // An observer chose the name, so a warning would not help the operator.
             return cx.count(Counter::MessagesUnfit);
         }
-        // The sequence number distinguishes repeated content.
-        self.sequence += 1;
+        // The sequence number distinguishes repeated content. Other peers would drop a number that they have seen. A
+        // process of a discarded history can have used it under the same member ID, and so can a forger.
         let MemberId { address: origin, incarnation } = me;
+        self.sequence = self.rumors.first_unseen(origin, incarnation, self.sequence + 1);
         let sequence = self.sequence;
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };
         let line = EventLine::new("GOSSIP_SENT").content(&rumor.content);
         cx.log(with_via(line.with("origin", origin).with("from", origin), &rumor));
-        // If another peer forged this sequence number, the rumor counts as a replay and is not forwarded.
         self.rumors.insert(cx.now, &rumor, None);
         self.forward(cx, overlay, rumor);
     }

@@ -103,6 +103,11 @@ impl Rumors {
         if twin { Receipt::Duplicate } else { Receipt::New }
     }
 
+    /// Returns the lowest sequence number of an origin, from `number` on, that this peer has not seen.
+    pub(super) fn first_unseen(&self, origin: Address, incarnation: Incarnation, number: u64) -> u64 {
+        self.sequences.get(&(origin, incarnation)).map_or(number, |seen| seen.first_missing(number))
+    }
+
     /// Returns whether the rumor is cached, and if so records that it crossed `from`.
     #[must_use]
     pub(super) fn mark_if_known(&mut self, now: Instant, rumor: &Rumor, from: LinkNumber) -> bool {

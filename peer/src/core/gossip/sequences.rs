@@ -38,6 +38,14 @@ impl SequenceSet {
         true
     }
 
+    /// Returns the lowest number from `number` on that is not in the set.
+    pub(super) fn first_missing(&self, number: u64) -> u64 {
+        self.ranges
+            .range(..=number)
+            .next_back()
+            .map_or(number, |(_, last)| number.max(last.saturating_add(1)))
+    }
+
     /// Removes one range.
     ///
     /// Merges the two closest ranges of the lower half, so their gap counts as received. The upper half stays, because

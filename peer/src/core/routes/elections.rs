@@ -28,6 +28,9 @@ impl Peer {
     pub(super) fn poll_elections(&mut self) {
         let has_lease = self.seeds.active_until().is_some();
         self.elections.record_lease_end(self.seeds.active_until());
+        if self.elections.lacks_lease(has_lease) && self.seeds.have_disabled_leases() {
+            self.elections.handle_leases_disabled();
+        }
         let lacks_lease = self.elections.lacks_lease(has_lease);
         let reason =
             || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();

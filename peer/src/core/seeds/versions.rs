@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::{Leaders, Version};
+use coterie_common::{Epoch, Leaders, Version, majority};
 
 use super::SeedSessions;
 use crate::core::effect::SeedSlot;
@@ -33,5 +33,12 @@ impl SeedSessions {
     pub(crate) fn record_needs_lease(&mut self, seed: SeedSlot, needs_lease: bool) -> bool {
         self.slots.get_mut(seed).needs_lease = needs_lease;
         self.open().any(|seed| self.slots.get(seed).needs_lease)
+    }
+
+    /// Returns whether no connected seed requires a lease, and a majority has said so on its current session.
+    pub(crate) fn have_disabled_leases(&self) -> bool {
+        let open = || self.open().map(|seed| self.slots.get(seed));
+        let announced = open().filter(|slot| slot.leaders.epoch > Epoch(0)).count();
+        announced >= majority(self.slots.in_use().count()) && !open().any(|slot| slot.needs_lease)
     }
 }

@@ -128,3 +128,17 @@ fn joiner_stays_with_recovered_cluster() {
 fn revoked_peer_without_most_of_its_seeds_stays_out() {
     assert_eq!(run_pinned("revoked_peer_without_most_of_its_seeds").marks.get("revoked_peers_stopped"), 1);
 }
+
+/// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
+/// that ID. They dropped the new process's first broadcast as a replay.
+#[test]
+fn new_process_with_reused_member_id_is_heard() {
+    assert_passes_with_reset("new_process_with_reused_member_id_is_heard");
+}
+
+/// The seeds restart without leases, one by one. The peer needs no new session with the last one, so it kept that seed's
+/// requirement of a lease and never campaigned again.
+#[test]
+fn peer_campaigns_after_leases_are_disabled() {
+    assert_eq!(run_pinned("peer_campaigns_after_leases_are_disabled").marks.get("leases_disabled"), 1);
+}
