@@ -45,7 +45,7 @@ pub struct Decoded {
 pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     match payload.first() {
         None => Err(CodecError::Empty),
-        Some(b'{') => Ok(json::decode(payload)?),
+        Some(b'{') => Ok(json::decode(payload).map(|(wire, message)| Decoded { wire, message })?),
         Some(&VERSION) => Ok(Decoded { wire: Wire::Native, message: Some(from_bytes(&payload[1..])?) }),
         Some(&other) => Err(CodecError::Version(other)),
     }

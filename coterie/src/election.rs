@@ -37,11 +37,17 @@ pub struct Election {
     name: String,
 }
 
-impl Election {
-    pub(crate) fn new(member: LocalMember, name: String) -> Self {
-        Election { member, name }
+impl LocalMember {
+    /// Returns a handle to the election called `name`, with which this member can campaign or follow the leader.
+    ///
+    /// A name has 1 to 63 ASCII letters, digits, `-`, `_` and `.`, and starts with a letter or a digit. An election with
+    /// an invalid name has no leader, and [`Election::campaign`] fails. The call itself sends nothing.
+    pub fn election(&self, name: impl Into<String>) -> Election {
+        Election { member: self.clone(), name: name.into() }
     }
+}
 
+impl Election {
     /// Returns the name of the election.
     pub fn name(&self) -> &str {
         &self.name

@@ -17,7 +17,6 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::changes::{Changes, ViewChange};
-use crate::election::Election;
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
@@ -204,14 +203,6 @@ impl LocalMember {
     /// that view.
     pub fn changes(&self) -> Changes {
         Changes::new(self.view().cluster(), self.feeds.changes.subscribe())
-    }
-
-    /// Returns a handle to the election called `name`, with which this member can campaign or follow the leader.
-    ///
-    /// A name has 1 to 63 ASCII letters, digits, `-`, `_` and `.`, and starts with a letter or a digit. An election with
-    /// an invalid name has no leader, and [`Election::campaign`] fails. The call itself sends nothing.
-    pub fn election(&self, name: impl Into<String>) -> Election {
-        Election::new(self.clone(), name.into())
     }
 
     pub(crate) fn elections(&self) -> &Elections {

@@ -1,20 +1,18 @@
 //! Converts JSON payloads to messages.
 
-use std::net::IpAddr;
-
 use bytes::Bytes;
 
+use super::fields::{address, invalid_value};
 use super::{Json, JsonError, extension};
-use crate::codec::Decoded;
 use crate::message::{Candidate, Cause, DeathReport, LinkMessage, Rumor, RumorId, SessionMessage};
 use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Version, VersionRange, Wire};
 
 /// Decodes a JSON payload. The message is `None` for a type that nodes ignore.
-pub(crate) fn decode(payload: &[u8]) -> Result<Decoded, JsonError> {
+pub(crate) fn decode(payload: &[u8]) -> Result<(Wire, Option<Message>), JsonError> {
     let json = serde_json::from_slice(payload)?;
     let wire = if let Json::CoterieVersions { .. } = json { Wire::Native } else { Wire::Json };
     let message = if let Json::Unknown = json { extension::decode(payload)? } else { basic(json)? };
-    Ok(Decoded { wire, message })
+    Ok((wire, message))
 }
 
 fn basic(json: Json) -> Result<Option<Message>, JsonError> {
@@ -119,15 +117,6 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
     Ok(Rumor { id: expected, origin, incarnation, sequence, via, content, proof })
 }
 
-pub(super) fn address(field: &'static str, ip: &str, port: u16) -> Result<Address, JsonError> {
-    let parsed = ip.parse::<IpAddr>().map_err(|_| invalid_value(field, ip.to_owned(), "an IP address"))?;
-    Ok(Address::new(parsed, port))
-}
-
-pub(super) fn invalid_value(field: &'static str, value: String, expected: &'static str) -> JsonError {
-    JsonError::Value { field, value, expected }
-}
-
 /// Returns the ID of a member. Without an `incarnation`, the ID means the current member at `address`.
 fn member_id(address: Address, incarnation: Option<u64>) -> MemberId {
     MemberId { address, incarnation: Incarnation(incarnation.unwrap_or(0)) }
@@ -141,14 +130,14 @@ mod tests {
     fn run_id_is_an_alias_of_life() {
         for key in ["life", "run_id"] {
             let request = format!(r#"{{"type":"REGISTER_REQUEST","ip":"10.0.0.1","port":1,"{key}":7}}"#);
-            let request = decode(request.as_bytes()).unwrap().message;
+            let request = decode(request.as_bytes()).unwrap().1;
             let Some(Message::Session(SessionMessage::Register(candidate))) = request else {
                 panic!("expected a registration with the key {key}");
             };
             assert_eq!(candidate.run_id, RunId(7), "{key}");
 
             let pong = format!(r#"{{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"{key}":7}}"#);
-            let pong = decode(pong.as_bytes()).unwrap().message;
+            let pong = decode(pong.as_bytes()).unwrap().1;
             assert!(matches!(pong, Some(Message::Pong { run_id: Some(RunId(7)), .. })), "{key}");
         }
     }

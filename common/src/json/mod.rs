@@ -7,6 +7,7 @@
 mod decode;
 mod encode;
 pub(crate) mod extension;
+mod fields;
 
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
 use tokio::time::timeout;
 
-use super::probe::excerpt;
+use super::excerpt::excerpt;
 use crate::shell_command::{self, Input, kill_group};
 
 /// The number of bytes that a check keeps of each of a command's outputs.

@@ -7,6 +7,7 @@
 mod command;
 mod damping;
 mod definition;
+mod excerpt;
 mod https;
 mod probe;
 

@@ -10,6 +10,7 @@ use tokio::io::{
 use tokio::time::timeout;
 
 use super::definition::{CheckTarget, HealthCheck};
+use super::excerpt::excerpt;
 use super::{command, https};
 
 /// The maximum number of bytes that a check reads of an HTTP response.
@@ -17,9 +18,6 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// How long a check keeps reading a response whose status it knows.
 const REST_TIME_MAX: Duration = Duration::from_millis(100);
-
-/// The maximum number of characters of a service's output in the reason for a failure.
-const EXCERPT_CHARACTERS_MAX: usize = 200;
 
 impl HealthCheck {
     /// Runs the check for the service at `service`. The error is the reason for the failure, on one line.
@@ -95,18 +93,12 @@ async fn read_line(response: &mut (impl AsyncBufRead + Unpin)) -> Result<String,
     }
 }
 
-/// Returns the beginning of `output` as one line.
-pub(super) fn excerpt(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output);
-    let characters = text.trim().chars().take(EXCERPT_CHARACTERS_MAX);
-    characters.map(|character| if character.is_control() { ' ' } else { character }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::checks::excerpt::EXCERPT_CHARACTERS_MAX;
 
     const DEADLINE: Duration = Duration::from_secs(30);
 

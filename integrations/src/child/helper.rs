@@ -1,31 +1,16 @@
 //! Starts this program again as a launcher or a supervisor.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
 use coterie_common::net::notify;
 use coterie_common::net::process::DIES_WITH;
 
-use super::{launcher, supervisor};
-
 /// The first argument of each helper. It has the form of a flag, because a plain word could be a peer's host name.
 pub(super) const LAUNCHER: &str = "--as-launcher";
 pub(super) const SUPERVISOR: &str = "--as-supervisor";
-
-/// If this process was started as a helper, runs the helper and returns its exit code.
-pub fn run_helper() -> Option<ExitCode> {
-    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    match &words[..] {
-        [flag, name] if flag == SUPERVISOR => Some(supervisor::supervise(name)),
-        [flag, parent, open_files, program, arguments @ ..] if flag == LAUNCHER => {
-            Some(launcher::launch(parent, open_files, program, arguments))
-        }
-        _ => None,
-    }
-}
 
 /// Returns a command that runs this program.
 pub(super) fn own_program() -> io::Result<Command> {

@@ -8,6 +8,8 @@
 //! The launcher and the supervisor are this program again, so its `main` function must begin with [`run_helper`].
 
 #[cfg(unix)]
+mod dispatch;
+#[cfg(unix)]
 mod group;
 #[cfg(unix)]
 mod helper;
@@ -29,8 +31,8 @@ use coterie_common::net::process::exit;
 
 #[cfg(unix)]
 pub use {
+    dispatch::run_helper,
     group::{Group, Progress},
-    helper::run_helper,
     init::{Terminal, is_init, run_as_init},
     launcher::{Launcher, check_program},
     orphans::reap_orphans,

@@ -10,12 +10,11 @@ pub(super) mod rpc;
 use std::collections::BTreeSet;
 use std::io;
 
-use coterie_common::codec::to_bytes;
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use openraft::EntryPayload;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::store::read;
 use crate::core::Entry;
 use crate::raft;
 
@@ -44,6 +43,11 @@ impl Row for raft::SnapshotMeta {
 /// Returns the bytes that the store holds for `value`.
 pub(super) fn encode_row<T: Row>(value: &T) -> Vec<u8> {
     to_bytes(&T::Encoded::from(value.clone()))
+}
+
+/// Decodes a value that this seed stored.
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    from_trusted_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
 }
 
 /// Decodes a row that this seed stored.

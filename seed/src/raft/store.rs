@@ -25,7 +25,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::codec::to_bytes;
 use coterie_common::message::{Candidate, History, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
 use coterie_common::{Histogram, Version, tag_bytes};
 pub use file::is_damaged;
@@ -35,7 +35,7 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::encoding::{decode_row, encode_row};
+use super::encoding::{decode_row, encode_row, read};
 use super::runtime::Writer;
 use super::{LogEntry, LogId, SnapshotMeta, Vote};
 use crate::core::bootstrap::{history_of, update_history_with};
@@ -114,10 +114,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn disk_error(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
-}
-
-pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    from_trusted_bytes(bytes).map_err(|e| invalid(e.to_string()))
 }
 
 /// Decodes a snapshot and checks that its registry is consistent.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Id, JsonService};
 use crate::json::JsonError;
-use crate::json::decode::{address, invalid_value};
+use crate::json::fields::{address, invalid_value};
 use crate::log_event::unhex;
 use crate::message::{
     Candidate, Cause, CloseReason, ClusterId, Credentials, DeathReport, OwnAction, OwnRequest,

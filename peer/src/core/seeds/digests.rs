@@ -5,15 +5,13 @@
 //! per session.
 
 use coterie_common::message::{SessionMessage, ViewDigest};
-use coterie_common::{Epoch, Instant, MemberId, Message, RunId, Version, View};
+use coterie_common::{MemberId, Message, Version, View};
 
 use super::SeedSessions;
+use super::digest_progress::ViewId;
 use super::session::SessionState;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SeedSlot};
-
-/// Identifies one of this peer's views. Epochs can repeat after a restore, but the peer then has a new run ID.
-type ViewId = (RunId, Epoch);
 
 /// The latest digest that this peer has computed.
 #[derive(Clone, Debug, Default)]
@@ -23,27 +21,6 @@ impl DigestCache {
     fn get(&mut self, id: ViewId, view: &View) -> ViewDigest {
         self.0.take_if(|(cached, _)| *cached != id);
         self.0.get_or_insert_with(|| (id, ViewDigest::of(view))).1
-    }
-}
-
-/// The progress of digest reports on one session.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DigestProgress {
-    /// The time of the latest ping, and the view at that time.
-    last_ping: Option<(Instant, ViewId)>,
-    /// The view whose digest the seed has.
-    sent: Option<ViewId>,
-}
-
-impl DigestProgress {
-    /// Records that the view was `id` at the ping of `now`. Returns whether its digest is due, and if so counts it as
-    /// sent. Several steps can have the same time, so only the first call for a ping counts.
-    fn poll(&mut self, now: Instant, id: ViewId) -> bool {
-        if self.last_ping.is_some_and(|(at, _)| at == now) {
-            return false;
-        }
-        let is_unchanged = self.last_ping.replace((now, id)).is_some_and(|(_, earlier)| earlier == id);
-        is_unchanged && self.sent.replace(id) != Some(id)
     }
 }
 
@@ -72,7 +49,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use coterie_common::{Address, Incarnation, Member, Tags, VersionRange, Wire};
+    use coterie_common::{Address, Epoch, Incarnation, Member, RunId, Tags, VersionRange, Wire};
 
     use super::*;
     use crate::core::config::Config;

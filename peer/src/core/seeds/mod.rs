@@ -8,6 +8,7 @@
 //! interprets the seeds' messages.
 
 mod clusters;
+mod digest_progress;
 mod digests;
 mod history;
 mod lease;

@@ -8,7 +8,7 @@ use coterie_common::limits::PINGS_PER_LEASE;
 use coterie_common::message::ClusterId;
 use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
 
-use super::digests::DigestProgress;
+use super::digest_progress::DigestProgress;
 
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).

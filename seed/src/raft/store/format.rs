@@ -12,9 +12,10 @@ use coterie_common::{Version, VersionRange};
 use openraft::EntryPayload;
 use redb::{Database, ReadableTable, Table};
 
-use super::{LOG, META, disk_error, invalid, read, read_registry};
+use super::{LOG, META, disk_error, invalid, read_registry};
 use crate::raft::LogEntry;
 use crate::raft::encoding::decode_row;
+use crate::raft::encoding::read;
 
 /// The difference between a format and its cluster version.
 const FORMAT_OFFSET: u32 = 4;

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::entries::{death_record, member_id, seed_records, wire};
 use super::old;
 use crate::core::registry::{Death, Registry};
-use crate::raft::store::read;
+use crate::raft::encoding::read;
 
 /// The layout of a snapshot of cluster version 1, with the registry's nested structs flattened. It is frozen.
 #[derive(Default, Serialize)]

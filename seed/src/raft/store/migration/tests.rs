@@ -13,7 +13,8 @@ use super::old::{self, LogId, LogRow, Payload};
 use super::*;
 use crate::core::entry::{Applied, Body, Entry};
 use crate::core::registry::Registry;
-use crate::raft::store::{Store, is_damaged, read};
+use crate::raft::encoding::read;
+use crate::raft::store::{Store, is_damaged};
 
 /// The unpacked directories of three seeds that b7a2f8a wrote. `released/README.md` describes them.
 struct Archive {
