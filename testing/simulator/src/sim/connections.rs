@@ -307,6 +307,17 @@ impl Simulation {
 
     // ---- opening ----
 
+    /// Schedules `opened` for the end of a peer's TCP handshake. If lost packets delay that beyond the shell's limit, the
+    /// peer gets `failed` instead.
+    pub(super) fn after_handshake(&mut self, peer: usize, to: Address, opened: SimEvent, failed: PeerInput) {
+        let delay = self.handshake(Host::Peer(peer), to);
+        if delay <= DIAL_TIME_MAX {
+            self.after(delay, opened);
+        } else {
+            self.after(DIAL_TIME_MAX, SimEvent::Peer(peer, self.start_of(Host::Peer(peer)), failed));
+        }
+    }
+
     pub(super) fn dial(&mut self, from: usize, start: u64, address: Address) {
         let host = Host::Peer(from);
         let target = Host::at(address);

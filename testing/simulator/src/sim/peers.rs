@@ -6,7 +6,7 @@ use coterie_common::message::{ClusterId, LinkMessage, Rumor, SessionMessage};
 use coterie_common::{
     Address, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, Tags, Timestamp,
 };
-use coterie_peer::core::{Activity, Config, Effect, Input, Peer, SeedSlot};
+use coterie_peer::core::{Activity, Config, DialFailure, Effect, Input, Peer, SeedSlot};
 use rand::{Rng, RngExt};
 
 use super::Simulation;
@@ -184,13 +184,18 @@ impl Simulation {
                 self.send(id.0, host, Packet::End);
             }
             Effect::Dial { address, .. } => {
-                let delay = self.handshake(host, address);
-                self.after(delay, SimEvent::Dial { from: index, start, address });
+                let failed = Input::DialFailed { address, failure: DialFailure::Other };
+                self.after_handshake(index, address, SimEvent::Dial { from: index, start, address }, failed);
             }
             Effect::OpenSession { seed: slot, address } => {
                 let Some(address) = address.parse().ok() else { return };
-                let delay = self.handshake(host, address);
-                self.after(delay, SimEvent::OpenSession { from: index, start, slot, address });
+                let failed = Input::SessionDown { seed: slot, reason: "is down".to_owned() };
+                self.after_handshake(
+                    index,
+                    address,
+                    SimEvent::OpenSession { from: index, start, slot, address },
+                    failed,
+                );
             }
             Effect::SendToSeed { seed, message } => {
                 if let Message::Session(SessionMessage::Register(_)) = message {
