@@ -38,7 +38,7 @@ impl Registry {
             Err(format!("tag size mismatch: stored {} bytes, actual {tags}", self.tag_bytes))
         } else if self.epoch.0 > self.applied {
             Err(format!("epoch {} is ahead of the last applied entry {}", self.epoch, self.applied))
-        } else if self.header.cluster.is_none() && !self.members.is_empty() {
+        } else if self.cluster.is_none() && !self.members.is_empty() {
             Err(format!("{} members exist before bootstrap", self.members.len()))
         } else if let Some((address, member)) = misplaced {
             Err(format!(
@@ -52,10 +52,10 @@ impl Registry {
         } else {
             self.ended.check()?;
             self.admissions.check_count()?;
-            self.header.fourth.reusable.check(|address| self.at(address).is_some())?;
-            self.header.fourth.bars.check()?;
+            self.reusable_tokens.check(|address| self.at(address).is_some())?;
+            self.bars.check()?;
             self.check_services()?;
-            self.header.elections.check(|member| self.member(member).is_some())
+            self.elections.check(|member| self.member(member).is_some())
         }
     }
 

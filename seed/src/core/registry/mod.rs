@@ -15,7 +15,7 @@ mod admissions;
 mod bars;
 mod check;
 mod elections;
-mod header;
+mod encoding;
 mod reusable;
 mod revocations;
 mod seed_set;
@@ -44,16 +44,21 @@ pub(super) use seed_set::SeedSet;
 pub use succession::{restored_from, successor_index, successor_of};
 
 use admissions::Admissions;
-use header::Header;
+use bars::Bars;
+use elections::Elections;
+use reusable::ReusableTokens;
+use services::Services;
 use tombstones::{Tombstone, Tombstones};
 use voters::Voters;
 
 use crate::core::entry::{Applied, Body, DeathRecord, Entry, Outcome};
 
-/// The replicated state that results from applying the log.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// The replicated state that results from applying the log. The module `encoding` defines its bytes.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registry {
-    header: Header,
+    /// `None` before the bootstrap.
+    cluster: Option<ClusterId>,
+    version: Version,
     /// The clusters that this one was recovered from, oldest first.
     predecessors: Vec<ClusterId>,
     applied: u64,
@@ -66,8 +71,12 @@ pub struct Registry {
     members: BTreeMap<Address, Arc<Member>>,
     /// The total size of all members' tags, in bytes. Cached, because every join is checked against the limit.
     tag_bytes: usize,
+    elections: Elections,
+    services: Services,
     ended: Tombstones,
     admissions: Admissions,
+    reusable_tokens: ReusableTokens,
+    bars: Bars,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,
@@ -91,14 +100,14 @@ impl Registry {
         let mut changes = Vec::new();
         let applied = match &entry.body {
             Body::Bootstrap { cluster, seeds } => self.bootstrap(*cluster, entry.version, seeds),
-            _ if self.header.cluster.is_none() => {
+            _ if self.cluster.is_none() => {
                 rejected(RejectReason::BadRequest, "the cluster has not bootstrapped")
             }
             Body::Upgrade(version) => {
-                self.header.version = self.header.version.max(*version);
+                self.version = self.version.max(*version);
                 Applied::Upgraded
             }
-            body if body.version() > self.header.version => {
+            body if body.version() > self.version => {
                 rejected(RejectReason::BadRequest, "the entry needs a higher cluster version")
             }
             body @ (Body::SeedDirectory { .. }
@@ -137,7 +146,7 @@ impl Registry {
     pub fn set_voter_sets(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         self.applied = index;
         self.voters.set(sets);
-        if self.header.cluster.is_some() {
+        if self.cluster.is_some() {
             self.voters.changed_at = index;
         }
     }
@@ -153,10 +162,11 @@ impl Registry {
         version: Version,
         seeds: &BTreeMap<SeedId, SeedRecord>,
     ) -> Applied {
-        if self.header.cluster.is_some() {
+        if self.cluster.is_some() {
             return rejected(RejectReason::Superseded, "the cluster has already bootstrapped");
         }
-        self.header = Header { cluster: Some(cluster), version, ..Header::default() };
+        self.cluster = Some(cluster);
+        self.version = version;
         self.seeds = seeds.clone();
         Applied::Bootstrapped
     }
@@ -238,11 +248,9 @@ impl Registry {
             }
             OwnAction::Update(update) => self.update_tags(index, &member, update, changes),
             OwnAction::Services(update) => self.update_services(index, &member, update, changes),
-            OwnAction::Campaigns(update) => self
-                .header
-                .elections
-                .update(index, update)
-                .map_or_else(Applied::Rejected, |()| Applied::Updated),
+            OwnAction::Campaigns(update) => {
+                self.elections.update(index, update).map_or_else(Applied::Rejected, |()| Applied::Updated)
+            }
         }
     }
 
@@ -310,7 +318,7 @@ impl Registry {
         if !self.is_valid_quorum(ballot, &Subject::Lapse(lapse), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
-        self.header.elections.end_campaigns(index, lapse.member);
+        self.elections.end_campaigns(index, lapse.member);
         Applied::CampaignsEnded
     }
 
@@ -324,9 +332,9 @@ impl Registry {
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
-        self.header.elections.remove_member(epoch.0, member.id);
-        self.header.fourth.services.remove_member(epoch.0, member.id);
-        self.header.fourth.reusable.remove_member(epoch.0, address);
+        self.elections.remove_member(epoch.0, member.id);
+        self.services.remove_member(epoch.0, member.id);
+        self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }
 
@@ -334,32 +342,32 @@ impl Registry {
 
     /// Returns the cluster ID, or `None` before bootstrap.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.header.cluster
+        self.cluster
     }
 
     /// Returns the cluster version. It never decreases.
     pub fn version(&self) -> Version {
-        self.header.version
+        self.version
     }
 
     /// Returns the leader of each election.
     pub fn leaders(&self) -> Leaders {
-        self.header.elections.leaders()
+        self.elections.leaders()
     }
 
     /// Returns the campaigns of each election, oldest first.
     pub fn campaigns(&self) -> &BTreeMap<String, Vec<Campaign>> {
-        self.header.elections.queues()
+        self.elections.queues()
     }
 
     /// Returns the sequence number of the last update of `member`'s campaigns, or `None` if it has never campaigned.
     pub fn campaign_sequence(&self, member: MemberId) -> Option<u64> {
-        self.header.elections.sequence(member)
+        self.elections.sequence(member)
     }
 
     /// Returns the epoch of [`leaders`](Self::leaders) without building them.
     pub fn leaders_epoch(&self) -> Epoch {
-        self.header.elections.epoch()
+        self.elections.epoch()
     }
 
     /// Returns the clusters that an operator recovered this one from, oldest first.
@@ -429,7 +437,7 @@ impl Registry {
     /// Returns whether `vote` is signed by the seed that it names. Always `true` in an insecure cluster.
     pub fn is_authentic(&self, vote: &Vote) -> bool {
         let key = self.seeds.get(&vote.seed).and_then(|record| record.key);
-        match (self.header.cluster, key) {
+        match (self.cluster, key) {
             (Some(cluster), Some(key)) => vote.is_signed_by(cluster, key),
             (Some(_) | None, _) => !self.is_secure(),
         }

@@ -21,7 +21,7 @@ pub(super) fn apply(
     let revoked = revocation.revoked;
     let key = registry.seeds.get(&seed).and_then(|record| record.key);
     let is_signed = |(cluster, key)| revocation.is_signed_by(cluster, key);
-    if !registry.header.cluster.zip(key).is_some_and(is_signed) {
+    if !registry.cluster.zip(key).is_some_and(is_signed) {
         return rejected(RejectReason::NotAllowed, "the revocation is not signed by the seed that it names");
     }
     if let Some(id) = revoked.member()

@@ -82,7 +82,7 @@ impl Registry {
         if self.has_applied_services(update) {
             return Applied::Updated;
         }
-        if let Err(rejection) = self.header.fourth.services.replace(index, update) {
+        if let Err(rejection) = self.services.replace(index, update) {
             return Applied::Rejected(rejection);
         }
         let updated = Arc::new(Member { updated: Epoch(index), ..member.clone() });
@@ -98,17 +98,17 @@ impl Registry {
 
     /// Returns the last applied update of `member`, with the epoch at which it was committed.
     pub fn services_of(&self, member: MemberId) -> Option<(Epoch, &Arc<ServiceUpdate>)> {
-        self.header.fourth.services.records.get(&member).map(|record| (record.epoch, &record.update))
+        self.services.records.get(&member).map(|record| (record.epoch, &record.update))
     }
 
     /// Returns the epoch of the last update that made an instance unavailable.
     pub fn last_withdrawal(&self) -> Epoch {
-        self.header.fourth.services.withdrawn
+        self.services.withdrawn
     }
 
     /// Returns the services that belong to the whole view, or `None` if no member has ever advertised anything.
     pub fn whole_catalog(&self) -> Option<CatalogUpdate> {
-        let Services { epoch, records, .. } = &self.header.fourth.services;
+        let Services { epoch, records, .. } = &self.services;
         let members = records.values().map(|record| Arc::clone(&record.update)).collect();
         (*epoch > Epoch(0)).then_some(CatalogUpdate { epoch: *epoch, members })
     }
@@ -116,7 +116,7 @@ impl Registry {
     /// Returns the services that belong to `changes`, which lead from `previous` to the current view. Returns `None` if
     /// the catalog has not changed since `previous`.
     pub fn catalog_since(&self, previous: Epoch, changes: &[Change]) -> Option<CatalogUpdate> {
-        let epoch = Some(self.header.fourth.services.epoch).filter(|epoch| *epoch > previous)?;
+        let epoch = Some(self.services.epoch).filter(|epoch| *epoch > previous)?;
         let updated_member = |change: &Change| match &change.event {
             Event::Joined(member) | Event::Replaced { new: member, .. } | Event::Updated(member) => {
                 Some(member.id)
@@ -131,7 +131,7 @@ impl Registry {
 
     /// Checks that the records are valid, belong to members, and are no newer than the view.
     pub(super) fn check_services(&self) -> Result<(), String> {
-        let Services { epoch, withdrawn, instances, records } = &self.header.fourth.services;
+        let Services { epoch, withdrawn, instances, records } = &self.services;
         for (id, record) in records {
             let is_in_view =
                 self.member(*id).is_some_and(|member| record.epoch <= member.updated.min(*epoch));

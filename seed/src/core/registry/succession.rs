@@ -53,7 +53,7 @@ pub fn successor_index(known: u64, now: Timestamp) -> u64 {
 pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Registry {
     let applied = registry.applied;
     assert!(index > applied, "successor index {index} is not above the applied index {applied}");
-    let Some(former) = registry.header.cluster else { panic!("no cluster to recover") };
+    let Some(former) = registry.cluster else { panic!("no cluster to recover") };
     let Some(directory_id) = seed.directory_id else { panic!("{} has no directory ID", seed.address) };
     for id in registry.seeds.keys().copied().collect::<Vec<_>>() {
         registry.seed_set().retire(id);
@@ -62,12 +62,12 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     if registry.predecessors.len() > PREDECESSORS_KEPT {
         registry.predecessors.remove(0);
     }
-    registry.header.cluster = Some(ClusterId::successor(former, directory_id));
+    registry.cluster = Some(ClusterId::successor(former, directory_id));
     let id = added_seed(index);
     registry.seeds.insert(id, seed);
     registry.voters.set(vec![BTreeSet::from([id])]);
-    registry.header.elections.clear(index);
-    registry.header.fourth.services.continue_at(index);
+    registry.elections.clear(index);
+    registry.services.continue_at(index);
     registry.applied = index;
     registry.voters.changed_at = index;
     registry.epoch = Epoch(index);

@@ -238,7 +238,7 @@ fn check_detects_inconsistent_registry() {
         registry.check().unwrap_err()
     };
     assert_eq!(broken(|r| r.epoch = Epoch(4)), "epoch 4 is ahead of the last applied entry 3");
-    assert_eq!(broken(|r| r.header.cluster = None), "1 members exist before bootstrap");
+    assert_eq!(broken(|r| r.cluster = None), "1 members exist before bootstrap");
     assert_eq!(
         broken(|r| r.ended.entries.clear()),
         "the index of removed members does not match their records"

@@ -20,7 +20,7 @@ impl Registry {
         if self.readmits(token.id(), joiner.address) {
             return Ok(());
         }
-        if self.header.fourth.bars.is_withdrawn(token.id(), joiner.address) {
+        if self.bars.is_withdrawn(token.id(), joiner.address) {
             return reject("the token was revoked for this address; create a new one with `coterie token`");
         }
         self.admissions.check_valid(&self.seeds, token, now)?;
@@ -37,7 +37,7 @@ impl Registry {
 
     /// Checks that no revocation bars `address` at time `now`.
     pub fn check_bar(&self, address: Address, now: Timestamp) -> Result<(), Rejection> {
-        match self.header.fourth.bars.end_for(address).filter(|until| now < *until) {
+        match self.bars.end_for(address).filter(|until| now < *until) {
             Some(until) => reject(format!(
                 "a member at this address was revoked, so it is barred until {until}; wait, or use another address"
             )),
@@ -63,21 +63,20 @@ impl Registry {
 
     /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.
     pub fn token_counts(&self) -> (usize, usize) {
-        let mut tokens = self.header.fourth.reusable.tokens();
+        let mut tokens = self.reusable_tokens.tokens();
         tokens.extend(self.admissions.tokens());
         (tokens.len(), tokens.iter().filter(|token| self.admissions.is_revoked(**token)).count())
     }
 
     /// Returns whether `token` admits `address` at any time, because it has admitted it before.
     fn readmits(&self, token: TokenId, address: Address) -> bool {
-        let fourth = &self.header.fourth;
-        fourth.reusable.has_admitted(token, address)
-            || self.admissions.has_admitted(token, address) && !fourth.bars.is_withdrawn(token, address)
+        self.reusable_tokens.has_admitted(token, address)
+            || self.admissions.has_admitted(token, address) && !self.bars.is_withdrawn(token, address)
     }
 
     /// Checks again, for a join that is being applied, that `token` is not used up or revoked.
     pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
-        if self.header.fourth.reusable.has_admitted(token.id(), address) {
+        if self.reusable_tokens.has_admitted(token.id(), address) {
             return Ok(());
         }
         self.admissions.check_uses(token, address)
@@ -86,7 +85,7 @@ impl Registry {
     /// Records that `token` has admitted the member at `address`.
     pub(super) fn record_admission(&mut self, token: &Token, address: Address) {
         if token.is_reusable() && self.version() >= Version::FOURTH {
-            self.header.fourth.reusable.add(token.id(), address);
+            self.reusable_tokens.add(token.id(), address);
         } else {
             self.admissions.add(token, address);
         }
@@ -96,7 +95,7 @@ impl Registry {
     /// because other processes have them now.
     pub(super) fn revoke_token(&mut self, token: TokenId) {
         self.admissions.revoke(token);
-        self.header.fourth.reusable.forget_former(token);
+        self.reusable_tokens.forget_former(token);
     }
 
     /// Revokes the tokens of the member at `address`. A reusable token that admitted only an earlier member at that
@@ -105,15 +104,15 @@ impl Registry {
         let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
         let members = self.members.range(host_range).map(|(address, _)| *address).collect();
         self.admissions.ban(address, &members);
-        if let Some(token) = self.header.fourth.reusable.forget_address(address) {
+        if let Some(token) = self.reusable_tokens.forget_address(address) {
             self.revoke_token(token);
         }
     }
 
     /// Keeps the member at `address` from rejoining after time `at`, and leaves its token valid for others.
     pub(super) fn bar(&mut self, address: Address, at: Timestamp) {
-        self.header.fourth.reusable.forget_address(address);
-        self.header.fourth.bars.add(address, at, &self.admissions);
+        self.reusable_tokens.forget_address(address);
+        self.bars.add(address, at, &self.admissions);
     }
 }
 

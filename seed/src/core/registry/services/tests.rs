@@ -62,7 +62,7 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
             advertisement: advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
         };
         // This skips the signature, which would dominate the test's run time.
-        registry.header.fourth.services.replace(last.incarnation.0, &update).unwrap();
+        registry.services.replace(last.incarnation.0, &update).unwrap();
     }
     let applied = advertise(&mut registry, member, 2, advertisement(2, true));
     assert!(
@@ -105,8 +105,8 @@ fn snapshot_and_successor_keep_services_and_restore_drops_them() {
 fn inconsistent_services_fail_the_snapshot_check() {
     let damages: [fn(&mut Registry); 3] = [
         |registry| registry.members.clear(),
-        |registry| registry.header.fourth.services.instances = 0,
-        |registry| registry.header.fourth.services.epoch = Epoch(9),
+        |registry| registry.services.instances = 0,
+        |registry| registry.services.epoch = Epoch(9),
     ];
     for damage in damages {
         let (mut registry, ..) = with_service(Version::FOURTH);

@@ -1,0 +1,148 @@
+//! The bytes of a snapshot of the registry, in each cluster version.
+//!
+//! The encoding is positional and released, so never change the fields or variants here. A snapshot of the first version
+//! begins with an `Option<ClusterId>`, and release 0.1.0 must be able to read it until the cluster is upgraded. The first
+//! two variants of [`Header`] have the bytes of that option.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
+use coterie_common::{Address, Epoch, Member, Timestamp, Version};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::admissions::Admissions;
+use super::bars::Bars;
+use super::elections::Elections;
+use super::reusable::ReusableTokens;
+use super::services::Services;
+use super::tombstones::Tombstones;
+use super::voters::Voters;
+use super::{Death, Registry};
+
+/// A registry as it is stored. It borrows while it is written, so that a snapshot copies nothing.
+#[derive(Serialize, Deserialize)]
+struct Snapshot<'a> {
+    header: Header<'a>,
+    predecessors: Cow<'a, [ClusterId]>,
+    applied: u64,
+    epoch: Epoch,
+    voters: Cow<'a, Voters>,
+    seeds: Cow<'a, BTreeMap<SeedId, SeedRecord>>,
+    removed_seeds: Cow<'a, BTreeMap<SeedId, Option<u64>>>,
+    members: Cow<'a, BTreeMap<Address, Arc<Member>>>,
+    tag_bytes: usize,
+    ended: Cow<'a, Tombstones>,
+    admissions: Cow<'a, Admissions>,
+    revocations: Cow<'a, VecDeque<(Revoked, BTreeSet<SeedId>)>>,
+    deaths: Cow<'a, VecDeque<Death>>,
+    epoch_times: Cow<'a, VecDeque<(Epoch, Timestamp)>>,
+}
+
+/// The cluster's ID, its version, and the state that the versions after the first add.
+#[derive(Serialize, Deserialize)]
+enum Header<'a> {
+    Empty,
+    First(ClusterId),
+    Second(ClusterId, Version),
+    Third(ClusterId, Version, Cow<'a, Elections>),
+    Fourth(ClusterId, Version, Cow<'a, Elections>, Cow<'a, ReusableTokens>, Cow<'a, Bars>, Cow<'a, Services>),
+}
+
+impl Serialize for Registry {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // The pattern names every field, so that a new one cannot be left out of the snapshot.
+        let Registry {
+            cluster,
+            version,
+            elections,
+            reusable_tokens,
+            bars,
+            services,
+            predecessors,
+            applied,
+            epoch,
+            voters,
+            seeds,
+            removed_seeds,
+            members,
+            tag_bytes,
+            ended,
+            admissions,
+            revocations,
+            deaths,
+            epoch_times,
+        } = self;
+        let header = match (*cluster, *version) {
+            (None, _) => Header::Empty,
+            (Some(cluster), Version::FIRST) => Header::First(cluster),
+            (Some(cluster), Version::SECOND) => Header::Second(cluster, *version),
+            (Some(cluster), Version::THIRD) => Header::Third(cluster, *version, Cow::Borrowed(elections)),
+            (Some(cluster), version) => Header::Fourth(
+                cluster,
+                version,
+                Cow::Borrowed(elections),
+                Cow::Borrowed(reusable_tokens),
+                Cow::Borrowed(bars),
+                Cow::Borrowed(services),
+            ),
+        };
+        let snapshot = Snapshot {
+            header,
+            predecessors: Cow::Borrowed(predecessors),
+            applied: *applied,
+            epoch: *epoch,
+            voters: Cow::Borrowed(voters),
+            seeds: Cow::Borrowed(seeds),
+            removed_seeds: Cow::Borrowed(removed_seeds),
+            members: Cow::Borrowed(members),
+            tag_bytes: *tag_bytes,
+            ended: Cow::Borrowed(ended),
+            admissions: Cow::Borrowed(admissions),
+            revocations: Cow::Borrowed(revocations),
+            deaths: Cow::Borrowed(deaths),
+            epoch_times: Cow::Borrowed(epoch_times),
+        };
+        snapshot.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Registry {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let snapshot = Snapshot::deserialize(deserializer)?;
+        let base = Registry {
+            predecessors: snapshot.predecessors.into_owned(),
+            applied: snapshot.applied,
+            epoch: snapshot.epoch,
+            voters: snapshot.voters.into_owned(),
+            seeds: snapshot.seeds.into_owned(),
+            removed_seeds: snapshot.removed_seeds.into_owned(),
+            members: snapshot.members.into_owned(),
+            tag_bytes: snapshot.tag_bytes,
+            ended: snapshot.ended.into_owned(),
+            admissions: snapshot.admissions.into_owned(),
+            revocations: snapshot.revocations.into_owned(),
+            deaths: snapshot.deaths.into_owned(),
+            epoch_times: snapshot.epoch_times.into_owned(),
+            ..Registry::default()
+        };
+        Ok(match snapshot.header {
+            Header::Empty => base,
+            Header::First(cluster) => Registry { cluster: Some(cluster), ..base },
+            Header::Second(cluster, version) => Registry { cluster: Some(cluster), version, ..base },
+            Header::Third(cluster, version, elections) => {
+                Registry { cluster: Some(cluster), version, elections: elections.into_owned(), ..base }
+            }
+            Header::Fourth(cluster, version, elections, reusable_tokens, bars, services) => Registry {
+                cluster: Some(cluster),
+                version,
+                elections: elections.into_owned(),
+                reusable_tokens: reusable_tokens.into_owned(),
+                bars: bars.into_owned(),
+                services: services.into_owned(),
+                ..base
+            },
+        })
+    }
+}
