@@ -16,21 +16,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use coterie_common::election::check_name;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::{
-    Address, Backoff, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason,
-    Rejection,
+    Address, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };
 
 use crate::core::context::Context;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
-
-/// The initial and maximum delay before an unconfirmed update is resent. The first covers a seed that has not applied
-/// this member's join yet.
-const RESEND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+use crate::core::resend::Resend;
 
 /// This peer's part in the elections.
 #[derive(Clone, Debug)]
@@ -48,10 +43,7 @@ pub(crate) struct Elections {
     sequence: u64,
     /// The highest sequence number that needs no more sending.
     confirmed: u64,
-    resend_at: Instant,
-    backoff: Backoff,
-    /// The number of times that the current set was sent. It selects the seeds.
-    attempts: usize,
+    resend: Resend,
     leaders: Arc<Leaders>,
     /// Whether a leader must hold a lease.
     needs_lease: bool,
@@ -78,9 +70,7 @@ impl Default for Elections {
             had_lease: false,
             sequence: 0,
             confirmed: 0,
-            resend_at: Instant::START,
-            backoff: Backoff::new(RESEND.0, RESEND.1),
-            attempts: 0,
+            resend: Resend::default(),
             leaders: Arc::default(),
             needs_lease: false,
             is_paused: false,
@@ -210,9 +200,7 @@ impl Elections {
     /// Starts a new sequence number, and makes its update due.
     fn change_set(&mut self) {
         self.sequence += 1;
-        self.resend_at = Instant::START;
-        self.backoff.reset();
-        self.attempts = 0;
+        self.resend.restart();
     }
 
     // ---- the seeds ----
@@ -376,11 +364,9 @@ impl Elections {
         if now < self.deadline() {
             return None;
         }
-        self.resend_at = now + self.backoff.next_delay();
-        self.attempts += 1;
         let submitted = self.campaigns.values().filter_map(|it| Some((it.number?, it.election.clone())));
         Some((
-            self.attempts - 1,
+            self.resend.record_attempt(now),
             CampaignUpdate { member, sequence: self.sequence, campaigns: submitted.collect() },
         ))
     }
@@ -391,7 +377,7 @@ impl Elections {
             return Instant::NEVER;
         }
         // Every update omits the lost leaderships, so it would let their successors start.
-        self.lost.values().copied().fold(self.resend_at, Instant::max)
+        self.lost.values().copied().fold(self.resend.due_at(), Instant::max)
     }
 }
 

@@ -35,6 +35,7 @@ mod gossip;
 mod membership;
 mod overlay;
 mod rejoin;
+mod resend;
 mod routes;
 mod seeds;
 mod services;

@@ -11,22 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::{
-    Advertisement, Backoff, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, RejectReason,
-    Rejection, ServiceUpdate, View,
+    Advertisement, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, RejectReason, Rejection,
+    ServiceUpdate, View,
 };
 
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
-
-/// The initial and maximum delay before an uncommitted update is resent. The first covers a seed that has not applied
-/// this member's join yet.
-const RESEND: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+use crate::core::resend::Resend;
 
 /// The delay before a rejected update is resent (a guess). The cluster may have capacity by then.
 const REJECTED_RESEND: Duration = Duration::from_secs(60);
 
 /// This peer's part in service discovery.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Services {
     desired: Advertisement,
     /// The sequence number of `desired`.
@@ -37,30 +34,10 @@ pub(crate) struct Services {
     committed: Option<(MemberId, u64)>,
     /// The seeds' reason for rejecting `desired`.
     rejection: Option<Rejection>,
-    resend_at: Instant,
-    backoff: Backoff,
-    /// The number of times that `desired` was sent. It selects the seeds.
-    attempts: usize,
+    resend: Resend,
     catalog: Arc<Catalog>,
     /// The services that belong to the next view message of each session.
     pending: BTreeMap<SeedSlot, Arc<CatalogUpdate>>,
-}
-
-impl Default for Services {
-    fn default() -> Self {
-        Services {
-            desired: Advertisement::default(),
-            sequence: 0,
-            sent_as: None,
-            committed: None,
-            rejection: None,
-            resend_at: Instant::START,
-            backoff: Backoff::new(RESEND.0, RESEND.1),
-            attempts: 0,
-            catalog: Arc::default(),
-            pending: BTreeMap::new(),
-        }
-    }
 }
 
 impl Services {
@@ -143,9 +120,7 @@ impl Services {
     /// Makes an update due at once.
     fn restart(&mut self) {
         self.rejection = None;
-        self.resend_at = Instant::START;
-        self.backoff.reset();
-        self.attempts = 0;
+        self.resend.restart();
     }
 
     /// Returns whether the seeds have the desired advertisement for `me`, and no earlier update can replace it.
@@ -182,7 +157,7 @@ impl Services {
     /// Rejects the desired advertisement, and delays its next update.
     pub(crate) fn reject(&mut self, now: Instant, rejection: Rejection) {
         self.rejection = Some(rejection);
-        self.resend_at = now + REJECTED_RESEND;
+        self.resend.move_to(now + REJECTED_RESEND);
     }
 
     /// Handles a seed's announcement that the cluster version supports services.
@@ -201,11 +176,9 @@ impl Services {
         if self.sent_as.replace(me) != Some(me) {
             self.restart();
         }
-        self.resend_at = now + self.backoff.next_delay();
-        self.attempts += 1;
         let update =
             ServiceUpdate { member: me, sequence: self.sequence, advertisement: self.desired.clone() };
-        Some((self.attempts - 1, update))
+        Some((self.resend.record_attempt(now), update))
     }
 
     /// Returns when the next update of `me` is due, or `Instant::NEVER` if the seeds have the desired advertisement.
@@ -213,7 +186,7 @@ impl Services {
         if self.is_committed(Some(me)) {
             Instant::NEVER
         } else if self.sent_as == Some(me) {
-            self.resend_at
+            self.resend.due_at()
         } else {
             Instant::START
         }

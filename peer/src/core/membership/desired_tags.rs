@@ -9,6 +9,8 @@ use coterie_common::knob::Knob;
 use coterie_common::message::TagUpdate;
 use coterie_common::{Instant, Member, Tags};
 
+use crate::core::resend::Resend;
+
 /// The time after which an update that is not in the view is resent to another seed (a guess).
 const UPDATE_RETRY: Knob<Duration> = Knob::new("UPDATE_AGAIN", Duration::from_secs(1));
 
@@ -19,13 +21,12 @@ const REJECTED_RETRY: Knob<Duration> = Knob::new("REFUSED_AGAIN", Duration::from
 #[derive(Clone, Debug)]
 pub(super) struct DesiredTags {
     tags: Tags,
-    retry_at: Instant,
-    tries: usize,
+    resend: Resend,
 }
 
 impl DesiredTags {
     pub(super) fn new(tags: Tags) -> Self {
-        DesiredTags { tags, retry_at: Instant::START, tries: 0 }
+        DesiredTags { tags, resend: Resend::with_delays(UPDATE_RETRY.get(), UPDATE_RETRY.get()) }
     }
 
     pub(super) fn get(&self) -> &Tags {
@@ -35,7 +36,7 @@ impl DesiredTags {
     /// Replaces the desired tags and makes an update due immediately.
     pub(super) fn set(&mut self, now: Instant, tags: Tags) {
         self.tags = tags;
-        self.retry_at = now;
+        self.resend.move_to(now);
     }
 
     /// Delays the next attempt if `tags` are still desired, and returns whether they are. The cluster may have capacity
@@ -44,15 +45,15 @@ impl DesiredTags {
     pub(super) fn handle_rejected(&mut self, now: Instant, tags: &Tags) -> bool {
         let is_desired = self.tags == *tags;
         if is_desired {
-            self.retry_at = now + REJECTED_RETRY.get();
+            self.resend.move_to(now + REJECTED_RETRY.get());
         }
         is_desired
     }
 
     /// Makes an update due immediately, unless it waits after a rejection.
     pub(super) fn handle_superseded(&mut self, now: Instant) {
-        if self.retry_at <= now + UPDATE_RETRY.get() {
-            self.retry_at = now;
+        if self.resend.due_at() <= now + UPDATE_RETRY.get() {
+            self.resend.move_to(now);
         }
     }
 
@@ -61,14 +62,12 @@ impl DesiredTags {
         if now < self.deadline(own) {
             return None;
         }
-        let attempt = self.tries;
-        self.retry_at = now + UPDATE_RETRY.get();
-        self.tries = attempt + 1;
+        let attempt = self.resend.record_attempt(now);
         Some((attempt, TagUpdate { member: own.id, after: own.updated, tags: self.tags.clone() }))
     }
 
     /// Returns when the next update is due, or `Instant::NEVER` if the view has the desired tags.
     pub(super) fn deadline(&self, own: &Member) -> Instant {
-        if own.tags == self.tags { Instant::NEVER } else { self.retry_at }
+        if own.tags == self.tags { Instant::NEVER } else { self.resend.due_at() }
     }
 }
