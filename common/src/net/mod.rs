@@ -1,62 +1,33 @@
 //! The operating-system half of the crate: sockets, TLS, probes, the event log, options and process setup.
+//!
+//! The source has three groups. `transport` uses neither of the others, and `client` uses only `transport`. `program` uses
+//! both. Their modules are exported here.
 
-#[cfg(feature = "cli")]
-pub mod arguments;
-pub mod auth;
-#[cfg(feature = "tls")]
-mod certificate;
-pub mod check;
-pub mod connection;
-pub mod departures;
-pub mod diagnostics;
-pub mod dial;
-pub mod event_log;
+mod client;
 mod exit;
-pub mod icmp;
-pub mod key_file;
-pub mod limiter;
-pub mod listener;
-pub mod notify;
-pub mod observer;
-#[cfg(feature = "cli")]
-pub mod options;
-mod outbox;
-pub mod own_address;
-#[cfg(feature = "tls")]
-mod plain;
 pub mod platform;
-pub mod ports;
-pub mod probe;
-#[cfg(feature = "cli")]
-pub mod process;
-pub mod request;
-pub mod resolve;
-pub mod resources;
-pub mod seed_source;
-mod sink;
-pub mod startup;
-pub mod stream;
-#[cfg(feature = "cli")]
-mod subscriber;
+mod program;
 pub mod task;
-pub mod tcp;
-pub mod terminal;
 mod timer;
-#[cfg(feature = "tls")]
-mod tls;
-#[cfg(feature = "cli")]
-pub mod token_file;
-pub mod variables;
+mod transport;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use client::{check, departures, observer, request, seed_source};
+#[cfg(feature = "cli")]
+pub use program::{arguments, options, process, token_file};
+pub use program::{
+    diagnostics, event_log, key_file, notify, own_address, resources, startup, terminal, variables,
+};
+pub use transport::{auth, connection, dial, icmp, limiter, listener, ports, probe, resolve, stream, tcp};
 
 pub use auth::{Authenticator, Identity};
 pub use event_log::{EventLog, EventLogOptions};
 pub use exit::Failure;
-pub use outbox::{ConnectionEvent, Outbox, Overflow};
 pub use probe::Prober;
 pub use stream::Stream;
 pub use timer::Timer;
+pub use transport::outbox::{ConnectionEvent, Outbox, Overflow};
 
 /// The earlier name of [`event_log`].
 #[deprecated = "use `event_log`"]

@@ -46,7 +46,7 @@ fn libraries_stay_in_their_modules() {
         (
             "turmoil::",
             &[
-                "common/src/net/tcp.rs",
+                "common/src/net/transport/tcp.rs",
                 "common/src/clock.rs",
                 "coterie/src/simulated.rs",
                 "coterie/src/testing.rs",
@@ -60,6 +60,7 @@ fn libraries_stay_in_their_modules() {
         for part in [
             "common/src",
             "integrations/src",
+            "supervision/src",
             "peer/src",
             "seed/src",
             "coterie/src",
@@ -119,8 +120,8 @@ fn raft_lease_reads_are_not_used() {
 fn simulation_cfg_stays_in_known_files() {
     let known = [
         "common/src/clock.rs",
-        "common/src/net/icmp.rs",
-        "common/src/net/tcp.rs",
+        "common/src/net/transport/icmp.rs",
+        "common/src/net/transport/tcp.rs",
         "peer/src/tokio_shell/mod.rs",
         "peer/src/tokio_shell/node.rs",
         "seed/src/raft/runtime.rs",

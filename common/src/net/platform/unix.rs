@@ -10,8 +10,6 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::super::sink;
-
 /// Raises the soft descriptor limit to the hard limit.
 pub fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
@@ -41,15 +39,15 @@ pub fn survive_file_size_limit() -> io::Result<()> {
     signal(SignalKind::from_raw(SIGXFSZ)).map(drop)
 }
 
-/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP reopens the log files.
+/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP calls `reopen`.
 ///
 /// Never returns if the signal handlers cannot be installed.
-pub async fn stop_signal() {
+pub async fn stop_signal(reopen: fn()) {
     match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
         (Ok(mut terminate), Ok(mut interrupt)) => tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
-            () = hang_up() => {}
+            () = hang_up(reopen) => {}
         },
         (Err(error), _) | (_, Err(error)) => {
             tracing::warn!("cannot install signal handlers: {error}");
@@ -59,7 +57,7 @@ pub async fn stop_signal() {
 }
 
 /// Waits until the controlling terminal is gone. Never returns if there is none, or under `nohup`.
-async fn hang_up() {
+async fn hang_up(reopen: fn()) {
     // Check first, because installing the handler clears the ignored state.
     let ends_with_terminal = has_terminal() && !is_hang_up_ignored();
     let Ok(mut hang_up) = signal(SignalKind::hangup()) else { return std::future::pending().await };
@@ -67,7 +65,7 @@ async fn hang_up() {
         if ends_with_terminal && !has_terminal() {
             return;
         }
-        sink::reopen_files();
+        reopen();
     }
 }
 

@@ -29,7 +29,7 @@ pub fn survive_file_size_limit() -> io::Result<()> {
 }
 
 /// Waits for Ctrl-C, which replaces SIGTERM for a graceful stop. Never returns if the handler cannot be installed.
-pub async fn stop_signal() {
+pub async fn stop_signal(_reopen: fn()) {
     if let Err(error) = tokio::signal::ctrl_c().await {
         tracing::warn!("cannot install the Ctrl-C handler: {error}");
         std::future::pending::<()>().await;

@@ -13,8 +13,9 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::diagnostics;
 use super::variables::{list_items, variable};
-use super::{Failure, diagnostics};
+use crate::net::Failure;
 
 /// Installs the subscriber.
 pub(super) fn init() -> Result<(), Failure> {

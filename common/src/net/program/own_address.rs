@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::dial::dial_host;
-use super::resolve::resolve_all;
 use super::startup::Startup;
-use super::tcp::{self, Bound};
-use super::{Failure, ports};
+use crate::net::dial::dial_host;
+use crate::net::resolve::resolve_all;
+use crate::net::tcp::{self, Bound};
+use crate::net::{Failure, ports};
 use crate::seed_list::SeedEntry;
 use crate::{Address, Role};
 

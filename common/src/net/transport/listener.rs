@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use super::auth::Authenticator;
 use super::connection::ConnectionWarnings;
-use super::lock;
-use super::platform::{descriptor_limit, is_own_shortage};
 use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
 use crate::Address;
 use crate::clock::Clock;
 use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
+use crate::net::lock;
+use crate::net::platform::{descriptor_limit, is_own_shortage};
 
 /// The delay before accepting again when no descriptor is available.
 const NO_DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ impl Drop for Shortage {
 }
 
 /// Returns the error that currently prevents accepting connections, if any.
-pub(super) fn shortage() -> Option<String> {
+pub(in crate::net) fn shortage() -> Option<String> {
     lock(&SHORTAGE).clone()
 }
 

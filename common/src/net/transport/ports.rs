@@ -61,7 +61,7 @@ pub fn reserve(address: Address) -> Option<tokio::net::TcpSocket> {
 }
 
 /// Returns whether `address`, which is in use, is held by an outgoing connection and not by a listener.
-pub(super) fn is_held_by_connection(address: SocketAddr) -> bool {
+pub(in crate::net) fn is_held_by_connection(address: SocketAddr) -> bool {
     ephemeral_range().is_some_and(|range| range.contains(&address.port())) && !has_listener(address)
 }
 

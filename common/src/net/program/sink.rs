@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::platform::{Alarm, open_log, rotate_if_full};
 use crate::Instant;
+use crate::net::platform::{Alarm, open_log, rotate_if_full};
 
 /// The capacity of a sink's buffer, in bytes.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
@@ -44,7 +44,6 @@ const CLOSE_FILE_TIME_MAX: Duration = Duration::from_secs(5);
 static REOPENED: AtomicU64 = AtomicU64::new(0);
 
 /// Makes every file sink reopen its file before the next write, for log rotation. Windows has no signal for this.
-#[cfg(unix)]
 pub(super) fn reopen_files() {
     REOPENED.fetch_add(1, Ordering::Relaxed);
 }

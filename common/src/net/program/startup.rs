@@ -10,8 +10,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{lock, notify};
+use super::notify;
 use crate::clock::Clock;
+use crate::net::lock;
 use crate::{Backoff, Instant};
 
 /// The initial and maximum pause between two attempts.

@@ -5,10 +5,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::Failure;
-use super::platform::{Readers, exposed_mode, private_file, read_text, regular_target, replace_file};
 use crate::address::file_name_part;
 use crate::clock::entropy;
+use crate::net::Failure;
+use crate::net::platform::{Readers, exposed_mode, private_file, read_text, regular_target, replace_file};
 use crate::seed_list::SeedEntry;
 use crate::{KeyChange, PublicKey, SecretKey, SeedKey};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::Failure;
-use super::connection;
-use super::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::message::{CloseReason, Outages, SeedStatus, SessionMessage};
+use crate::net::Failure;
+use crate::net::connection;
+use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Build, Message, Version, Wire};
 

@@ -11,13 +11,14 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, ValueEnum};
 
+use super::arguments;
 use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
-use super::seed_source::SeedSource;
-pub use super::seed_source::find_seed_list;
 use super::variables::variable;
-use super::{Authenticator, Failure, arguments};
 use crate::Role;
 use crate::limits::LEASE_RANGE;
+use crate::net::seed_source::SeedSource;
+pub use crate::net::seed_source::find_seed_list;
+use crate::net::{Authenticator, Failure};
 use crate::network::NetworkKind;
 use crate::seed_list::{SeedList, canonical, parse_host, parse_port, split_host_port};
 use crate::timeouts::{self, Timeouts};

@@ -1,8 +1,8 @@
 //! The `--check` option, which tests whether a node answers and is ready.
 
 use super::request::request_node;
-use super::{Authenticator, Failure, Identity};
 use crate::limits::HEALTH_CHECK_NONCE;
+use crate::net::{Authenticator, Failure, Identity};
 use crate::{Message, Role, Wire};
 
 /// Pings the node at `node`, an `IP:PORT`. Fails unless the node matches `expected`, has `role` and is ready.

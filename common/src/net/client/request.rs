@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::probe;
-use super::{Authenticator, Failure, Identity};
 use crate::message::CloseReason;
+use crate::net::probe;
+use crate::net::{Authenticator, Failure, Identity};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::{Address, Message};
 

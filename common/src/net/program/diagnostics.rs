@@ -63,7 +63,7 @@ pub(super) fn open() -> io::Result<()> {
     let lost_line = |lost| format_line(Level::WARN, None, &format!("{lost} lines were dropped here"));
     let sink = LineSink::start(
         "stderr".to_owned(),
-        super::platform::stderr_without_buffer()?,
+        crate::net::platform::stderr_without_buffer()?,
         None,
         super::sink::Problems::Silent,
         lost_line,

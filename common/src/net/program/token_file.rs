@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::key_file::replace_private;
-use super::platform::read_text;
-use super::{Failure, lock};
 use crate::Token;
+use crate::net::platform::read_text;
+use crate::net::{Failure, lock};
 
 /// Reads the token in `file`. The error omits the file's content, which is secret.
 pub fn read_token(file: &Path) -> Result<Token, Failure> {

@@ -20,12 +20,12 @@ use tokio::time::sleep;
 use super::auth::{Authenticator, Identity};
 use super::dial::is_hang_up;
 use super::icmp::Pinger;
-use super::platform::is_own_shortage;
 use super::stream::Stream;
 use super::tcp::connect;
 use crate::clock::Clock;
 use crate::codec::{self, Decoded};
 use crate::frame::Frames;
+use crate::net::platform::is_own_shortage;
 use crate::{Address, Effort, Finding, HostEvidence, Instant, Message, ProbeOrder, RunId};
 
 /// The delay before the ICMP ping. A refusal within this time already shows that the host is up.
@@ -244,7 +244,7 @@ pub async fn read_message<T>(
 }
 
 /// Like [`read_message`], but returns the reason if the remote end closes the connection or violates the protocol.
-pub(super) async fn read_answer<T>(
+pub(in crate::net) async fn read_answer<T>(
     stream: &mut Stream,
     wanted: impl Fn(Message) -> Option<T>,
 ) -> io::Result<Result<T, String>> {

@@ -1,7 +1,8 @@
 //! Health warnings about the process's resources: descriptors, and log destinations that are blocked.
 
-use super::{EventLog, diagnostics, listener};
+use super::diagnostics;
 use crate::Instant;
+use crate::net::{EventLog, listener};
 
 /// Returns the subject of each resource warning, with a reason if the problem exists now.
 pub fn resource_warnings(

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::Failure;
+use crate::net::Failure;
 use crate::seed_list::SeedList;
 
 /// The default file names of the seed list, in order of preference.

@@ -4,10 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::platform::{is_same_file, open_log, stdout_without_buffer};
 use super::sink::{LineSink, Problems};
 use crate::address::file_name_part;
 use crate::clock::wall;
+use crate::net::platform::{is_same_file, open_log, stdout_without_buffer};
 use crate::{Address, EventLine, Instant, Role};
 
 /// The format of the event log's lines.

@@ -3,11 +3,11 @@
 use std::future::Future;
 use std::process::ExitCode;
 
-pub use super::Failure;
-use super::platform::descriptor_limit;
-pub use super::platform::{raise_descriptor_limit, stop_signal, survive_file_size_limit};
 use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
+pub use crate::net::Failure;
+use crate::net::platform::descriptor_limit;
+pub use crate::net::platform::{raise_descriptor_limit, survive_file_size_limit};
 
 /// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
 pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
@@ -16,6 +16,11 @@ pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 #[cfg(unix)]
 pub fn reopen_log_files() {
     super::sink::reopen_files();
+}
+
+/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP reopens the log files.
+pub async fn stop_signal() {
+    crate::net::platform::stop_signal(super::sink::reopen_files).await;
 }
 
 /// Flushes the diagnostics and returns the exit code. An error is printed to stderr as `name: cause: cause`.

@@ -15,17 +15,19 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::dial::{describe_handshake, dial, dial_host};
+#[cfg(feature = "tls")]
+use super::plain::reject_plaintext;
 use super::stream::Stream;
 use super::tcp::TcpStream;
 #[cfg(feature = "tls")]
 use super::tls::{ProvenKey, Tls};
 #[cfg(feature = "tls")]
-use super::{lock, plain::reject_plaintext};
-#[cfg(feature = "tls")]
 use crate::clock::entropy;
 use crate::message::Credentials;
 #[cfg(feature = "tls")]
 use crate::message::{Candidate, LinkMessage, MeshMessage, SessionMessage};
+#[cfg(feature = "tls")]
+use crate::net::lock;
 use crate::seed_list::{SeedEntry, parse_port, split_host_port};
 use crate::{Address, Message, PublicKey, RunId, SeedKey, Wire};
 #[cfg(feature = "tls")]
@@ -167,7 +169,7 @@ impl Authenticator {
     }
 
     /// Returns the credentials that this node presents to seeds.
-    pub(super) fn credentials(&self) -> Option<Credentials> {
+    pub(in crate::net) fn credentials(&self) -> Option<Credentials> {
         lock(&self.0.as_ref()?.credentials).clone()
     }
 
@@ -294,7 +296,7 @@ impl Authenticator {
     pub fn set_credentials(&self, _: Credentials) {}
 
     /// Returns `None` without the `tls` feature.
-    pub(super) fn credentials(&self) -> Option<Credentials> {
+    pub(in crate::net) fn credentials(&self) -> Option<Credentials> {
         None
     }
 

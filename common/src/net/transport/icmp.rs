@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use surge_ping::{Client, Config, ICMP, IcmpPacket, PingIdentifier, PingSequence, SurgeError};
 
-use super::lock;
 use crate::HostEvidence;
+use crate::net::lock;
 
 /// Sends ICMP echo requests, if the system permits it.
 pub struct Pinger {

@@ -1,0 +1,7 @@
+//! What a client that is not a member needs to find the seeds and to query a node.
+
+pub mod check;
+pub mod departures;
+pub mod observer;
+pub mod request;
+pub mod seed_source;

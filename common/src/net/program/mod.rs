@@ -1,0 +1,22 @@
+//! What a running program needs: options, its own address, key files, logs, signals and systemd's notifications.
+
+#[cfg(feature = "cli")]
+pub mod arguments;
+pub mod diagnostics;
+pub mod event_log;
+pub mod key_file;
+pub mod notify;
+#[cfg(feature = "cli")]
+pub mod options;
+pub mod own_address;
+#[cfg(feature = "cli")]
+pub mod process;
+pub mod resources;
+mod sink;
+pub mod startup;
+#[cfg(feature = "cli")]
+mod subscriber;
+pub mod terminal;
+#[cfg(feature = "cli")]
+pub mod token_file;
+pub mod variables;
