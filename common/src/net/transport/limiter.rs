@@ -118,9 +118,9 @@ impl ConnectionLimiter {
             }
             Fullness::PerHost => {
                 let oldest = self.silent_by_host.range((host, 0)..=(host, u64::MAX)).next();
-                oldest.map(|(_, silent)| *silent).or_else(|| self.add_overflow(key))
+                self.make_room(key, oldest.map(|(_, silent)| *silent))
             }
-            Fullness::Total => self.silent.first().copied().or_else(|| self.add_overflow(key)),
+            Fullness::Total => self.make_room(key, self.silent.first().copied()),
             Fullness::Exhausted => return Admission { exceeded, is_accepted: false, evict: None },
         };
         self.add(key, host);
@@ -129,8 +129,16 @@ impl ConnectionLimiter {
         Admission { exceeded, is_accepted: true, evict }
     }
 
-    /// Adds an overflow connection, and returns the oldest one if it must be evicted.
-    fn add_overflow(&mut self, key: u64) -> Option<u64> {
+    /// Lets `key` replace the `silent` connection, or else adds it as an overflow connection. Returns the one to evict.
+    fn make_room(&mut self, key: u64, silent: Option<u64>) -> Option<u64> {
+        if silent.is_some() {
+            // The replacement of an overflow connection is one too. Otherwise each burst would raise the limit.
+            if let Some(index) = self.overflow.iter().position(|other| Some(*other) == silent) {
+                self.overflow.remove(index);
+                self.overflow.push_back(key);
+            }
+            return silent;
+        }
         self.overflow.push_back(key);
         if self.overflow.len() > OVERFLOW_CONNECTIONS_MAX { self.overflow.pop_front() } else { None }
     }
@@ -256,5 +264,20 @@ mod tests {
         assert_ne!(host("2001:db8::1"), host("2001:db8:0:1::1"));
         assert_eq!(host("::ffff:10.0.0.1"), host("10.0.0.1"));
         assert_ne!(host("10.0.0.1"), host("10.0.0.2"));
+    }
+
+    /// Each second connection arrives before the previous one's first message is read.
+    #[test]
+    fn bursts_do_not_raise_the_limit() {
+        let mut limiter = with(100);
+        for key in 101..=300 {
+            let admission = limiter.admit_with_limit(100, key, host(key));
+            assert!(admission.is_accepted, "{key}");
+            admission.evict.into_iter().for_each(|evicted| limiter.remove(evicted));
+            if key % 2 == 0 {
+                limiter.mark_active(key);
+            }
+        }
+        assert_eq!(limiter.hosts.len(), 100 + OVERFLOW_CONNECTIONS_MAX);
     }
 }
