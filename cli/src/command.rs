@@ -454,8 +454,8 @@ impl Command {
     pub fn execute(self) -> ExitCode {
         // These commands start nodes, and wait only for their own children.
         #[cfg(unix)]
-        if matches!(self, Command::Up(_) | Command::Bench(_)) && coterie_integrations::child::is_init() {
-            use coterie_integrations::child::{Terminal, exit_with, run_as_init};
+        if matches!(self, Command::Up(_) | Command::Bench(_)) && coterie_supervision::child::is_init() {
+            use coterie_supervision::child::{Terminal, exit_with, run_as_init};
             return exit_with("coterie", run_as_init(Terminal::Shared).map_err(Into::into));
         }
         let name = match self {

@@ -33,4 +33,4 @@ pub mod versions;
 mod wait_notice;
 pub mod watch;
 
-pub use coterie_integrations::child::run_helper;
+pub use coterie_supervision::child::run_helper;

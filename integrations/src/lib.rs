@@ -8,8 +8,6 @@
 //!
 //! A seed or peer implements `NodeApi`. `http::access` defines which HTTP clients may read and write.
 
-mod checks;
-pub mod child;
 mod confirmed;
 mod cursor;
 pub mod dns;
@@ -21,13 +19,9 @@ mod known;
 mod node;
 mod options;
 mod runtime;
-mod shell_command;
 mod ui;
 mod versions;
 
-pub use checks::{
-    CheckTarget, HealthChange, HealthCheck, HealthTracker, parse_check_time, spawn_checks_thread,
-};
 pub use confirmed::query_confirmation_times;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;

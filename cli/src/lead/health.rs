@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use coterie_common::net::options::parse_duration;
-use coterie_integrations::{HealthCheck, parse_check_time};
+use coterie_supervision::{HealthCheck, parse_check_time};
 
 /// The options of the check. The variables differ from a peer's, because the command inherits them and may be a peer.
 #[derive(Args, Clone, Debug)]

@@ -1,6 +1,6 @@
 //! `coterie lead`: runs a command only while this member leads an election.
 //!
-//! [`coterie_integrations::child`] describes the processes involved. The supervisor's deadline is the end of the
+//! [`coterie_supervision::child`] describes the processes involved. The supervisor's deadline is the end of the
 //! lease.
 
 mod health;
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args};
 use coterie_common::net::options::{NodeArgs, parse_duration};
-use coterie_integrations::child::KillMode;
 use coterie_integrations::parse_listen_address;
 use coterie_peer::tokio_shell::{MemberArgs, parse_election};
+use coterie_supervision::child::KillMode;
 
 use health::HealthArgs;
 

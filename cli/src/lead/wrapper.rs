@@ -10,13 +10,14 @@ use coterie_common::net::options::{HostPort, parse_host_port};
 use coterie_common::net::process::block_on;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{MemberId, Role};
-use coterie_integrations::child::{
+use coterie_integrations::IntegrationArgs;
+use coterie_peer::core::{CampaignState, LossReason};
+use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
+use coterie_supervision::child::{
     Group, Launcher, Progress, Request, Signal, Signals, Supervisor, Terminal, exit_with, is_init,
     run_as_init, suspend,
 };
-use coterie_integrations::{IntegrationArgs, spawn_checks_thread};
-use coterie_peer::core::{CampaignState, LossReason};
-use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
+use coterie_supervision::spawn_checks_thread;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use coterie_common::log_event::escape_controls;
 use coterie_common::net::diagnostics;
+use coterie_supervision::shell_command::{self, Input, kill_group};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
-
-use crate::shell_command::{self, Input, kill_group};
 
 /// The length at which a line of a command's output is split, if stderr is JSON.
 const LINE_BYTES_MAX: u64 = 16 << 10;

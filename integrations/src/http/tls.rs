@@ -21,7 +21,7 @@ const USE_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\nconten
 
 /// Returns the algorithms of HTTPS.
 #[expect(deprecated, reason = "ring has no post-quantum algorithms, but the cluster's TLS already uses it")]
-pub(crate) fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
+fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -20,7 +20,7 @@ use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{Role, Tags, Token, Wire, tag_bytes};
 use coterie_integrations::IntegrationArgs;
-use coterie_integrations::child::{exit_with, reap_orphans, run_helper};
+use coterie_supervision::child::{exit_with, reap_orphans, run_helper};
 use tokio::task::JoinHandle;
 
 use super::api::start_integrations;

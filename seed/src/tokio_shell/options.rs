@@ -218,7 +218,7 @@ impl SeedArgs {
             return check::check(&auth, Role::Seed, address, Identity::Any(Wire::Native)).await;
         }
         process::survive_file_size_limit()?;
-        coterie_integrations::child::reap_orphans();
+        coterie_supervision::child::reap_orphans();
         let (place, list) = self.node.place(Role::Seed)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 /// The crates that the tidy checks cover.
-pub(crate) const CRATES: [&str; 11] = [
+pub(crate) const CRATES: [&str; 12] = [
     "common",
     "integrations",
+    "supervision",
     "peer",
     "seed",
     "coterie",

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::Service;
 use coterie_common::net::Failure;
-use coterie_integrations::{CheckTarget, HealthCheck, spawn_checks_thread};
+use coterie_supervision::{CheckTarget, HealthCheck, spawn_checks_thread};
 use tokio::task::JoinSet;
 
 use super::node::Handle;

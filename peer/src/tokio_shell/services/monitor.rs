@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::clock::Clock;
 use coterie_common::{Backoff, EventLine, Instant};
-use coterie_integrations::{HealthChange, HealthCheck, HealthTracker};
+use coterie_supervision::{HealthChange, HealthCheck, HealthTracker};
 
 use crate::tokio_shell::node::Handle;
 

@@ -9,7 +9,7 @@ use coterie_common::check_service_name;
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::net::Failure;
 use coterie_common::seed_list::parse_port;
-use coterie_integrations::parse_check_time;
+use coterie_supervision::parse_check_time;
 
 use super::monitor::Schedule;
 use super::{PlannedService, ServicePlan};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::net::options::parse_duration;
-use coterie_integrations::child::KillMode;
+use coterie_supervision::child::KillMode;
 
 #[cfg(not(unix))]
 pub(super) use unsupported::{Wrapper, take_command};

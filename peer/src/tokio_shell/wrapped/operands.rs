@@ -11,7 +11,7 @@ use std::path::Path;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_host_port;
 use coterie_common::net::seed_source::SeedSource;
-use coterie_integrations::child::{Launcher, check_program};
+use coterie_supervision::child::{Launcher, check_program};
 
 /// Returns the command in `operands`, which are the words after `--`. If they are none, moves them to `place`.
 pub(in crate::tokio_shell) fn take_command(

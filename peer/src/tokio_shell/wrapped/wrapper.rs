@@ -11,7 +11,7 @@ use std::time::Duration;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::process::reopen_log_files;
 use coterie_common::net::{Failure, notify};
-use coterie_integrations::child::{
+use coterie_supervision::child::{
     self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
 };
 use tokio::task::JoinHandle;

@@ -13,14 +13,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::http::tls::crypto_provider;
-
 /// Performs the handshake with `host`. If that is a name, the server receives it by SNI.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     stream: S,
 ) -> Result<TlsStream<S>, String> {
-    let provider = crypto_provider();
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum algorithms, but the cluster's TLS already uses it"
+    )]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;

@@ -16,14 +16,15 @@ const WAIT_THEN_RUN: &str = r#"read -r coterie_start && exec sh -c "$1""#;
 
 /// What a command reads on its stdin.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Input {
+pub enum Input {
+    /// No input.
     Nothing,
     /// What the caller writes to [`Child::stdin`].
     Pipe,
 }
 
 /// Returns the process to pass to [`start`]. The caller chooses its stdout and stderr.
-pub(crate) fn prepare(command: &str, input: Input) -> Command {
+pub fn prepare(command: &str, input: Input) -> Command {
     let script = match input {
         Input::Nothing => &format!("{WAIT_THEN_RUN} </dev/null"),
         Input::Pipe => WAIT_THEN_RUN,
@@ -38,7 +39,7 @@ pub(crate) fn prepare(command: &str, input: Input) -> Command {
 
 /// Starts the shell and its guard, and then lets the command run. Only Unix systems have a guard. Dropping it kills the
 /// group.
-pub(crate) async fn start(mut shell: Command) -> Result<(Child, Option<Child>), String> {
+pub async fn start(mut shell: Command) -> Result<(Child, Option<Child>), String> {
     let mut child = shell.spawn().map_err(|error| format!("cannot start sh: {error}"))?;
     let guard = child.id().filter(|_| cfg!(unix)).map(start_guard).transpose();
     let guard = guard.map_err(|error| format!("cannot start sh: {error}"))?;
@@ -60,7 +61,7 @@ fn start_guard(group: u32) -> io::Result<Child> {
 }
 
 /// Kills the shell's process group, which includes the processes that the shell started.
-pub(crate) fn kill_group(group: Option<u32>) {
+pub fn kill_group(group: Option<u32>) {
     #[cfg(unix)]
     if let Some(group) = group.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);

@@ -1,0 +1,13 @@
+//! Runs processes on behalf of a node, so that none outlives it, and checks the health of services.
+//!
+//! - [`child`] runs the command of `coterie lead` or of `peer -- COMMAND`.
+//! - [`shell_command`] starts the short commands of hooks and health checks.
+//! - [`HealthCheck`] probes a service, and [`HealthTracker`] turns the results into its health.
+
+mod checks;
+pub mod child;
+pub mod shell_command;
+
+pub use checks::{
+    CheckTarget, HealthChange, HealthCheck, HealthTracker, parse_check_time, spawn_checks_thread,
+};
