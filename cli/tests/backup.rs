@@ -93,8 +93,8 @@ fn add_other_seeds(cluster: &mut TestCluster) {
             cluster.format_events(0)
         );
     }
-    // The columns of `top` fit the long epochs of a restored cluster.
-    let top = succeed(&[&["top"], &at_first[..]].concat());
+    // Once the rejoin period is over, the columns of `top` fit the long epochs of a restored cluster.
+    let top = String::from_utf8(wait_for_success(&[&["top"], &at_first[..]].concat()).stdout).unwrap();
     let line = |start: &str| top.lines().find(|line| line.starts_with(start)).expect(&top);
     let epoch_end = line("seed ").find(" sessions").unwrap();
     let (before, after) = line(&first).split_at(epoch_end);

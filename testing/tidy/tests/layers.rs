@@ -6,12 +6,21 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 13] = [
+const LAYERS: [(&str, &[&str]); 22] = [
     ("peer/src/core/seeds", &["context"]),
-    ("peer/src/core/membership", &["context"]),
+    ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
     ("peer/src/core/failure", &["context", "membership", "overlay"]),
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
+    ("peer/src/core/elections", &["context", "resend"]),
+    ("peer/src/core/services", &["context", "resend"]),
+    ("peer/src/core/token", &["context"]),
+    ("peer/src/core/rejoin", &["context"]),
+    ("peer/src/core/resend", &[]),
+    ("seed/src/core/bootstrap", &["registry"]),
+    ("seed/src/core/directories", &[]),
+    ("seed/src/core/lost_services", &["registry"]),
+    ("seed/src/core/leadership", &["context", "registry", "bootstrap", "progress"]),
     ("seed/src/core/registry", &[]),
     ("seed/src/core/leader", &["context", "registry", "ballot", "request", "coalesce"]),
     ("seed/src/core/voter", &["context", "registry", "ballot"]),
@@ -45,9 +54,17 @@ fn modules_use_only_allowed_layers() {
     for (module, may_use) in LAYERS {
         let prefix = if module.starts_with("testing") { "crate::" } else { "crate::core::" };
         let own = module.rsplit('/').next().unwrap();
-        for path in sources(&root().join(module)) {
+        let (directory, file) = (root().join(module), root().join(format!("{module}.rs")));
+        let mut paths = if directory.is_dir() { sources(&directory) } else { Vec::new() };
+        paths.extend(file.exists().then(|| file.clone()));
+        assert!(!paths.is_empty(), "{module} does not exist");
+        for path in paths {
             let code = code_of(&path);
-            for name in imported_names(&code, prefix) {
+            let mut names = imported_names(&code, prefix);
+            if path == file {
+                names.extend(imported_names(&code, "super::"));
+            }
+            for name in names {
                 let is_allowed = name == own
                     || may_use.contains(&name.as_str())
                     || SHARED_MODULES.contains(&name.as_str())
@@ -66,6 +83,20 @@ fn modules_use_only_allowed_layers() {
         }
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn net_groups_use_only_lower_groups() {
+    for (group, higher) in [("transport", &["client", "program"][..]), ("client", &["program"])] {
+        let directories: Vec<String> = higher.iter().map(|name| format!("common/src/net/{name}")).collect();
+        let files = sources_of(&directories.iter().map(String::as_str).collect::<Vec<_>>());
+        let banned: BTreeSet<_> =
+            files.iter().map(|path| path.file_stem().unwrap().display().to_string()).collect();
+        for path in sources_of(&[&format!("common/src/net/{group}")]) {
+            let used = imported_names(&code_of(&path), "crate::net::");
+            assert!(used.is_disjoint(&banned), "{} uses one of {used:?}", relative_path(&path));
+        }
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Generates the command-line and metrics references from the code.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::{Arg, Command, CommandFactory};
@@ -54,8 +55,14 @@ fn argument_row(argument: &Arg) -> String {
     format!("| {} | {variable}| {} |\n", cell(&format!("`{name}`")), cell(&text))
 }
 
-/// Appends the section of `command`, followed by those of its subcommands.
-fn write_command(page: &mut String, parent: &str, command: &Command) {
+/// Appends the section of `command`, followed by those of its subcommands. `described_by` maps each option's row to the
+/// first command that has it. Later commands only link there.
+fn write_command(
+    page: &mut String,
+    described_by: &mut BTreeMap<String, String>,
+    parent: &str,
+    command: &Command,
+) {
     let name = format!("{parent} {}", command.get_name());
     let about = command.get_long_about().or(command.get_about());
     let about = about.unwrap_or_else(|| panic!("{name} has no description")).to_string();
@@ -66,6 +73,15 @@ fn write_command(page: &mut String, parent: &str, command: &Command) {
 
     let mut arguments: Vec<&Arg> = command.get_arguments().collect();
     arguments.retain(|argument| !argument.is_hide_set() && argument.get_id() != "help");
+    let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    arguments.retain(|argument| {
+        let Some(long) = argument.get_long() else { return true };
+        let first = described_by.entry(argument_row(argument)).or_insert_with(|| name.clone());
+        if *first != name {
+            shared.entry(first.clone()).or_default().push(format!("`--{long}`"));
+        }
+        *first == name
+    });
     let mut headings: Vec<Option<&str>> = vec![None];
     for heading in arguments.iter().map(|argument| argument.get_help_heading()) {
         if !headings.contains(&heading) {
@@ -80,9 +96,12 @@ fn write_command(page: &mut String, parent: &str, command: &Command) {
             write!(page, "\n| {title} | Variable | Description |\n|---|---|---|\n{rows}").unwrap();
         }
     }
+    for (first, options) in shared {
+        writeln!(page, "\nAs for [{first}](#{}): {}.", first.replace(' ', "-"), options.join(", ")).unwrap();
+    }
     page.push('\n');
     for subcommand in documented_subcommands(command) {
-        write_command(page, &name, subcommand);
+        write_command(page, described_by, &name, subcommand);
     }
 }
 
@@ -101,8 +120,9 @@ fn cli_reference_is_current() {
         writeln!(page, "| [{name}](#coterie-{name}) | {about} |").unwrap();
     }
     page.push('\n');
+    let mut described_by = BTreeMap::new();
     for command in documented_subcommands(&program) {
-        write_command(&mut page, "coterie", command);
+        write_command(&mut page, &mut described_by, "coterie", command);
     }
     check_generated("docs/reference/cli.md", &page);
 }
