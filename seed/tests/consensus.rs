@@ -479,11 +479,13 @@ async fn copy_replaces_unresponsive_original() {
     let (thaw, until_thawed) = std::sync::mpsc::channel::<()>();
     let running = seeds.running[frozen].as_mut().unwrap();
     // Block the runtime's only worker thread.
-    running.runtime.spawn(async move { until_thawed.recv() });
-    let copy = seeds.start_copy(frozen, copied);
+    let (is_frozen, until_frozen) = tokio::sync::oneshot::channel();
+    running.runtime.spawn(async move { (is_frozen.send(()), until_thawed.recv()) });
+    until_frozen.await.unwrap();
+    let mut copy = seeds.start_copy(frozen, copied);
     let clock = Clock::start();
     while clock.now() < Instant::START + 3 * OLDER_RUN_TIME_MAX {
-        assert!(!copy.is_finished(), "the copy exited although the original does not answer");
+        assert!(!copy.is_finished(), "the copy exited: {}", exit_reason(&mut copy).await);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(thaw);
