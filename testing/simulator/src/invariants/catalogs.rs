@@ -1,6 +1,9 @@
 //! All peers with the same view have the same catalog, which holds only members of that view. In the end, the catalog
 //! shows what each member's application last advertised, also after a rejoin, an upgrade or a restore.
 //!
+//! After the seeds have returned to older copies, later changes can make a peer's view and services equal to theirs before
+//! it detects that. Its catalog may then name another epoch of its last change, until the next one.
+//!
 //! A program that does not support services has an empty catalog. `agreement` compares the seeds' registries.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +23,21 @@ pub(super) struct Catalogs {
     installed_old: BTreeSet<Address>,
     /// The hosts whose running program does not support services.
     running_old: BTreeSet<Address>,
+    /// After a restore, the peers that have since started or shown the log's catalog with its epoch.
+    exact_since_restore: Option<BTreeSet<Address>>,
 }
 
 impl Catalogs {
     fn compare(&self, peer: Address, epoch: Epoch, catalog: &Catalog, truth: &Truth) -> Result<(), String> {
         let none = Catalog::default();
         let logged = truth.catalog_at(epoch).filter(|_| !self.running_old.contains(&peer)).unwrap_or(&none);
-        if catalog != logged {
+        let may_keep_epoch = self.exact_since_restore.as_ref().is_some_and(|exact| !exact.contains(&peer));
+        let has_same_services = || {
+            let mut catalog = catalog.clone();
+            catalog.epoch = logged.epoch;
+            catalog == *logged
+        };
+        if catalog != logged && !(may_keep_epoch && has_same_services()) {
             return Err(format!("at epoch {epoch}, {peer} has {catalog:?}, but the log has {logged:?}"));
         }
         let mut members = catalog.names().flat_map(|name| catalog.instances(name)).map(|it| it.member);
@@ -45,8 +56,14 @@ impl Invariant for Catalogs {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match *observed {
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
+                if let Some(exact) = &mut self.exact_since_restore
+                    && truth.catalog_at(epoch) == Some(catalog)
+                {
+                    exact.insert(peer);
+                }
                 return self.compare(peer, epoch, catalog, truth);
             }
+            Observed::SeedsRestored { .. } => self.exact_since_restore = Some(BTreeSet::new()),
             Observed::Advertising { peer, advertisement } => {
                 drop(self.desired.insert(peer, advertisement.clone()));
             }
@@ -56,6 +73,7 @@ impl Invariant for Catalogs {
             Observed::Installed { host, .. } => drop(self.installed_old.remove(&host.address())),
             Observed::Started { host } => {
                 self.desired.remove(&host.address());
+                self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.insert(host.address()));
                 self.running_old.remove(&host.address());
                 self.running_old.extend(self.installed_old.get(&host.address()));
             }

@@ -142,3 +142,10 @@ fn new_process_with_reused_member_id_is_heard() {
 fn peer_campaigns_after_leases_are_disabled() {
     assert_eq!(run_pinned("peer_campaigns_after_leases_are_disabled").marks.get("leases_disabled"), 1);
 }
+
+/// A peer misses a restore, and a later join replaces the only member in which the histories differ. Its services are
+/// then those of the log, but it has seen them change at another epoch.
+#[test]
+fn peer_converges_without_detecting_the_restore() {
+    assert_passes_with_reset("peer_converges_without_detecting_the_restore");
+}
