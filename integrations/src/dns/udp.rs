@@ -1,7 +1,7 @@
-//! A UDP socket that answers from the address that was asked.
+//! A UDP socket that answers from the destination address of each query.
 //!
 //! On a socket that is bound to all addresses, the kernel chooses the source by its routes. A client discards an answer
-//! from another address than it asked. Only Linux is told which address to use.
+//! from any address but the one that it queried. This module sets the source address only on Linux.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -35,7 +35,7 @@ impl SeedSessions {
         self.open().any(|seed| self.slots.get(seed).needs_lease)
     }
 
-    /// Returns whether no connected seed requires a lease, and a majority has said so on its current session.
+    /// Returns whether no connected seed requires a lease, and a majority has announced that on its current session.
     pub(crate) fn have_disabled_leases(&self) -> bool {
         let open = || self.open().map(|seed| self.slots.get(seed));
         let announced = open().filter(|slot| slot.leaders.epoch > Epoch(0)).count();

@@ -132,8 +132,8 @@ fn revoked_peer_without_most_of_its_seeds_stays_out() {
 /// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
 /// that ID. They dropped the new process's first broadcast as a replay.
 #[test]
-fn new_process_with_reused_member_id_is_heard() {
-    assert_passes_with_reset("new_process_with_reused_member_id_is_heard");
+fn broadcast_under_reused_member_id_is_delivered() {
+    assert_passes_with_reset("broadcast_under_reused_member_id_is_delivered");
 }
 
 /// The seeds restart without leases, one by one. The peer needs no new session with the last one, so it kept that seed's
