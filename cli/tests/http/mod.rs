@@ -250,6 +250,19 @@ fn local_writes_succeed_and_cross_origin_fails() {
     cluster.wait_for("the peer to leave", 0, &peers[1..], |_, e| e.event == "LEFT" && e.get("peer") == left);
 }
 
+/// The only peer has sessions with two of the three seeds.
+#[test]
+fn every_seed_accepts_a_broadcast() {
+    let mut cluster = cluster(3, 1);
+    for seed in cluster.seeds() {
+        let (at, content) = (http_address(&cluster, seed), format!("from seed {seed}"));
+        wait_until("the seed to accept it", || {
+            http_request(at, "POST /v1/broadcast HTTP/1.1", &content).0 == 202
+        });
+        cluster.wait_for("the broadcast", 0, &cluster.peers(), |_, e| e.get("content") == content);
+    }
+}
+
 /// A new cluster starts at a lower epoch. The HTTP view must follow it and drop the former cluster's members.
 #[test]
 fn http_view_follows_new_cluster() {

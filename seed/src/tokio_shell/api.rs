@@ -73,17 +73,9 @@ impl coterie_integrations::NodeApi for SeedApi {
     fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>> {
         let auth = self.auth.clone();
         let local = self.local.to_string();
-        Box::pin(async move {
-            let is_answer = |message| match message {
-                SessionMessage::BroadcastResult(result) => Some(result),
-                _ => None,
-            };
-            let reply = async {
-                let request = SessionMessage::Broadcast { content, via: VIA.to_owned() };
-                Observer::open(&auth, &local).await?.request(request, is_answer).await
-            };
-            reply.await.map_err(|failure: Failure| failure.to_string())?.map(drop)
-        })
+        Box::pin(
+            async move { broadcast(&auth, &local, content).await.map_err(|failure| failure.to_string())? },
+        )
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
@@ -95,4 +87,27 @@ impl coterie_integrations::NodeApi for SeedApi {
         let handle = self.handle.clone();
         Box::pin(async move { handle.stop().await })
     }
+}
+
+/// Passes `content` to a peer through the seed at `local`, or through another seed if that one has no session with a peer.
+/// Each peer has sessions with only a majority of the seeds.
+///
+/// A seed that rejects the message has passed it to no peer. After a lost answer, a retry could broadcast it twice.
+async fn broadcast(auth: &Authenticator, local: &str, content: Bytes) -> Result<Result<(), String>, Failure> {
+    let request = SessionMessage::Broadcast { content, via: VIA.to_owned() };
+    let is_answer = |message| match message {
+        SessionMessage::BroadcastResult(result) => Some(result),
+        _ => None,
+    };
+    let mut own = Observer::open(auth, local).await?;
+    let Err(reason) = own.request(request.clone(), is_answer).await? else { return Ok(Ok(())) };
+    let status = own.status().await?;
+    for (seed, _) in status.seeds.iter().filter(|(seed, _)| status.members > 0 && *seed != status.seed) {
+        if let Ok(mut other) = Observer::open(auth, seed).await
+            && other.request(request.clone(), is_answer).await?.is_ok()
+        {
+            return Ok(Ok(()));
+        }
+    }
+    Ok(Err(reason))
 }
