@@ -348,6 +348,36 @@ pub const CAMPAIGNS_PER_MEMBER_MAX: usize = 32;
 /// The maximum number of elections with a candidate. Every member receives all leaders whenever one changes.
 pub const ELECTIONS_MAX: usize = 256;
 
+/// The maximum number of shards in one shard group. A new subscriber receives all their owners in one message.
+pub const GROUP_SHARDS_MAX: u32 = 16_384;
+
+/// The maximum number of shards in all shard groups together. Each takes up to 30 bytes in a snapshot.
+pub const ALL_GROUP_SHARDS_MAX: u32 = 131_072;
+
+/// The maximum number of shard groups. It bounds the series of their metrics.
+pub const SHARD_GROUPS_MAX: usize = 256;
+
+/// The maximum number of one member's candidacies in shard groups. Each update lists all of them.
+pub const CANDIDACIES_PER_MEMBER_MAX: usize = 32;
+
+/// The maximum number of candidacies in all shard groups together. An operator receives all of them in one message.
+pub const ALL_CANDIDACIES_MAX: usize = 32_768;
+
+/// The maximum number of shards that one update releases. It keeps a log entry as small as one with tags.
+pub const RELEASES_PER_UPDATE_MAX: usize = 1_024;
+
+/// The maximum number of topics to which one session subscribes.
+pub const SUBSCRIPTIONS_MAX: usize = 256;
+
+/// The maximum number of whole topics that a seed sends on one session per second. Further subscriptions wait.
+pub const WHOLE_TOPICS_PER_SECOND: u32 = 64;
+
+/// The time after which a requested release of a shard counts as hanging, and causes a health warning.
+pub const RELEASE_WARNING_AFTER: Duration = Duration::from_secs(30);
+
+/// How long the seeds keep a shard group whose last candidate has failed, so that operators see its shards without owners.
+pub const EMPTY_GROUP_KEPT_FOR: Duration = Duration::from_secs(3_600);
+
 // ---- services ----
 
 /// The maximum length of a service's name, in bytes. It is that of a DNS label.

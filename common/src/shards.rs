@@ -188,12 +188,7 @@ impl Contender {
         if !shards.filter.iter().all(|(key, value)| member.tags.get(key) == Some(value)) {
             return None;
         }
-        // The prefixes keep a name that looks like an address apart from that address.
-        let hash = match member.tags.get(NAME_TAG).filter(|name| !name.is_empty()) {
-            Some(name) => hash("name:", name.as_bytes()),
-            None => hash("address:", member.id.address.to_string().as_bytes()),
-        };
-        Some(Contender { id: member.id, hash })
+        Some(Contender { id: member.id, hash: member_hash(member) })
     }
 
     /// Returns the member's ID.
@@ -211,6 +206,15 @@ impl Contender {
     }
 }
 
+/// Returns the hash of the key that identifies `member` across restarts: its name, or else its address.
+pub fn member_hash(member: &Member) -> u64 {
+    // The prefixes keep a name that looks like an address apart from that address.
+    match member.tags.get(NAME_TAG).filter(|name| !name.is_empty()) {
+        Some(name) => hash("name:", name.as_bytes()),
+        None => hash("address:", member.id.address.to_string().as_bytes()),
+    }
+}
+
 /// The hash of a shard's number.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardHash(u64);
@@ -224,7 +228,7 @@ impl ShardHash {
     /// Returns the score of the member whose key has the hash `member`.
     ///
     /// Every step is invertible, so only equal hashes have equal scores. The multipliers are those of SplitMix64.
-    fn score(self, member: u64) -> u64 {
+    pub fn score(self, member: u64) -> u64 {
         let mixed = (member ^ self.0).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         (mixed ^ (mixed >> 32)).wrapping_mul(0x94D0_49BB_1331_11EB)
     }

@@ -44,8 +44,8 @@ pub enum Error {
     /// The local member has left the cluster or stopped. Join again to get a new one.
     #[error("this member has left the cluster or stopped; join again")]
     Ended,
-    /// The member has the maximum number of campaigns or services, or the cluster has the maximum number of elections
-    /// or service instances.
+    /// The member has the maximum number of campaigns, candidacies or services, or the cluster has the maximum number of
+    /// elections, shard groups or service instances.
     #[error("{0}")]
     Limit(String),
     /// The call needs a higher cluster version. Retry after an operator has run `coterie upgrade`.

@@ -123,6 +123,14 @@ impl Join {
         self
     }
 
+    /// Limits how long [`LocalMember::leave`] waits for the release of this member's shards. The default is 30 s.
+    ///
+    /// The member then stops without a leave, and the seeds record a death. With leases, they first wait for its lease.
+    pub fn hand_over_timeout(mut self, limit: Duration) -> Self {
+        self.core.hand_over_timeout = limit;
+        self
+    }
+
     /// Sets the failure timeout, the base value from which probe and ping timeouts scale.
     ///
     /// The default is 800 ms. The value is clamped to between 50 ms and 60 s. Use the same value on all nodes of a

@@ -16,6 +16,7 @@ mod node_config;
 #[cfg(feature = "seed")]
 mod seed;
 mod services;
+mod shard_group;
 mod shards;
 #[cfg(all(feature = "testing", coterie_simulated))]
 mod simulated;
@@ -46,4 +47,5 @@ pub use messages::{Delivery, Messages};
 #[cfg(feature = "seed")]
 pub use seed::{LocalSeed, StartSeed, seed};
 pub use services::CatalogChanges;
+pub use shard_group::{Candidacy, OwnerChanges, Shard, ShardGroup, ShardOwner, ShardOwners};
 pub use shards::{ShardEvent, ShardEvents};

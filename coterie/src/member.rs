@@ -205,6 +205,10 @@ impl LocalMember {
         Changes::new(self.view().cluster(), self.feeds.changes.subscribe())
     }
 
+    pub(crate) fn peer(&self) -> &Handle {
+        &self.handle
+    }
+
     pub(crate) fn elections(&self) -> &Elections {
         self.handle.elections()
     }
@@ -410,6 +414,9 @@ impl LocalMember {
     /// 0.3 s more, and flushing a log file to a stalled disk at most 5 s. Other pending calls do not delay the leave.
     ///
     /// Every [`Leadership`](crate::Leadership) of this member ends before the leave is sent. Stop the leader's work first.
+    ///
+    /// If the member owns [`Shard`](crate::Shard)s, it first requests their release and waits until you have dropped them.
+    /// After [`Join::hand_over_timeout`](crate::Join::hand_over_timeout), it loses the rest and stops without a leave.
     ///
     /// # Cancellation
     ///

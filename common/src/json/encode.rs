@@ -153,6 +153,12 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::ReportsRequest
         | SessionMessage::Reports(_)
         | SessionMessage::Outages(_)
+        | SessionMessage::RecordUpdated(_)
+        | SessionMessage::Subscribe(_)
+        | SessionMessage::Unsubscribe(_)
+        | SessionMessage::Topic(_)
+        | SessionMessage::ShardGroupsRequest
+        | SessionMessage::ShardGroups(_)
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)

@@ -59,12 +59,12 @@ pub struct DeathProposal {
     pub cause: Cause,
 }
 
-/// The claim that a member has had no lease for several periods, so that its campaigns must end.
+/// The claim that a member has had no lease for several periods, so that its campaigns and candidacies must end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lapse {
     /// The member.
     pub member: MemberId,
-    /// The sequence number of the member's last update of its campaigns. It keeps the votes from ending later ones.
+    /// The sum of the sequence numbers of the member's campaigns and records. It keeps the votes from ending later ones.
     pub sequence: u64,
 }
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::binary::to_bytes;
+use crate::record::RecordUpdate;
 use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags, Version};
 
 /// A member's action, signed with the key from which its run ID is derived.
@@ -27,6 +28,8 @@ pub enum OwnAction {
     Campaigns(CampaignUpdate),
     /// Replaces the member's services.
     Services(ServiceUpdate),
+    /// Replaces a record of any later kind.
+    Record(RecordUpdate),
 }
 
 /// A replacement of a member's tags.
@@ -57,6 +60,7 @@ impl OwnRequest {
             OwnAction::Leave(member)
             | OwnAction::Update(TagUpdate { member, .. })
             | OwnAction::Services(ServiceUpdate { member, .. })
+            | OwnAction::Record(RecordUpdate { member, .. })
             | OwnAction::Campaigns(CampaignUpdate { member, .. }) => *member,
         }
     }
@@ -64,17 +68,20 @@ impl OwnRequest {
     /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
     pub fn is_stale(&self, current: &Member) -> bool {
         match &self.action {
-            OwnAction::Leave(_) | OwnAction::Campaigns(_) | OwnAction::Services(_) => false,
+            OwnAction::Leave(_) | OwnAction::Campaigns(_) | OwnAction::Services(_) | OwnAction::Record(_) => {
+                false
+            }
             OwnAction::Update(update) => current.updated != update.after,
         }
     }
 
     /// Returns the first version that has this request.
     pub fn version(&self) -> Version {
-        match self.action {
+        match &self.action {
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
             OwnAction::Services(_) => Version::FOURTH,
+            OwnAction::Record(update) => update.record.kind().version(),
         }
     }
 

@@ -31,7 +31,9 @@ use super::{
     Cause, ClusterId, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked, SeedChange,
     SharedRoster, ViewDigest,
 };
+use crate::record::{RecordAnswer, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
+use crate::shard_group::GroupSummary;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past,
     PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
@@ -99,7 +101,7 @@ pub enum SessionMessage {
         /// The reason.
         rejection: Rejection,
     },
-    /// Peer: requests to leave, or to change its tags, campaigns or services.
+    /// Peer: requests to leave, or to change its tags, campaigns, services or another record.
     Own(OwnRequest),
     /// Seed: rejects a tag update.
     TagsRejected {
@@ -247,6 +249,18 @@ pub enum SessionMessage {
     // ---- version 5 ----
     /// Seed: precedes the answer to `StatusRequest`, if the seed sees an outage.
     Outages(Outages),
+    /// Seed: answers an update of a record. The resulting pushes of the session's topics precede it.
+    RecordUpdated(RecordAnswer),
+    /// Any client: requests the whole state of a topic, and then its changes.
+    Subscribe(Topic),
+    /// Any client: ends a subscription.
+    Unsubscribe(Topic),
+    /// Seed: pushes a topic to a subscriber.
+    Topic(Arc<TopicUpdate>),
+    /// Observer: requests a summary of every shard group.
+    ShardGroupsRequest,
+    /// Seed: answers `ShardGroupsRequest`.
+    ShardGroups(Vec<GroupSummary>),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -312,7 +326,12 @@ impl SessionMessage {
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
-            SessionMessage::Outages(_) => Version::FIFTH,
+            SessionMessage::Outages(_)
+            | SessionMessage::ShardGroupsRequest
+            | SessionMessage::ShardGroups(_) => Version::FIFTH,
+            SessionMessage::RecordUpdated(answer) => answer.kind.version(),
+            SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
+            SessionMessage::Topic(update) => update.topic.kind.version(),
             SessionMessage::Own(request) => request.version(),
             SessionMessage::Revoke(revoked) => revoked.version(),
         }

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coterie_common::limits::RELEASE_WARNING_AFTER;
 use coterie_common::network::NetworkKind;
 use coterie_common::{Tags, Timeouts, Timestamp, Token, Version};
 
@@ -44,6 +45,8 @@ pub struct Config {
     /// The time from process start within which the peer must first join, or `None` for no limit. A peer that was once
     /// a member retries forever.
     pub join_timeout: Option<Duration>,
+    /// How long a leave waits for the application to release its shards. The peer then exits without leaving.
+    pub hand_over_timeout: Duration,
     /// The join token for a secure cluster.
     pub token: Option<Token>,
     /// The file that `token` came from. The peer has its shell read the file again for a renewed token.
@@ -78,6 +81,7 @@ impl Default for Config {
             ping_misses: NetworkKind::Default.ping_misses(),
             patience: Timeouts::default(),
             join_timeout: None,
+            hand_over_timeout: RELEASE_WARNING_AFTER,
             token: None,
             token_file: None,
             signs: false,

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use coterie_common::message::{LinkMessage, Rumor};
+use coterie_common::record::Topic;
 use coterie_common::{
     Address, Advertisement, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders,
     MemberId, Message, ProbeOrder, Rejection, Tags, Token, Wire,
@@ -46,7 +47,61 @@ pub enum CampaignState {
     Rejected(Rejection),
 }
 
-/// The reason why a campaign ended.
+/// The shell's identifier for one of this peer's candidacies in a shard group. IDs are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CandidacyId(pub u64);
+
+/// The application's request about one of its candidacies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CandidacyRequest {
+    /// Starts the candidacy.
+    Join {
+        /// The name of the group.
+        group: String,
+        /// Its number of shards.
+        shards: u32,
+    },
+    /// The application has stopped working on these shards, each named with its token. They may be lost already.
+    Release(Vec<(u32, u64)>),
+    /// The application has found the lease of a shard expired, on a clock that includes suspend. It may still be working.
+    LeaseExpired {
+        /// The shard.
+        shard: u32,
+        /// Its token.
+        token: u64,
+    },
+    /// Requests the release of all shards, and ends the candidacy after it.
+    Withdraw,
+}
+
+/// A change of one of this peer's candidacies. `Withdrawn`, `Stopped` and `Rejected` are final, and the candidacy holds no
+/// shard by then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CandidacyEvent {
+    /// The seeds have accepted the candidacy for the first time.
+    Joined,
+    /// The application now holds these shards.
+    Granted {
+        /// The ID under which this peer owns them.
+        member: MemberId,
+        /// Whether the ownership holds only while `member` has a lease.
+        needs_lease: bool,
+        /// The shards, each with its fencing token.
+        shards: Vec<(u32, u64)>,
+    },
+    /// The application should finish its work on these shards and release them.
+    ReleaseRequested(Vec<u32>),
+    /// The application has lost every shard that it held. The candidacy continues, unless a final event follows.
+    Lost(LossReason),
+    /// The seeds have ended the candidacy at the application's request.
+    Withdrawn,
+    /// This peer is leaving or has stopped.
+    Stopped,
+    /// This peer or the seeds rejected the candidacy.
+    Rejected(Rejection),
+}
+
+/// The reason why a campaign ended, or why a shard was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LossReason {
@@ -193,9 +248,15 @@ pub enum Input {
     /// Withdraws the campaigns that wait, and submits none until this peer stops draining. Leaderships continue until the
     /// application resigns. It has no effect on a peer that is not draining.
     PauseCampaigns,
+    /// The application acts on a candidacy in a shard group. [`Effect::Candidacy`] reports its progress.
+    Candidacy(CandidacyId, CandidacyRequest),
+    /// The application starts to watch a topic with a valid name. [`Peer::topic`](super::Peer::topic) has its state.
+    Subscribe(Topic),
+    /// The application ends one earlier [`Input::Subscribe`].
+    Unsubscribe(Topic),
     /// The result of [`Effect::ReadToken`], or `None` if the file is missing or invalid.
     TokenRead(Option<Box<Token>>),
-    /// Leave the cluster gracefully, then exit. Idempotent.
+    /// Hand the shards over, leave the cluster gracefully, then exit. Idempotent.
     Stop,
     /// This peer now listens at another address, and must join again from there. A leaving peer ignores this.
     Moved(Address),
@@ -309,6 +370,8 @@ pub enum Effect {
     },
     /// A campaign has a new state.
     Campaign(CampaignId, CampaignState),
+    /// A candidacy in a shard group has changed.
+    Candidacy(CandidacyId, CandidacyEvent),
     /// The leaders of the elections have changed.
     Leaders(Arc<Leaders>),
     /// Exit, either gracefully or with a fatal error.

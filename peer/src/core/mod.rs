@@ -4,7 +4,7 @@
 //! Input --> Peer::step(now) --> [Effect]        Peer::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Eight modules each own one part of the state:
+//! Ten modules each own one part of the state:
 //!
 //! ```text
 //! seeds        sessions with seeds, and the registration
@@ -14,6 +14,8 @@
 //! gossip       broadcasts sent and received                    reads membership and overlay
 //! elections    this peer's campaigns, and the known leaders
 //! services     this peer's advertisement, and the catalog
+//! topics       subscriptions, and the state that the seeds push
+//! shard_groups this peer's candidacies and shards              changes topics
 //! rejoin       whether the view is complete enough to serve
 //! ```
 //!
@@ -34,26 +36,31 @@ mod failure;
 mod gossip;
 mod membership;
 mod overlay;
+mod record_sender;
 mod rejoin;
 mod resend;
 mod routes;
 mod seeds;
 mod services;
+mod shard_groups;
 mod token;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::message::ClusterId;
+use coterie_common::record::{Topic, TopicState};
 use coterie_common::{
-    Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, RunId,
-    SecretKey, ServiceError, Timestamp, View,
+    Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Rejection,
+    RunId, SecretKey, ServiceError, Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
-    Activity, CampaignId, CampaignState, ConnectionId, DialFailure, Effect, Input, LossReason, SeedSlot,
+    Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
+    DialFailure, Effect, Input, LossReason, SeedSlot,
 };
 
 use context::Context;
@@ -66,6 +73,8 @@ use overlay::Overlay;
 use rejoin::Rejoin;
 use seeds::SeedSessions;
 use services::Services;
+use shard_groups::ShardGroups;
+use topics::Topics;
 
 /// The state machine of a peer. It can be cloned, for example to keep a snapshot in a test.
 #[derive(Clone, Debug)]
@@ -78,6 +87,10 @@ pub struct Peer {
     gossip: Gossip,
     elections: Elections,
     services: Services,
+    topics: Topics,
+    shard_groups: ShardGroups,
+    /// Until when a requested stop waits for the application to release its shards.
+    stop_deadline: Option<Instant>,
     rejoin: Rejoin,
     demo: Demo,
     token: token::JoinToken,
@@ -101,6 +114,9 @@ impl Peer {
             gossip: Gossip::default(),
             elections: Elections::default(),
             services: Services::default(),
+            topics: Topics::default(),
+            shard_groups: ShardGroups::default(),
+            stop_deadline: None,
             rejoin: Rejoin::default(),
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
@@ -154,7 +170,8 @@ impl Peer {
         let rejoin = if is_member { self.rejoin.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
         let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        let requests = self.elections_deadline().min(self.services_deadline());
+        let requests =
+            self.elections_deadline().min(self.services_deadline()).min(self.shard_groups_deadline());
         own.min(modules).min(demo).min(rejoin).min(warnings).min(requests)
     }
 
@@ -224,6 +241,17 @@ impl Peer {
     /// Returns the elections in which this peer campaigns, each with whether it leads.
     pub fn campaigns(&self) -> BTreeMap<String, bool> {
         self.elections.campaigns()
+    }
+
+    /// Returns the number of shards that this peer holds in each group in which it is a candidate.
+    pub fn held_shards(&self) -> BTreeMap<String, usize> {
+        self.shard_groups.held()
+    }
+
+    /// Returns the newest known state of a subscribed topic, or the reason why the seeds cannot serve it. The result is
+    /// `None` until either is known. The state may lag behind the Raft log.
+    pub fn topic(&self, topic: &Topic) -> Option<Result<Arc<TopicState>, Rejection>> {
+        self.topics.state(topic).cloned().map(Ok).or_else(|| self.unsupported(topic.kind).map(Err))
     }
 
     /// Returns this peer's incarnation while it is a member, including while it leaves.

@@ -27,7 +27,9 @@ mod wrapped;
 pub use coterie_common::ServiceError;
 pub use metrics::metric_catalog;
 pub use node::{
-    CampaignHandle, Elections, Handle, Options, PeerEvent, PeerStatus, Services, start, start_since,
+    CampaignHandle, Candidacies, CandidacyHandle, CandidacyState, Elections, Handle, Options, PeerEvent,
+    PeerStatus, Services, ShardHandle, ShardState, TopicWatch, Topics, WATCHED_TOPICS_MAX, start,
+    start_since,
 };
 pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]

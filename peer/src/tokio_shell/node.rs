@@ -2,12 +2,15 @@
 
 mod activity;
 mod campaigns;
+mod candidacies;
 mod effects;
 mod handle;
 mod inbound;
 mod operator;
 mod own_state;
 mod services;
+mod shard_handle;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,16 +42,21 @@ use super::console;
 use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
+pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
 pub use handle::{Handle, PeerEvent, PeerStatus};
 #[cfg(feature = "cli")]
 pub(crate) use operator::{ChangePolicy, ChangeSource};
 pub use services::Services;
+pub use shard_handle::{ShardHandle, ShardState};
+pub use topics::{TopicWatch, Topics, WATCHED_TOPICS_MAX};
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;
+use candidacies::CandidacyTable;
 use handle::NodeEvent;
 use operator::{Operators, Origin};
 use services::ServiceChannels;
+use topics::TopicTable;
 
 /// The timeout for dialling a peer or a seed.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -190,8 +198,10 @@ struct Probing {
 }
 
 struct Node {
-    /// Declared first so that it is dropped first: leadership ends before the connections close.
+    /// These two are dropped first, so that leaderships and shards end before the connections close.
     campaigns: CampaignTable,
+    candidacies: CandidacyTable,
+    topics: TopicTable,
     services: ServiceChannels,
     operators: Operators,
     options: Options,
@@ -240,7 +250,7 @@ impl Node {
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(1);
         let (services, services_handle) = ServiceChannels::new();
-        let (handle, campaigns) = Handle::new(
+        let (handle, campaigns, candidacies, topics) = Handle::new(
             node_events.0.clone(),
             broadcasts.0.clone(),
             events.clone(),
@@ -252,6 +262,8 @@ impl Node {
         options.auth.set_key(&core.key().into());
         let node = Node {
             campaigns,
+            candidacies,
+            topics,
             services,
             operators: Operators::new(handle.clone()),
             clock,
@@ -304,6 +316,8 @@ impl Node {
                 Some((key, event)) = self.inbox.1.recv() => self.handle_event(key, event),
                 Some(arrival) = self.node_events.1.recv() => self.handle_node_event(arrival),
                 Some(input) = self.campaigns.next() => self.step(input),
+                Some(input) = self.candidacies.next() => self.step(input),
+                Some(input) = self.topics.next() => self.step(input),
                 Some(input) = self.services.next() => self.step(input),
                 Some(content) = self.app.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
@@ -414,6 +428,7 @@ impl Node {
         #[cfg(coterie_simulated)]
         let effects = super::tap::step(&mut self.core, self.options.address, now, input);
         self.services.publish(&self.core);
+        self.topics.publish(&self.core);
         self.campaigns.set_leaders(self.core.known_leaders());
         let is_complete = self.core.complete_catalog().is_some();
         if !std::mem::replace(&mut self.app.is_view_complete, is_complete) && is_complete {

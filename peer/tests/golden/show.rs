@@ -80,6 +80,7 @@ impl Player {
             }
             Effect::ChangesSkipped => "changes skipped".to_owned(),
             Effect::Campaign(id, state) => format!("campaign {} {}", id.0, show_campaign_state(state)),
+            Effect::Candidacy(id, event) => format!("candidacy {} {event:?}", id.0),
             Effect::Leaders(leaders) => show_leaders(leaders),
             Effect::ReadToken => "read token".to_owned(),
             Effect::EpochsReset => "epochs reset".to_owned(),

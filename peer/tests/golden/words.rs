@@ -193,6 +193,7 @@ pub(crate) fn update(words: Words<'_>) -> TagUpdate {
 
 pub(crate) fn show_own_request(request: &OwnAction) -> String {
     match request {
+        OwnAction::Record(update) => format!("record {} {:?}", update.sequence, update.record),
         OwnAction::Leave(member) => format!("leave {member}"),
         OwnAction::Update(update) => show_update(update),
         OwnAction::Campaigns(update) => show_campaigns(update),

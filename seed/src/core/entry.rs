@@ -70,8 +70,8 @@ pub enum Body {
         /// The yes votes.
         votes: Vec<Vote>,
     },
-    /// Removes a member or changes its tags or campaigns at its own request. It needs no ballot, because only the member can issue
-    /// the request.
+    /// Removes a member or changes one of its records at its own request. It needs no ballot, because only the member can
+    /// issue the request.
     Own(OwnRequest),
     /// Records deaths. Each is validated separately, so an invalid one does not affect the others.
     Deaths(Vec<DeathRecord>),
@@ -95,7 +95,7 @@ pub enum Body {
     Upgrade(Version),
 
     // ---- version 5 ----
-    /// Ends the campaigns of a member that has had no lease for several periods. It stays a member.
+    /// Ends the campaigns and candidacies of a member that has had no lease for several periods. It stays a member.
     Lapse {
         /// The ballot that passed.
         ballot: BallotId,
@@ -227,6 +227,9 @@ impl fmt::Display for Entry {
             }
             Body::Own(OwnRequest { action: OwnAction::Services(update), .. }) => {
                 write!(f, "Services of {} at {}: {}", update.member, update.sequence, update.advertisement)
+            }
+            Body::Own(OwnRequest { action: OwnAction::Record(update), .. }) => {
+                write!(f, "Record of {} at {}: {:?}", update.member, update.sequence, update.record)
             }
             Body::Deaths(records) => write!(f, "Deaths of {}", records.len()),
             Body::SeedKey { seed, .. } => write!(f, "SeedKey of {seed}"),

@@ -433,6 +433,7 @@ impl Seen {
             | peer::Effect::EpochsReset
             | peer::Effect::ReadToken
             | peer::Effect::Campaign(..)
+            | peer::Effect::Candidacy(..)
             | peer::Effect::Leaders(_)
             | peer::Effect::TagsRejected { .. }
             | peer::Effect::OpenSession { .. }

@@ -13,6 +13,7 @@ use crate::message::{
     Candidate, Cause, CloseReason, ClusterId, Credentials, DeathReport, OwnAction, OwnRequest,
     SessionMessage, TagUpdate,
 };
+use crate::record::{Record, RecordUpdate, Topic};
 use crate::{
     Advertisement, Build, CampaignUpdate, Epoch, Incarnation, MemberId, Message, RunId, Service,
     ServiceUpdate, Tags, Timestamp, Version, VersionRange, Wire,
@@ -70,6 +71,17 @@ enum Request {
         services: BTreeMap<String, JsonService>,
         draining: bool,
     },
+    #[serde(rename = "COTERIE_SET_RECORD")]
+    SetRecord {
+        #[serde(flatten)]
+        signer: Signer,
+        sequence: u64,
+        record: Record,
+    },
+    #[serde(rename = "COTERIE_SUBSCRIBE")]
+    Subscribe(Topic),
+    #[serde(rename = "COTERIE_UNSUBSCRIBE")]
+    Unsubscribe(Topic),
     #[serde(rename = "COTERIE_SHORT_TIMEOUTS")]
     ShortTimeouts {},
     #[serde(rename = "COTERIE_CLOSE")]
@@ -154,6 +166,11 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             let advertisement = Advertisement { services, is_draining: draining };
             signer.request(|member| OwnAction::Services(ServiceUpdate { member, sequence, advertisement }))?
         }
+        Request::SetRecord { signer, sequence, record } => {
+            signer.request(|member| OwnAction::Record(RecordUpdate { member, sequence, record }))?
+        }
+        Request::Subscribe(topic) => SessionMessage::Subscribe(topic),
+        Request::Unsubscribe(topic) => SessionMessage::Unsubscribe(topic),
     };
     Ok(Some(Message::Session(message)))
 }

@@ -9,6 +9,8 @@ use serde_json::{Map, Value, json};
 use super::parts::{List, split};
 use super::{Id, JsonService};
 use crate::message::{CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage};
+use crate::record::{RecordAnswer, TopicChanges, TopicUpdate};
+use crate::shard_group::ShardChanges;
 use crate::{
     Address, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member, MemberId, Message, Rejection,
     RunId, ServiceUpdate, Tags, Wire,
@@ -61,6 +63,7 @@ fn encode_lists(message: &SessionMessage) -> Option<Vec<Vec<u8>>> {
             &json!({"type": "COTERIE_CATALOG", "epoch": catalog.epoch}),
             [List::new("members", catalog.members.iter().map(|update| JsonServices::new(update)))],
         ),
+        SessionMessage::Topic(update) => topic(update),
         _ => return None,
     })
 }
@@ -104,6 +107,15 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
             json!({"type": "COTERIE_SERVICES_REJECTED", "sequence": sequence}),
             Some(rejection),
         ),
+        SessionMessage::RecordUpdated(RecordAnswer { kind, sequence, result }) => {
+            let refused = result.iter().flatten();
+            let refused: Vec<Value> =
+                refused.map(|(number, why)| with_rejection(json!({"number": number}), Some(why))).collect();
+            with_rejection(
+                json!({"type": "COTERIE_RECORD_UPDATED", "kind": kind, "sequence": sequence, "refused": refused}),
+                result.as_ref().err(),
+            )
+        }
         SessionMessage::TagsRejected { tags, rejection } => {
             with_rejection(json!({"type": "COTERIE_TAGS_REJECTED", "tags": tags}), Some(rejection))
         }
@@ -140,6 +152,25 @@ fn elections(leaders: &Leaders) -> Map<String, Value> {
         (name.clone(), with_id(json!({"number": leader.number, "token": leader.token}), leader.member))
     });
     entries.collect()
+}
+
+fn topic(TopicUpdate { topic, previous, epoch, needs_lease, changes }: &TopicUpdate) -> Vec<Vec<u8>> {
+    let mut head = json!({
+        "type": "COTERIE_TOPIC", "kind": topic.kind, "name": topic.name, "previous": previous, "epoch": epoch,
+        "needs_lease": needs_lease,
+    });
+    match changes {
+        TopicChanges::ShardGroup(ShardChanges { shards, owned, unowned }) => {
+            head["shards"] = (*shards).into();
+            // One owner's entry takes at most 35 bytes per shard, so it fits in half a frame.
+            let owned = owned.iter().map(|(owner, grants)| {
+                let grants: Vec<_> =
+                    grants.iter().map(|it| (it.shard, it.token, it.is_release_requested)).collect();
+                with_id(json!({"number": owner.number, "grants": grants}), owner.member)
+            });
+            split(&head, [List::new("owned", owned), List::new("unowned", unowned.iter())])
+        }
+    }
 }
 
 fn close(reason: &CloseReason) -> Value {

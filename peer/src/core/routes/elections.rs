@@ -1,7 +1,8 @@
 //! Connects the campaigns to the membership, the lease and the sessions.
 
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Instant, Message, RejectReason, Rejection, Version};
+use coterie_common::message::OwnAction;
+use coterie_common::record::seeds_too_old;
+use coterie_common::{Instant, Version};
 
 use crate::core::Peer;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
@@ -16,11 +17,12 @@ impl Peer {
         }
     }
 
-    /// Interrupts the campaigns if the lease has run out. Call it before the step's input, because that may be a new
-    /// grant which would hide the gap.
+    /// Interrupts the campaigns and candidacies if the lease has run out. Call it before the step's input, because that
+    /// may be a new grant which would hide the gap.
     pub(in crate::core) fn check_lease_lapse(&mut self) {
         if self.seeds.active_until().is_some_and(|until| self.cx.now >= until) {
             self.elections.interrupt(&mut self.cx, LossReason::LeaseLapsed);
+            self.shard_groups.interrupt(&mut self.cx, LossReason::LeaseLapsed);
         }
     }
 
@@ -43,31 +45,18 @@ impl Peer {
             self.elections.submit();
         }
         if self.seeds.are_all_older_than(Version::THIRD) {
-            let detail = format!(
-                "elections need cluster version {}, which the seeds do not support; install a newer release on them \
-                 and run `coterie upgrade`",
-                Version::THIRD
-            );
-            self.elections
-                .reject_unconfirmed(&mut self.cx, &Rejection::new(RejectReason::BadRequest, detail));
+            self.elections.reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Version::THIRD));
         }
         let seeds = self.seeds.supporting(Version::THIRD);
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
         {
-            // Two seeds get the update, because one may have just failed or hung.
-            let request =
-                SessionMessage::Own(OwnRequest::new(self.membership.key(), OwnAction::Campaigns(update)));
-            for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
-                self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
-            }
+            self.send_own_request(&seeds, attempt, OwnAction::Campaigns(update));
         }
     }
 
     /// Returns when the campaigns must next be sent. Without a suitable session, they wait for one instead.
     pub(in crate::core) fn elections_deadline(&self) -> Instant {
-        let deadline = self.elections.deadline();
-        let is_possible = || self.membership.is_member() && !self.seeds.supporting(Version::THIRD).is_empty();
-        if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
+        self.deadline_of_update(self.elections.deadline(), Version::THIRD)
     }
 }

@@ -25,6 +25,8 @@ impl Peer {
             Comparison::Consistent => {
                 if let Some((known, announced)) = leaders {
                     self.elections.handle_history_read(&mut self.cx, known, announced);
+                    self.topics.handle_history_read(seed);
+                    self.shard_groups.handle_history_read();
                 }
             }
             Comparison::Removed => self.handle_own_removal(epoch, member.incarnation, 1),
@@ -135,7 +137,7 @@ impl Peer {
         let own_epoch = self.membership.view().epoch;
         let members = self.membership.view().len();
         self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), false);
-        self.elections.handle_cluster_changed(&mut self.cx);
+        self.forget_records_history();
         self.cx.count(Counter::EpochResets);
         self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
         self.cx.warn(format!(

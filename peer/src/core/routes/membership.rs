@@ -1,8 +1,6 @@
 //! Joining the cluster, identifying this member to seeds, and leaving.
 
-use coterie_common::message::{
-    CloseReason, Credentials, OwnAction, OwnRequest, Registration, SessionMessage,
-};
+use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
 use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
@@ -122,13 +120,13 @@ impl Peer {
             self.overlay.choose_neighbours(&mut self.cx, &self.membership, is_excluded);
         }
         if let Some((turn, update)) = self.membership.poll_tag_update(self.cx.now) {
-            self.send_own_request(turn, OwnAction::Update(update));
+            self.send_to_open_seeds(turn, OwnAction::Update(update));
         }
         match self.membership.poll_leave(self.cx.now) {
             LeaveAction::Nothing => {}
             LeaveAction::Send { attempt: turn } => {
                 let Some(member) = self.membership.id() else { panic!("a leaving peer has no member ID") };
-                self.send_own_request(turn, OwnAction::Leave(member));
+                self.send_to_open_seeds(turn, OwnAction::Leave(member));
             }
             LeaveAction::GiveUp => self.finish(),
         }
@@ -216,14 +214,10 @@ impl Peer {
         }
     }
 
-    /// Sends a leave or tag request to two seeds, because one may have just failed or hung. The leader merges the
-    /// duplicates. If no session is open, this attempt is lost and the caller retries or times out.
-    fn send_own_request(&mut self, turn: usize, request_kind: OwnAction) {
+    /// Sends a leave or tag request. If no session is open, this attempt is lost and the caller retries or times out.
+    fn send_to_open_seeds(&mut self, attempt: usize, action: OwnAction) {
         let open: Vec<SeedSlot> = self.seeds.open().collect();
-        let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), request_kind));
-        for seed in open.iter().cycle().skip(turn).take(open.len().min(2)) {
-            self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
-        }
+        self.send_own_request(&open, attempt, action);
     }
 
     /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.

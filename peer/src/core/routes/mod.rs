@@ -10,9 +10,11 @@ mod elections;
 mod history;
 mod membership;
 mod neighbours;
+mod records;
 mod relocation;
 mod seeds;
 mod services;
+mod shard_groups;
 
 use bytes::Bytes;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
@@ -22,7 +24,7 @@ use neighbours::Channel;
 
 use super::Peer;
 use super::console::{self, ConsoleAction};
-use super::effect::{Effect, Input};
+use super::effect::{CandidacyRequest, Effect, Input};
 use super::failure::{ProbeReport, SeedNotice};
 
 impl Peer {
@@ -59,6 +61,7 @@ impl Peer {
             Input::SessionUp { seed } => {
                 // The previous session may have ended between the two messages of a push.
                 self.services.take_pending(seed);
+                self.topics.handle_session_opened(seed);
                 self.seeds.handle_opened(&mut self.cx, seed);
                 // A member presents its token on each new session. A joiner reads the file when it registers.
                 if self.membership.is_member() {
@@ -105,20 +108,28 @@ impl Peer {
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
             Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),
-            Input::Stop => {
-                self.elections.stop(&mut self.cx);
-                // A joining peer exits immediately. If its registration still commits, the seeds later find the member
-                // absent.
-                if self.membership.leave(self.cx.now) {
-                    self.finish();
+            Input::Subscribe(topic) => self.topics.acquire(topic),
+            Input::Unsubscribe(topic) => self.topics.release(&topic),
+            Input::Candidacy(id, request) => match request {
+                CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
+                CandidacyRequest::Release(shards) => self.shard_groups.release(id, &shards),
+                CandidacyRequest::LeaseExpired { shard, token } => {
+                    self.shard_groups.handle_lease_expired(&mut self.cx, id, shard, token);
                 }
-            }
+                CandidacyRequest::Withdraw => self.shard_groups.withdraw(id),
+            },
+            Input::Stop => self.handle_stop(),
         }
     }
 
-    /// Does all due work. Runs after every input. Membership goes first because it may stop the peer.
+    /// Does all due work. Runs after every input. Membership and a hand-over go first, because they may stop the peer.
     pub(super) fn poll(&mut self) {
         self.poll_membership();
+        if self.membership.is_stopped() {
+            return;
+        }
+        self.poll_topics();
+        self.poll_shard_groups();
         if self.membership.is_stopped() {
             return;
         }

@@ -3,7 +3,7 @@
 use coterie_common::Address;
 
 use crate::core::Peer;
-use crate::core::effect::{LossReason, SeedSlot};
+use crate::core::effect::SeedSlot;
 
 impl Peer {
     /// Joins again at `address`, as a new member. The seeds find the member at the old address dead, because its
@@ -13,7 +13,7 @@ impl Peer {
             return;
         }
         if self.membership.is_member() {
-            self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
+            self.handle_records_dropped();
             self.drop_links();
             // Skip the rejoin delay, because this was not a false removal.
             let _ = self.membership.begin_rejoin(&mut self.cx, 0);

@@ -8,7 +8,7 @@ use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Messa
 
 use crate::core::Counter;
 use crate::core::Peer;
-use crate::core::effect::{Effect, LossReason, SeedSlot};
+use crate::core::effect::{Effect, SeedSlot};
 use crate::core::membership::{ViewDelta, ended_member, joined_member};
 use crate::core::seeds::{ClusterSwitch, SeedCluster};
 
@@ -144,6 +144,8 @@ impl Peer {
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }
+            SessionMessage::Topic(update) => self.topics.handle_update(seed, &update),
+            SessionMessage::RecordUpdated(answer) => self.handle_record_answer(answer),
             SessionMessage::Status(status) if status.is_in_rejoin_period() => {
                 if !self.membership.was_member() {
                     self.rejoin.handle_notice();
@@ -182,6 +184,10 @@ impl Peer {
             | SessionMessage::ReportsRequest
             | SessionMessage::Reports(_)
             | SessionMessage::Outages(_)
+            | SessionMessage::Subscribe(_)
+            | SessionMessage::Unsubscribe(_)
+            | SessionMessage::ShardGroupsRequest
+            | SessionMessage::ShardGroups(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_)
             | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),
@@ -274,7 +280,7 @@ impl Peer {
             return self.finish();
         }
         self.cx.count(Counter::OwnRemovals);
-        self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
+        self.handle_records_dropped();
         self.membership.log_declared_dead(&mut self.cx, incarnation, epoch);
         self.drop_links();
         let pause = self.membership.begin_rejoin(&mut self.cx, removed_count);
@@ -295,7 +301,7 @@ impl Peer {
     /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
     pub(super) fn follow_cluster(&mut self, ClusterSwitch { cluster, is_successor, .. }: ClusterSwitch) {
         self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), is_successor);
-        self.elections.handle_cluster_changed(&mut self.cx);
+        self.forget_records_history();
         if is_successor {
             self.membership.switch_cluster(&mut self.cx, cluster);
             self.seeds.forget_former_cluster(cluster);

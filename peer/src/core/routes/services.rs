@@ -1,7 +1,8 @@
 //! Connects this peer's advertisement to the membership and the sessions.
 
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Instant, MemberId, Message, RejectReason, Rejection, Version};
+use coterie_common::message::OwnAction;
+use coterie_common::record::seeds_too_old;
+use coterie_common::{Instant, MemberId, Version};
 
 use crate::core::Peer;
 
@@ -12,23 +13,13 @@ impl Peer {
         self.cx.set_warning("this peer's services are not advertised", reason);
         let Some(me) = self.member_with_uncommitted_services() else { return };
         if self.seeds.are_all_older_than(Version::FOURTH) && self.services.rejection().is_none() {
-            let detail = format!(
-                "services need cluster version {}, which the seeds do not support; install a newer release on them \
-                 and run `coterie upgrade`",
-                Version::FOURTH
-            );
-            self.services.reject(self.cx.now, Rejection::new(RejectReason::BadRequest, detail));
+            self.services.reject(self.cx.now, seeds_too_old("services", Version::FOURTH));
         }
         let seeds = self.seeds.supporting(Version::FOURTH);
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.services.poll_update(self.cx.now, me)
         {
-            // Two seeds get the update, because one may have just failed or hung.
-            let request =
-                SessionMessage::Own(OwnRequest::new(self.membership.key(), OwnAction::Services(update)));
-            for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
-                self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
-            }
+            self.send_own_request(&seeds, attempt, OwnAction::Services(update));
         }
     }
 
@@ -41,7 +32,6 @@ impl Peer {
     /// Returns when the advertisement must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn services_deadline(&self) -> Instant {
         let me = self.member_with_uncommitted_services();
-        let me = me.filter(|_| !self.seeds.supporting(Version::FOURTH).is_empty());
-        me.map_or(Instant::NEVER, |me| self.services.deadline(me))
+        me.map_or(Instant::NEVER, |me| self.deadline_of_update(self.services.deadline(me), Version::FOURTH))
     }
 }

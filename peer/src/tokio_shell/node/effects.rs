@@ -62,6 +62,7 @@ impl Node {
                 let _ = self.app.events.send(PeerEvent::Skipped);
             }
             Effect::Campaign(id, state) => self.campaigns.set_state(id, state),
+            Effect::Candidacy(id, event) => self.candidacies.publish(id, event),
             // `step` publishes the leaders, because a lapsed lease changes what is known of them too.
             Effect::Leaders(_) => {}
             Effect::ReadToken => self.read_token(),

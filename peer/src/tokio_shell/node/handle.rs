@@ -17,8 +17,10 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
+use super::candidacies::{Candidacies, CandidacyTable};
 use super::own_state::OwnEvent;
 use super::services::Services;
+use super::topics::{TopicTable, Topics};
 use crate::core::{Input, SeedSlot};
 
 /// An event that a peer sends to its subscribers.
@@ -78,6 +80,8 @@ pub struct PeerStatus {
     pub full_probes: usize,
     /// The elections in which the peer campaigns, each with whether it leads.
     pub campaigns: BTreeMap<String, bool>,
+    /// The shard groups in which the peer is a candidate, each with the number of shards that it holds.
+    pub held_shards: BTreeMap<String, usize>,
     /// The counters by name.
     pub counters: BTreeMap<&'static str, u64>,
     /// The latency histograms by name.
@@ -111,6 +115,8 @@ pub struct Handle {
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
     elections: Elections,
+    candidacies: Candidacies,
+    topics: Topics,
     services: Services,
     local_address: watch::Receiver<SocketAddr>,
 }
@@ -122,13 +128,33 @@ impl Handle {
         events: broadcast::Sender<PeerEvent>,
         local_address: watch::Receiver<SocketAddr>,
         services: Services,
-    ) -> (Self, CampaignTable) {
+    ) -> (Self, CampaignTable, CandidacyTable, TopicTable) {
         let active_until = ActiveUntil::default();
-        let (campaigns, elections) = CampaignTable::new(active_until.clone());
-        (
-            Handle { node_events, broadcasts, events, active_until, elections, services, local_address },
-            campaigns,
-        )
+        let (campaign_table, elections) = CampaignTable::new(active_until.clone());
+        let (candidacy_table, candidacies) = CandidacyTable::new(active_until.clone());
+        let (topic_table, topics) = TopicTable::new();
+        let handle = Handle {
+            node_events,
+            broadcasts,
+            events,
+            active_until,
+            elections,
+            candidacies,
+            topics,
+            services,
+            local_address,
+        };
+        (handle, campaign_table, candidacy_table, topic_table)
+    }
+
+    /// Returns the handle for joining shard groups.
+    pub fn candidacies(&self) -> &Candidacies {
+        &self.candidacies
+    }
+
+    /// Returns the handle for watching topics, such as the owners of a shard group.
+    pub fn topics(&self) -> &Topics {
+        &self.topics
     }
 
     /// Returns the handle for starting campaigns and reading the leaders.

@@ -43,6 +43,7 @@ impl Node {
                     incarnation: self.core.incarnation(),
                     neighbours: self.core.neighbours().collect(),
                     campaigns: self.core.campaigns(),
+                    held_shards: self.core.held_shards(),
                     counters: self.core.counters().clone(),
                     is_ready: self.core.passes_health_check(),
                     health_warnings: self.core.health_warnings(),

@@ -20,7 +20,7 @@ use crate::core::context::Context;
 use crate::core::entry::Body;
 use crate::core::registry::Registry;
 
-/// The open ballots. Each concerns the leader of an election, so there are at most `ELECTIONS_MAX`.
+/// The open ballots. Each concerns the leader of an election or a candidate in a shard group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lapses(BTreeMap<MemberId, LapseBallot>);
 

@@ -10,11 +10,13 @@ use std::sync::Arc;
 
 use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
+use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::admissions::Admissions;
 use super::bars::Bars;
 use super::elections::Elections;
+use super::records::Records;
 use super::reusable::ReusableTokens;
 use super::services::Services;
 use super::tombstones::Tombstones;
@@ -48,6 +50,16 @@ enum Header<'a> {
     Second(ClusterId, Version),
     Third(ClusterId, Version, Cow<'a, Elections>),
     Fourth(ClusterId, Version, Cow<'a, Elections>, Cow<'a, ReusableTokens>, Cow<'a, Bars>, Cow<'a, Services>),
+    /// Ends with sections by name, so that later state needs no further variant.
+    Fifth(
+        ClusterId,
+        Version,
+        Cow<'a, Elections>,
+        Cow<'a, ReusableTokens>,
+        Cow<'a, Bars>,
+        Cow<'a, Services>,
+        BTreeMap<String, Vec<u8>>,
+    ),
 }
 
 impl Serialize for Registry {
@@ -60,6 +72,7 @@ impl Serialize for Registry {
             reusable_tokens,
             bars,
             services,
+            records,
             predecessors,
             applied,
             epoch,
@@ -79,13 +92,22 @@ impl Serialize for Registry {
             (Some(cluster), Version::FIRST) => Header::First(cluster),
             (Some(cluster), Version::SECOND) => Header::Second(cluster, *version),
             (Some(cluster), Version::THIRD) => Header::Third(cluster, *version, Cow::Borrowed(elections)),
-            (Some(cluster), version) => Header::Fourth(
+            (Some(cluster), Version::FOURTH) => Header::Fourth(
+                cluster,
+                *version,
+                Cow::Borrowed(elections),
+                Cow::Borrowed(reusable_tokens),
+                Cow::Borrowed(bars),
+                Cow::Borrowed(services),
+            ),
+            (Some(cluster), version) => Header::Fifth(
                 cluster,
                 version,
                 Cow::Borrowed(elections),
                 Cow::Borrowed(reusable_tokens),
                 Cow::Borrowed(bars),
                 Cow::Borrowed(services),
+                records.sections(|kind| kind.version() <= version),
             ),
         };
         let snapshot = Snapshot {
@@ -143,6 +165,18 @@ impl<'de> Deserialize<'de> for Registry {
                 services: services.into_owned(),
                 ..base
             },
+            Header::Fifth(cluster, version, elections, reusable_tokens, bars, services, sections) => {
+                Registry {
+                    cluster: Some(cluster),
+                    version,
+                    elections: elections.into_owned(),
+                    reusable_tokens: reusable_tokens.into_owned(),
+                    bars: bars.into_owned(),
+                    services: services.into_owned(),
+                    records: Records::from_sections(&sections).map_err(D::Error::custom)?,
+                    ..base
+                }
+            }
         })
     }
 }

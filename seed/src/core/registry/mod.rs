@@ -16,10 +16,12 @@ mod bars;
 mod check;
 mod elections;
 mod encoding;
+mod records;
 mod reusable;
 mod revocations;
 mod seed_set;
 mod services;
+mod shard_groups;
 mod succession;
 mod tokens;
 mod tombstones;
@@ -40,7 +42,9 @@ use coterie_common::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use records::Records;
 pub(super) use seed_set::SeedSet;
+pub use shard_groups::ShardGroups;
 pub use succession::{restored_from, successor_index, successor_of};
 
 use admissions::Admissions;
@@ -73,6 +77,7 @@ pub struct Registry {
     tag_bytes: usize,
     elections: Elections,
     services: Services,
+    records: Records,
     ended: Tombstones,
     admissions: Admissions,
     reusable_tokens: ReusableTokens,
@@ -131,6 +136,7 @@ impl Registry {
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
         };
+        self.records.finish_entry(index, entry.at);
         if !changes.is_empty() {
             assert!(self.epoch.0 < index, "epoch {} is followed by {index}", self.epoch);
             self.epoch = Epoch(index);
@@ -251,6 +257,10 @@ impl Registry {
             OwnAction::Campaigns(update) => {
                 self.elections.update(index, update).map_or_else(Applied::Rejected, |()| Applied::Updated)
             }
+            OwnAction::Record(update) => self
+                .records
+                .update(index, &member, update)
+                .map_or_else(Applied::Rejected, |()| Applied::Updated),
         }
     }
 
@@ -310,15 +320,16 @@ impl Registry {
         Applied::Died { rejected }
     }
 
-    /// Ends the campaigns of a member without a lease, unless it has changed them since the ballot opened.
+    /// Ends the campaigns and candidacies of a member without a lease, unless it has changed them since the ballot opened.
     fn apply_lapse(&mut self, index: u64, ballot: BallotId, lapse: Lapse, votes: &[Vote]) -> Applied {
-        if self.campaign_sequence(lapse.member) != Some(lapse.sequence) {
+        if self.lapse_sequence(lapse.member) != Some(lapse.sequence) {
             return rejected(RejectReason::Superseded, "the member's campaigns changed during the ballot");
         }
         if !self.is_valid_quorum(ballot, &Subject::Lapse(lapse), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
         self.elections.end_campaigns(index, lapse.member);
+        self.records.end_leased(index, lapse.member);
         Applied::CampaignsEnded
     }
 
@@ -334,6 +345,7 @@ impl Registry {
         self.ended.add(&member, epoch, ending);
         self.elections.remove_member(epoch.0, member.id);
         self.services.remove_member(epoch.0, member.id);
+        self.records.remove_member(epoch.0, member.id, ending);
         self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }
@@ -363,6 +375,16 @@ impl Registry {
     /// Returns the sequence number of the last update of `member`'s campaigns, or `None` if it has never campaigned.
     pub fn campaign_sequence(&self, member: MemberId) -> Option<u64> {
         self.elections.sequence(member)
+    }
+
+    /// Returns a number that changes whenever `member` updates its campaigns or a record, or `None` if it never has.
+    pub fn lapse_sequence(&self, member: MemberId) -> Option<u64> {
+        self.records.sequences_of(member).chain(self.campaign_sequence(member)).reduce(u64::wrapping_add)
+    }
+
+    /// Returns the state that results from the members' records.
+    pub fn records(&self) -> &Records {
+        &self.records
     }
 
     /// Returns the epoch of [`leaders`](Self::leaders) without building them.

@@ -1,4 +1,4 @@
-//! Routes that end the campaigns of a member which has had no lease for several periods.
+//! Routes that end the campaigns and candidacies of a member which has had no lease for several periods.
 //!
 //! ```text
 //! leader                                          seed
@@ -25,14 +25,17 @@ impl Seed {
             && !self.has_granted(member)
     }
 
-    /// Asks the seeds to vote on each leader of an election that has long had no grant from this seed.
+    /// Asks the seeds to vote on each leader of an election, and each candidate in a shard group, that has long had no grant from this seed.
     ///
     /// A member that reaches this seed but no majority needs no ballot, because it can withdraw by itself. A member
     /// that waits in a queue blocks no election until it is first.
     pub(super) fn poll_lapses(&mut self) {
         let first = self.registry.campaigns().values().filter_map(|queue| Some(queue.first()?.member));
-        let lapsed: BTreeSet<MemberId> = first.filter(|member| self.has_lapsed(*member)).collect();
-        let lapse = |member| Some(Lapse { member, sequence: self.registry.campaign_sequence(member)? });
+        let lapsed: BTreeSet<MemberId> = first
+            .chain(self.registry.records().lease_holders())
+            .filter(|member| self.has_lapsed(*member))
+            .collect();
+        let lapse = |member| Some(Lapse { member, sequence: self.registry.lapse_sequence(member)? });
         let lapsed: Vec<Lapse> = lapsed.into_iter().filter_map(lapse).collect();
         let Leader { lapses, numbers, pending_removals, .. } = &mut self.leader;
         for (seed, proposal) in lapses.poll(&self.cx, numbers, &self.registry, pending_removals, &lapsed) {
@@ -48,7 +51,7 @@ impl Seed {
     pub(super) fn handle_lapse_proposal(&mut self, leader: SeedId, proposal: LapseProposal) {
         let LapseProposal { ballot, lapse, commit } = proposal;
         let is_current = commit <= self.registry.applied()
-            && self.registry.campaign_sequence(lapse.member) == Some(lapse.sequence);
+            && self.registry.lapse_sequence(lapse.member) == Some(lapse.sequence);
         if is_current && self.has_lapsed(lapse.member) {
             let vote = Vote::new(self.leadership.me(), ballot, Subject::Lapse(lapse), Finding::CannotProbe);
             self.cast_vote(leader, VoteReply { vote, rejection: None, age_ms: 0 });

@@ -1,7 +1,7 @@
 //! Routes for inputs from Raft: committed entries, snapshots, failed proposals and leader changes.
 
 use coterie_common::message::{Answer, BallotId, ClusterId, OwnRequest, SeedId, Stages};
-use coterie_common::{Change, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
+use coterie_common::{Change, Epoch, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
 
 use crate::core::Counter;
 use crate::core::Seed;
@@ -13,6 +13,7 @@ use super::seed_set::secured_line;
 
 impl Seed {
     pub(super) fn handle_committed(&mut self, commits: Vec<Commit>) {
+        let before = Epoch(self.registry.applied());
         for Commit { index, payload } in commits {
             match payload {
                 Payload::Entry(entry) => self.apply(index, &entry),
@@ -21,6 +22,7 @@ impl Seed {
             }
         }
         self.after_apply();
+        self.log_topics(before);
     }
 
     /// Resumes the work that waited for the registry to advance.
@@ -33,6 +35,7 @@ impl Seed {
         self.sessions.send_voters_to_all(&mut self.cx, &self.registry);
         self.sessions.push(&mut self.cx, &self.registry, &self.presence);
         self.announce_leaders();
+        self.push_topics();
         self.deliver_answers();
         self.answer_reads();
         for (leader, proposal) in self.voter.take_ahead() {

@@ -37,7 +37,7 @@ const CATCHING_UP: &str = "this seed has not caught up with the log since it sta
 
 impl Seed {
     /// Returns the reason why this seed cannot serve a view yet, if any.
-    fn unavailable_reason(&self) -> Option<&'static str> {
+    pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
         match self.registry.cluster() {
             None => Some("the cluster has not bootstrapped yet"),
             Some(_) if !self.leadership.has_known_leader() => Some(NO_LEADER_SEEN),

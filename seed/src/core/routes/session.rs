@@ -4,14 +4,13 @@
 //! the content. A request over a rate limit is rejected if the client waits for an answer, and is counted and dropped
 //! if the client retries by itself.
 
-use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX, TAG_BYTES_MAX};
+use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
-    Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, OwnAction, OwnRequest,
-    Registration, SessionMessage,
+    Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, Registration, SessionMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
-    Wire, tag_bytes,
+    Wire,
 };
 
 use crate::core::Counter;
@@ -73,6 +72,7 @@ impl Seed {
                 | SessionMessage::PastRequest
                 | SessionMessage::ProgressRequest
                 | SessionMessage::ReportsRequest
+                | SessionMessage::ShardGroupsRequest
                 | SessionMessage::BackupRequest { .. }
         );
         let is_delta_request =
@@ -143,6 +143,9 @@ impl Seed {
             SessionMessage::ReportsRequest => self.handle_reports_request(id),
             SessionMessage::BackupRequest { linearizable } => self.handle_backup_request(id, linearizable),
             SessionMessage::StatusRequest => self.handle_status_request(id),
+            SessionMessage::Subscribe(topic) => self.handle_subscribe(id, topic),
+            SessionMessage::Unsubscribe(topic) => self.sessions.unsubscribe(id, &topic),
+            SessionMessage::ShardGroupsRequest => self.handle_shard_groups_request(id),
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
             SessionMessage::Registered(_)
@@ -167,6 +170,9 @@ impl Seed {
             | SessionMessage::Upgraded(_)
             | SessionMessage::Reports(_)
             | SessionMessage::Outages(_)
+            | SessionMessage::RecordUpdated(_)
+            | SessionMessage::Topic(_)
+            | SessionMessage::ShardGroups(_)
             | SessionMessage::Backup(_)
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)
@@ -261,40 +267,6 @@ impl Seed {
         self.forward(ForwardedRequest::Report { report, reporter }, Caller::Session(id));
     }
 
-    /// Forwards a leave or tag change that arrives on the member's own session with its signature. The signature is
-    /// needed because any client with a copy of the view could open a session in the member's name.
-    ///
-    /// The member sees the result in its view. If its join is not applied here yet, it retries.
-    fn handle_own_request(&mut self, id: SessionId, request: OwnRequest) {
-        let member = request.member();
-        if let OwnAction::Update(update) = &request.action
-            && tag_bytes(&update.tags) > TAG_BYTES_MAX
-        {
-            // A correct peer checks the size before it sends.
-            return self.cx.count(Counter::FramesOutOfPlace);
-        }
-        if self.sessions.member_on(id) != Some(member) {
-            return self.cx.count(Counter::FramesOutOfPlace);
-        }
-        if let OwnAction::Campaigns(update) = &request.action
-            && !self.accept_campaigns(id, update)
-        {
-            return;
-        }
-        if let OwnAction::Services(update) = &request.action
-            && !self.accept_services(id, update)
-        {
-            return;
-        }
-        match self.registry.member(member) {
-            Some(known) if request.is_signed_by(known.life) => {
-                self.forward(ForwardedRequest::Own(request), Caller::Session(id));
-            }
-            Some(_) => self.cx.count(Counter::RequestsOfOthers),
-            None => {}
-        }
-    }
-
     fn handle_links(&mut self, id: SessionId, links: Links) {
         let fits = links.to.len() <= LINKS_MAX;
         let member = self.sessions.member_on(id).filter(|_| fits);
@@ -344,13 +316,8 @@ impl Seed {
             (ForwardedRequest::Seeds { .. }, Answer::Recorded { .. } | Answer::Admitted { .. }) => {
                 self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Ok(())));
             }
-            (ForwardedRequest::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }), answer) => {
-                let result = if let Answer::Rejected(rejection) = answer { Err(rejection) } else { Ok(()) };
-                let answer = SessionMessage::CampaignsUpdated { sequence: update.sequence, result };
-                self.sessions.send(&mut self.cx, session, answer);
-            }
-            (ForwardedRequest::Own(OwnRequest { action: OwnAction::Services(update), .. }), answer) => {
-                self.answer_services(session, &update, answer);
+            (ForwardedRequest::Own(request), answer) => {
+                self.answer_own_request(session, request.action, answer)
             }
             (ForwardedRequest::Upgrade(_), answer) => {
                 let answer = match answer {
@@ -369,20 +336,8 @@ impl Seed {
                 self.sessions.send(&mut self.cx, session, SessionMessage::Revocation(answer));
             }
             // Committed changes are pushed to every session, so no separate answer is needed.
-            (
-                ForwardedRequest::Report { .. } | ForwardedRequest::Own(_),
-                Answer::Recorded { .. } | Answer::Admitted { .. },
-            )
-            | (ForwardedRequest::Register(_), Answer::Recorded { .. })
-            | (ForwardedRequest::Own(OwnRequest { action: OwnAction::Leave(_), .. }), Answer::Rejected(_)) => {
-            }
-            (
-                ForwardedRequest::Own(OwnRequest { action: OwnAction::Update(update), .. }),
-                Answer::Rejected(rejection),
-            ) => {
-                let rejected = SessionMessage::TagsRejected { tags: update.tags, rejection };
-                self.sessions.send(&mut self.cx, session, rejected);
-            }
+            (ForwardedRequest::Report { .. }, Answer::Recorded { .. } | Answer::Admitted { .. })
+            | (ForwardedRequest::Register(_), Answer::Recorded { .. }) => {}
         }
     }
 

@@ -19,6 +19,7 @@ mod recent_changes;
 mod rosters;
 mod session;
 mod silence;
+mod topics;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +86,7 @@ pub(crate) struct Sessions {
     voters_sent_at: u64,
     /// The leaders of the elections, as last pushed.
     leaders: Arc<Leaders>,
+    subscriptions: topics::Subscriptions,
     /// The session that was last given an observer's broadcast.
     last_broadcaster: SessionId,
 }
@@ -102,6 +104,7 @@ impl Sessions {
             non_member_views: RateLimiter::default(),
             voters_sent_at: 0,
             leaders: Arc::new(registry.leaders()),
+            subscriptions: topics::Subscriptions::default(),
             last_broadcaster: SessionId(0),
         }
     }
@@ -350,7 +353,9 @@ impl Sessions {
     /// Removes a session that has ended. Does nothing if the core has already closed it.
     pub(crate) fn forget(&mut self, id: SessionId) {
         self.release(id);
-        self.all.remove(&id);
+        for topic in self.all.remove(&id).into_iter().flat_map(|session| session.topics) {
+            self.subscriptions.remove(id, &topic);
+        }
     }
 
     /// Closes every session because this seed is shutting down.

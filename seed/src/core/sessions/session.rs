@@ -1,8 +1,10 @@
 //! The state of one session.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::message::{ClusterId, ViewDigest};
+use coterie_common::record::Topic;
 use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
 
 use super::rate::RateLimiter;
@@ -55,6 +57,8 @@ pub(super) struct Session {
     pub(super) seems_gone: bool,
     /// The health score that the member reports.
     pub(super) health_score: u32,
+    /// The topics to which the other end subscribes.
+    pub(super) topics: BTreeSet<Topic>,
     /// The session's rate limiters.
     pub(super) rates: Rates,
 }
@@ -70,6 +74,8 @@ pub(super) struct Rates {
     pub(super) requests: RateLimiter,
     /// Lists and whole views.
     pub(super) views: RateLimiter,
+    /// Whole topics.
+    pub(super) topics: RateLimiter,
 }
 
 impl Session {
@@ -95,6 +101,7 @@ impl Session {
             probed_at: now,
             seems_gone: false,
             health_score: LocalHealth::HEALTHY,
+            topics: BTreeSet::new(),
             rates: Rates::default(),
         }
     }

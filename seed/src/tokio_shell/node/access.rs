@@ -94,6 +94,8 @@ impl Access<'_> {
             | SessionMessage::ProgressRequest
             | SessionMessage::PastRequest
             | SessionMessage::ReportsRequest
+            | SessionMessage::Subscribe(_)
+            | SessionMessage::ShardGroupsRequest
             | SessionMessage::StatusRequest => {}
             _ => return Verdict::Allow,
         }

@@ -245,6 +245,7 @@ impl Simulation {
             Effect::Warn(text) => self.record_warning(host, &text),
             Effect::Active(activity) => self.note_activity(index, activity),
             Effect::Campaign(id, state) => self.note_campaign(index, id, &state),
+            Effect::Candidacy(..) => {}
             Effect::Leaders(leaders) => {
                 self.observe(&Observed::LeadersChanged { peer: host.address(), leaders: &leaders });
             }

@@ -298,7 +298,7 @@ impl Simulation {
         let registry = self.checker.truth().registry();
         let ballot = BallotId { term: self.seeds[leader].replica.term, number: 0 };
         let entry = |member| {
-            let lapse = Lapse { member, sequence: registry.campaign_sequence(member)? };
+            let lapse = Lapse { member, sequence: registry.lapse_sequence(member)? };
             let vote = |seed| Vote::new(seed, ballot, Subject::Lapse(lapse), Finding::CannotProbe);
             Some(Entry::new(Body::Lapse {
                 ballot,

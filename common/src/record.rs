@@ -1,0 +1,196 @@
+//! The records that a member owns, and the topics in which the seeds publish the state that results from them.
+//!
+//! ```text
+//! member                                        seed
+//!   | Subscribe(topic) -----------------------> |
+//!   | <------------------ Topic(the whole state) |
+//!   | Own(Record(sequence, whole record)) -----> |   the seeds commit it, unless they have a later one
+//!   | <----------------------- Topic(the changes) |   to every subscriber
+//!   | <-------- RecordUpdated(sequence, refused) |
+//! ```
+//!
+//! The seeds drop a member's records when they remove it. Tags, campaigns and services are older than this path and keep
+//! their released messages. ARCHITECTURE.md lists the steps for adding a kind of record.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::shard_group::{self, Candidacy, ShardChanges, ShardTable};
+use crate::{Epoch, MemberId, RejectReason, Rejection, Version};
+
+/// A kind of record. A member has at most one record of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecordKind {
+    /// A member's candidacies in shard groups. Each group is a topic.
+    ShardGroups,
+}
+
+impl RecordKind {
+    /// Every kind.
+    pub const ALL: [RecordKind; 1] = [RecordKind::ShardGroups];
+
+    /// Returns the first cluster version that has this kind.
+    pub fn version(self) -> Version {
+        match self {
+            RecordKind::ShardGroups => Version::FIFTH,
+        }
+    }
+
+    /// Returns the kind's name, in the plural. It also names the kind's section of a snapshot, so it must not change.
+    pub fn name(self) -> &'static str {
+        match self {
+            RecordKind::ShardGroups => "shard groups",
+        }
+    }
+}
+
+/// The complete state that a member wants the seeds to hold for it. It consists of numbered items.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Record {
+    /// The member's candidacies, in ascending order of their numbers.
+    ShardGroups(Vec<Candidacy>),
+}
+
+impl Record {
+    /// Returns the record's kind.
+    pub fn kind(&self) -> RecordKind {
+        match self {
+            Record::ShardGroups(_) => RecordKind::ShardGroups,
+        }
+    }
+
+    /// Checks the rules that need no knowledge of the cluster. A correct member sends no record that breaks them.
+    pub fn check(&self) -> Result<(), Rejection> {
+        match self {
+            Record::ShardGroups(candidacies) => shard_group::check_candidacies(candidacies),
+        }
+    }
+}
+
+/// A replacement of one of a member's records.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RecordUpdate {
+    /// The member.
+    pub member: MemberId,
+    /// A number that rises with each change of this kind of record. A late or repeated update therefore has no effect.
+    pub sequence: u64,
+    /// The new record.
+    pub record: Record,
+}
+
+/// The items of a committed record that the seeds have refused, each with its number. The other items are in effect.
+pub type Refusals = Vec<(u64, Rejection)>;
+
+/// A seed's answer to a [`RecordUpdate`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordAnswer {
+    /// The kind of the record.
+    pub kind: RecordKind,
+    /// The update's sequence number.
+    pub sequence: u64,
+    /// The refused items if the update is committed, or the reason why it cannot be.
+    pub result: Result<Refusals, Rejection>,
+}
+
+/// A part of the seeds' state to which a client can subscribe.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Topic {
+    /// The kind of the records from which the state results.
+    pub kind: RecordKind,
+    /// The name within that kind. It follows the rule for the name of an election.
+    pub name: String,
+}
+
+impl Topic {
+    /// Returns the topic of the shard group `name`.
+    pub fn shard_group(name: impl Into<String>) -> Self {
+        Topic { kind: RecordKind::ShardGroups, name: name.into() }
+    }
+}
+
+/// A seed's push of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicUpdate {
+    /// The topic.
+    pub topic: Topic,
+    /// The epoch of the last push of this topic on the session, or `None` if the changes start from an empty state.
+    pub previous: Option<Epoch>,
+    /// The index of the log entry that last changed the topic. All nodes with the same epoch have the same state.
+    pub epoch: Epoch,
+    /// Whether the seed runs with leases. A member then acts on what the topic grants it only while it holds one.
+    pub needs_lease: bool,
+    /// The changes.
+    pub changes: TopicChanges,
+}
+
+/// The changes of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicChanges {
+    /// The shards of a group whose owners have changed.
+    ShardGroup(ShardChanges),
+}
+
+/// A subscriber's copy of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicState {
+    /// The epoch of the last push.
+    pub epoch: Epoch,
+    /// The state at that epoch.
+    pub content: TopicContent,
+}
+
+/// The state of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TopicContent {
+    /// The owners of a group's shards.
+    ShardGroup(ShardTable),
+}
+
+impl TopicState {
+    /// Applies a push to the copy that the earlier pushes of the same session produced.
+    ///
+    /// Returns `false` and changes nothing if the push does not continue `state`. That happens to a push that was sent
+    /// before the client unsubscribed and subscribed again.
+    pub fn apply(state: &mut Option<Arc<TopicState>>, update: &TopicUpdate) -> bool {
+        let TopicChanges::ShardGroup(changes) = &update.changes;
+        match (update.previous, state) {
+            (None, state) => {
+                let content = TopicContent::ShardGroup(ShardTable::new(changes));
+                *state = Some(Arc::new(TopicState { epoch: update.epoch, content }));
+            }
+            (Some(previous), Some(state)) if state.epoch == previous => {
+                let TopicState { epoch, content: TopicContent::ShardGroup(table) } = Arc::make_mut(state);
+                *epoch = update.epoch;
+                table.apply(changes);
+            }
+            (Some(_), _) => return false,
+        }
+        true
+    }
+
+    /// Returns the owners, if the topic is a shard group.
+    pub fn shard_table(&self) -> Option<&ShardTable> {
+        let TopicContent::ShardGroup(table) = &self.content;
+        Some(table)
+    }
+}
+
+/// Returns the rejection of a feature that `needs` a version above the cluster's `version`.
+pub fn cluster_too_old(feature: &str, needs: Version, version: Version) -> Rejection {
+    let detail = format!(
+        "{feature} need cluster version {needs}, but the cluster is at version {version}; run `coterie upgrade`"
+    );
+    Rejection::new(RejectReason::BadRequest, detail)
+}
+
+/// Returns the rejection of a feature that `needs` a version which the seeds' release lacks.
+pub fn seeds_too_old(feature: &str, needs: Version) -> Rejection {
+    let detail = format!(
+        "{feature} need cluster version {needs}, which the seeds do not support; install a newer release on them and \
+         run `coterie upgrade`"
+    );
+    Rejection::new(RejectReason::BadRequest, detail)
+}

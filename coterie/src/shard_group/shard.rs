@@ -1,0 +1,82 @@
+//! The ownership of one shard.
+
+use coterie_common::MemberId;
+use coterie_peer::core::LossReason;
+use coterie_peer::tokio_shell::{ShardHandle, ShardState};
+
+use crate::member::LocalMember;
+
+/// This member's ownership of one shard of a group, returned by [`Candidacy::next`](crate::Candidacy::next).
+///
+/// Dropping it releases the shard, so stop your work first. Finish the work in progress when a release is requested, and
+/// abort it on a loss. A shard that you drop without a request is granted again, possibly to this member.
+///
+/// With leases, no other owner starts before a deadline from [`LocalMember::active_until`] unless you drop the shard. That
+/// holds even if the shard is lost earlier. The handle keeps the member running, as a clone of the [`LocalMember`] does.
+#[derive(Debug)]
+#[must_use = "dropping a `Shard` releases it"]
+pub struct Shard {
+    /// Declared before the member, so that the release precedes a stop.
+    handle: ShardHandle,
+    _member: LocalMember,
+}
+
+impl Shard {
+    pub(super) fn new(handle: ShardHandle, member: LocalMember) -> Self {
+        Shard { handle, _member: member }
+    }
+
+    /// Returns the index of the shard, from 0.
+    pub fn index(&self) -> u32 {
+        self.handle.index()
+    }
+
+    /// Returns the fencing token, which is higher than that of every earlier owner of this shard.
+    ///
+    /// Send it with every request to a shared resource, and make the resource reject a token that is lower than the highest
+    /// it has seen for this shard. Different shards can have the same token.
+    pub fn token(&self) -> u64 {
+        self.handle.token()
+    }
+
+    /// Returns the ID under which this member owns the shard.
+    pub fn id(&self) -> MemberId {
+        self.handle.member()
+    }
+
+    /// Returns whether this member still owns the shard. Once the result is `false`, it stays `false`.
+    ///
+    /// If every seed grants leases, the call compares the lease with the clock, and is never `true` for one shard on two
+    /// members at once. It is not a fence: the process may pause right after the check. Use the [`token`](Self::token).
+    pub fn is_owner(&self) -> bool {
+        !matches!(self.handle.state(), ShardState::Lost(_))
+    }
+
+    /// Returns whether you should start no further work on the shard, and drop it. That is also the case after a loss.
+    pub fn is_release_requested(&self) -> bool {
+        self.handle.state() != ShardState::Owned
+    }
+
+    /// Waits without a time limit until [`is_release_requested`](Self::is_release_requested) is `true`.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe, and releases nothing.
+    pub async fn release_requested(&self) {
+        self.handle.wait_for(|state| state != ShardState::Owned).await;
+    }
+
+    /// Waits without a time limit until the shard is lost, and returns the reason. A request to release it is no loss.
+    ///
+    /// In a paused or overloaded process it can complete after the next owner has started, even with leases.
+    ///
+    /// # Cancellation
+    ///
+    /// Dropping the future is safe, and releases nothing.
+    pub async fn lost(&self) -> LossReason {
+        match self.handle.wait_for(|_| false).await {
+            ShardState::Lost(reason) => reason,
+            ShardState::Owned | ShardState::ReleaseRequested => LossReason::Left,
+        }
+    }
+}

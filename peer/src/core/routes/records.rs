@@ -1,0 +1,71 @@
+//! Connects the subscriptions and the records that this peer owns to the sessions.
+
+use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
+use coterie_common::record::{RecordAnswer, RecordKind, seeds_too_old};
+use coterie_common::{Instant, Message, Rejection, Version};
+
+use crate::core::Peer;
+use crate::core::effect::{LossReason, SeedSlot};
+
+impl Peer {
+    /// Signs `action` and sends it to two of `seeds`, because one may have just failed or hung. The leader merges the
+    /// duplicates. Each `attempt` starts at the next seed.
+    pub(super) fn send_own_request(&mut self, seeds: &[SeedSlot], attempt: usize, action: OwnAction) {
+        let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), action));
+        for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
+            self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
+        }
+    }
+
+    /// Returns `deadline` if an update of `version` can be sent. Otherwise the update waits for a session instead.
+    pub(super) fn deadline_of_update(&self, deadline: Instant, version: Version) -> Instant {
+        let is_possible = || self.membership.is_member() && !self.seeds.supporting(version).is_empty();
+        if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
+    }
+
+    /// Returns the reason why no connected seed can serve `kind`, if their release is too old.
+    pub(in crate::core) fn unsupported(&self, kind: RecordKind) -> Option<Rejection> {
+        self.seeds.are_all_older_than(kind.version()).then(|| seeds_too_old(kind.name(), kind.version()))
+    }
+
+    pub(super) fn handle_record_answer(&mut self, RecordAnswer { kind, sequence, result }: RecordAnswer) {
+        let (cx, topics) = (&mut self.cx, &mut self.topics);
+        match (kind, result) {
+            (RecordKind::ShardGroups, Ok(refused)) => {
+                self.shard_groups.handle_committed(cx, topics, sequence, refused)
+            }
+            (RecordKind::ShardGroups, Err(rejection)) => {
+                self.shard_groups.handle_unsupported(cx, topics, &rejection)
+            }
+        }
+    }
+
+    /// Subscribes on new sessions, and interrupts the candidacies if a topic shows that the seeds were restored.
+    pub(super) fn poll_topics(&mut self) {
+        if self.topics.is_empty() {
+            return;
+        }
+        let is_open = |seed| self.seeds.open().any(|open| open == seed);
+        let messages =
+            self.topics.poll_subscriptions(is_open, |topic| self.seeds.supporting(topic.kind.version()));
+        for (seed, message) in messages {
+            self.seeds.send(&mut self.cx, seed, Message::Session(message));
+        }
+        if self.topics.poll_history() {
+            self.shard_groups.interrupt(&mut self.cx, LossReason::ClusterChanged);
+        }
+    }
+
+    /// Ends what this peer holds through the seeds, because they have removed it.
+    pub(super) fn handle_records_dropped(&mut self) {
+        self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
+        self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
+    }
+
+    /// Ends what this peer holds through the seeds and forgets what they have pushed, because they have another history.
+    pub(super) fn forget_records_history(&mut self) {
+        self.elections.handle_cluster_changed(&mut self.cx);
+        self.shard_groups.handle_removed(&mut self.cx, LossReason::ClusterChanged);
+        self.topics.forget_history();
+    }
+}

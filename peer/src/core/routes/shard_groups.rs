@@ -1,0 +1,92 @@
+//! Connects the candidacies in shard groups to the membership, the lease and the sessions. A leave waits for them.
+
+use coterie_common::Instant;
+use coterie_common::message::OwnAction;
+use coterie_common::record::RecordKind;
+
+use crate::core::Peer;
+use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
+
+const KIND: RecordKind = RecordKind::ShardGroups;
+
+impl Peer {
+    /// Starts a candidacy, unless this peer is stopping.
+    pub(super) fn join_shard_group(&mut self, id: CandidacyId, group: String, shards: u32) {
+        if self.stop_deadline.is_some() || self.membership.is_leaving() || self.membership.is_stopped() {
+            self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Stopped));
+        } else {
+            self.shard_groups.join(&mut self.cx, &mut self.topics, id, group, shards);
+        }
+    }
+
+    /// Leaves the cluster, after the application has released its shards.
+    pub(super) fn handle_stop(&mut self) {
+        if self.shard_groups.is_working() && !self.membership.is_stopped() {
+            self.stop_deadline.get_or_insert(self.cx.now + self.cx.config.hand_over_timeout);
+        } else {
+            self.leave();
+        }
+    }
+
+    fn leave(&mut self) {
+        self.stop_deadline = None;
+        self.elections.stop(&mut self.cx);
+        self.shard_groups.stop(&mut self.cx, &mut self.topics);
+        // A joining peer exits immediately. If its registration still commits, the seeds later find the member absent.
+        if self.membership.leave(self.cx.now) {
+            self.finish();
+        }
+    }
+
+    /// Exits without a leave, which the seeds would commit at once. They remove the member after its lease instead.
+    fn exit_without_leave(&mut self) {
+        self.stop_deadline = None;
+        let timeout = humantime::format_duration(self.cx.config.hand_over_timeout);
+        self.cx
+            .warn(format!("the application kept shards for {timeout}; exiting without leaving the cluster"));
+        self.elections.stop(&mut self.cx);
+        self.shard_groups.stop(&mut self.cx, &mut self.topics);
+        self.finish();
+    }
+
+    /// Updates which shards this peer holds, sends its record if that is due, and continues a stop.
+    pub(super) fn poll_shard_groups(&mut self) {
+        self.shard_groups.poll_lease(&mut self.cx, self.seeds.active_until());
+        if !self.topics.is_empty()
+            && let Some(rejection) = self.unsupported(KIND)
+        {
+            self.shard_groups.handle_unsupported(&mut self.cx, &mut self.topics, &rejection);
+        }
+        let me = self.membership.id().filter(|_| self.membership.is_member());
+        let hands_over = self.services.is_draining() || self.stop_deadline.is_some();
+        self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
+        match self.stop_deadline {
+            Some(_) if !self.shard_groups.is_working() => {
+                self.leave();
+                return self.poll_membership();
+            }
+            Some(deadline) if self.cx.now >= deadline => return self.exit_without_leave(),
+            Some(_) | None => {}
+        }
+        let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
+        let seeds = self.seeds.supporting(KIND.version());
+        if !seeds.is_empty()
+            && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
+        {
+            self.send_own_request(&seeds, attempt, OwnAction::Record(update));
+        }
+    }
+
+    /// Returns when the record must next be sent, or a stop must continue.
+    pub(in crate::core) fn shard_groups_deadline(&self) -> Instant {
+        if self.membership.is_stopped() {
+            return Instant::NEVER;
+        }
+        // Every update omits the lost shards, so it would let their next owners start.
+        let update = || self.deadline_of_update(self.shard_groups.update_deadline(), KIND.version());
+        self.shard_groups
+            .lost_until()
+            .unwrap_or_else(update)
+            .min(self.stop_deadline.unwrap_or(Instant::NEVER))
+    }
+}

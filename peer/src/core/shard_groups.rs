@@ -1,0 +1,304 @@
+//! This peer's candidacies in shard groups, and the shards that it holds.
+//!
+//! The peer holds a shard once the group's topic names its member ID and the candidacy's current number as the owner.
+//! It holds the shard until the application releases it, or until an *interruption* ends that number. An interrupted
+//! candidacy starts again under a new number, so no earlier grant can start work.
+//!
+//! With leases, a number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
+//! so a stale topic never names a current number wrongly.
+//!
+//! A lease can end before the deadline that the application has read. After a loss, the peer therefore sends no update
+//! until the latest deadline that it has published, or until the application has released the lost shards.
+
+mod candidacy;
+
+use std::collections::BTreeMap;
+
+use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX};
+use coterie_common::record::{Record, RecordUpdate, Refusals, Topic};
+use coterie_common::shard_group::check_group;
+use coterie_common::{Instant, MemberId, RejectReason, Rejection};
+
+use crate::core::context::Context;
+use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
+use crate::core::record_sender::RecordSender;
+use crate::core::topics::Topics;
+use candidacy::{OwnCandidacy, TableOutcome};
+
+/// This peer's part in the shard groups.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ShardGroups {
+    candidacies: BTreeMap<CandidacyId, OwnCandidacy>,
+    /// The withdrawn candidacies that the seeds may still hold, each with the first update that omits it.
+    ending: BTreeMap<CandidacyId, u64>,
+    /// The lost shards and their tokens that the application has not released, each with the time until which it may act.
+    lost: BTreeMap<(CandidacyId, u32, u64), Instant>,
+    /// The latest end of a lease that the shell has published. The current lease may end sooner.
+    latest_lease_end: Instant,
+    /// Whether this peer had a lease at the last poll. That applies to every current number.
+    has_lease: bool,
+    last_number: u64,
+    sender: RecordSender,
+}
+
+impl ShardGroups {
+    /// Returns the number of shards that this peer holds in each group in which it is a candidate.
+    pub(crate) fn held(&self) -> BTreeMap<String, usize> {
+        let mut groups = BTreeMap::new();
+        for candidacy in self.candidacies.values() {
+            *groups.entry(candidacy.topic().name.clone()).or_default() += candidacy.held();
+        }
+        groups
+    }
+
+    /// Returns whether the application may still work on a shard.
+    pub(crate) fn is_working(&self) -> bool {
+        !self.lost.is_empty() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
+    }
+
+    // ---- the application ----
+
+    /// Starts a candidacy, or rejects it if it is invalid or this peer has too many.
+    pub(crate) fn join(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        id: CandidacyId,
+        group: String,
+        shards: u32,
+    ) {
+        let rejection = if let Err(rejection) = check_group(&group, shards) {
+            rejection
+        } else if self.candidacies.len() >= CANDIDACIES_PER_MEMBER_MAX {
+            let detail = format!(
+                "this member already has the maximum of {CANDIDACIES_PER_MEMBER_MAX} candidacies in shard groups"
+            );
+            Rejection::new(RejectReason::Limit, detail)
+        } else {
+            let topic = Topic::shard_group(group);
+            topics.acquire(topic.clone());
+            let before = self.candidacies.insert(id, OwnCandidacy::new(id, topic, shards));
+            return assert!(before.is_none(), "the shell reused {id:?}");
+        };
+        cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection)));
+    }
+
+    /// Ends a candidacy once the application has released its shards.
+    pub(crate) fn withdraw(&mut self, id: CandidacyId) {
+        self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::end);
+    }
+
+    /// Gives up shards on which the application has stopped working. Each is named with its token.
+    pub(crate) fn release(&mut self, id: CandidacyId, shards: &[(u32, u64)]) {
+        for &(shard, token) in shards {
+            self.lost.remove(&(id, shard, token));
+            if self.candidacies.get_mut(&id).is_some_and(|candidacy| candidacy.release(shard, token)) {
+                self.sender.mark_changed();
+            }
+        }
+    }
+
+    /// Interrupts the candidacies if the application still holds the shard whose lease it has found expired.
+    pub(crate) fn handle_lease_expired(&mut self, cx: &mut Context, id: CandidacyId, shard: u32, token: u64) {
+        if self.candidacies.get(&id).is_some_and(|candidacy| candidacy.holds(shard, token)) {
+            self.interrupt(cx, LossReason::LeaseLapsed);
+        }
+    }
+
+    // ---- the seeds ----
+
+    /// Handles the commit of the update with `sequence`.
+    pub(crate) fn handle_committed(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        sequence: u64,
+        refused: Refusals,
+    ) {
+        if !self.sender.confirm(sequence) {
+            return;
+        }
+        for (number, rejection) in refused {
+            let is_named = |candidacy: &OwnCandidacy| candidacy.number() == Some(number);
+            if rejection.reason != RejectReason::Ended {
+                self.reject(cx, topics, &rejection, is_named);
+            } else if self.candidacies.values().any(is_named) {
+                self.interrupt(cx, LossReason::LeaseLapsed);
+            }
+        }
+        self.candidacies.values_mut().for_each(|candidacy| candidacy.handle_committed(cx, sequence));
+        self.finish_ending(cx, sequence);
+    }
+
+    /// Rejects the candidacies that the seeds have never accepted, because the cluster does not support them.
+    pub(crate) fn handle_unsupported(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        rejection: &Rejection,
+    ) {
+        self.reject(cx, topics, rejection, |candidacy| !candidacy.has_joined());
+        self.finish_ending(cx, u64::MAX);
+    }
+
+    fn reject(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        rejection: &Rejection,
+        is_rejected: impl Fn(&OwnCandidacy) -> bool,
+    ) {
+        for (id, candidacy) in self.candidacies.extract_if(.., |_, it| it.held() == 0 && is_rejected(it)) {
+            if candidacy.has_joined() {
+                cx.warn(format!("this peer is no longer a candidate in a shard group: {}", rejection.detail));
+            }
+            if candidacy.number().is_some() {
+                self.sender.mark_changed();
+            }
+            topics.release(candidacy.topic());
+            cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection.clone())));
+        }
+    }
+
+    fn finish_ending(&mut self, cx: &mut Context, sequence: u64) {
+        for (id, _) in self.ending.extract_if(.., |_, omitted_from| *omitted_from <= sequence) {
+            cx.emit(Effect::Candidacy(id, CandidacyEvent::Withdrawn));
+        }
+    }
+
+    /// Sends the record again, because a restore of all seeds can discard updates without changing the view.
+    pub(crate) fn handle_history_read(&mut self) {
+        self.sender.handle_history_read();
+    }
+
+    // ---- interruptions ----
+
+    /// Loses every shard, and withdraws the candidacies until they can be submitted again.
+    pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
+        for (id, candidacy) in self.candidacies.iter_mut().filter(|(_, it)| it.number().is_some()) {
+            self.sender.mark_changed();
+            let lost = candidacy.interrupt(cx, reason);
+            self.lost
+                .extend(lost.into_iter().map(|(shard, token)| ((*id, shard, token), self.latest_lease_end)));
+        }
+    }
+
+    /// Interrupts the candidacies after the seeds have dropped this peer's record, so that no update is needed.
+    pub(crate) fn handle_removed(&mut self, cx: &mut Context, reason: LossReason) {
+        self.interrupt(cx, reason);
+        self.sender.cancel();
+        self.finish_ending(cx, u64::MAX);
+    }
+
+    /// Ends every candidacy for good, because this peer leaves or exits.
+    pub(crate) fn stop(&mut self, cx: &mut Context, topics: &mut Topics) {
+        self.interrupt(cx, LossReason::Left);
+        self.sender.cancel();
+        let candidacies = std::mem::take(&mut self.candidacies);
+        candidacies.values().for_each(|candidacy| topics.release(candidacy.topic()));
+        for id in std::mem::take(&mut self.ending).into_keys().chain(candidacies.into_keys()) {
+            cx.emit(Effect::Candidacy(id, CandidacyEvent::Stopped));
+        }
+    }
+
+    // ---- time ----
+
+    /// Records the end of the lease that the shell publishes, or that there is none. A lease that begins or ends
+    /// interrupts the candidacies.
+    pub(crate) fn poll_lease(&mut self, cx: &mut Context, until: Option<Instant>) {
+        self.latest_lease_end = self.latest_lease_end.max(until.unwrap_or(Instant::START));
+        if std::mem::replace(&mut self.has_lease, until.is_some()) != self.has_lease {
+            self.interrupt(cx, LossReason::LeaseLapsed);
+        }
+    }
+
+    /// Follows the groups' topics, and submits or withdraws the candidacies. `me` is this peer's ID while it is a member.
+    /// If `hands_over`, the peer gives up its shards and takes no others.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        me: Option<MemberId>,
+        hands_over: bool,
+    ) {
+        let lacks_lease = |it: &OwnCandidacy| !self.has_lease && topics.needs_lease(it.topic()) == Some(true);
+        let lacks_lease = self.candidacies.values().any(lacks_lease);
+        if lacks_lease {
+            self.interrupt(cx, LossReason::LeaseLapsed);
+        }
+        let mut is_dispossessed = false;
+        for candidacy in self.candidacies.values_mut() {
+            let mut is_changed = candidacy.poll_hand_over(cx, hands_over);
+            let Some(me) = me else { continue };
+            match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, self.has_lease))
+            {
+                Some(TableOutcome::Dispossessed) => is_dispossessed = true,
+                Some(TableOutcome::RecordChanged) => is_changed = true,
+                Some(TableOutcome::Consistent) | None => {}
+            }
+            // Without a push from a connected seed, the peer cannot know whether it needs a lease.
+            let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
+            if may_submit && candidacy.number().is_none() && !candidacy.is_ending() {
+                self.last_number += 1;
+                candidacy.submit(self.last_number, self.sender.next_sequence());
+                is_changed = true;
+            }
+            if is_changed {
+                self.sender.mark_changed();
+            }
+        }
+        if is_dispossessed {
+            // The topic has overtaken the view change that removes this member.
+            self.interrupt(cx, LossReason::Removed);
+        }
+        for (id, candidacy) in self.candidacies.extract_if(.., |_, it| it.is_ending() && it.held() == 0) {
+            topics.release(candidacy.topic());
+            if me.is_some() && self.sender.deadline() < Instant::NEVER {
+                self.sender.mark_changed();
+                self.ending.insert(id, self.sender.next_sequence());
+            } else {
+                cx.emit(Effect::Candidacy(id, CandidacyEvent::Withdrawn));
+            }
+        }
+        self.lost.retain(|_, acts_until| cx.now < *acts_until);
+        self.update_warnings(cx, lacks_lease);
+    }
+
+    fn update_warnings(&self, cx: &mut Context, lacks_lease: bool) {
+        let reason =
+            || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
+        cx.set_warning("this peer cannot own shards", lacks_lease.then(reason));
+        let hanging = self.candidacies.values().find_map(|candidacy| {
+            let shard = candidacy.requested_for(cx.now, RELEASE_WARNING_AFTER)?;
+            let (group, seconds) = (&candidacy.topic().name, RELEASE_WARNING_AFTER.as_secs());
+            Some(format!(
+                "the application has kept shard {shard} of {group} for over {seconds} s since the request"
+            ))
+        });
+        cx.set_warning("a release of a shard hangs", hanging);
+    }
+
+    /// Returns the attempt number and the update of `member`, if one is due.
+    #[must_use]
+    pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, RecordUpdate)> {
+        let current = || {
+            let mut room = RELEASES_PER_UPDATE_MAX;
+            let mut listed: Vec<_> =
+                self.candidacies.values_mut().filter_map(|it| it.list(&mut room)).collect();
+            listed.sort_by_key(|candidacy| candidacy.number);
+            Record::ShardGroups(listed)
+        };
+        let is_due = now >= self.sender.deadline() && self.lost.is_empty();
+        is_due.then(|| self.sender.next_update(now, member, current))
+    }
+
+    /// Returns when the application must have stopped working on the lost shards, if there are any.
+    pub(crate) fn lost_until(&self) -> Option<Instant> {
+        self.lost.values().copied().max()
+    }
+
+    /// Returns when the next update is due, apart from lost shards, or `Instant::NEVER` if the seeds have the record.
+    pub(crate) fn update_deadline(&self) -> Instant {
+        self.sender.deadline()
+    }
+}

@@ -1,0 +1,254 @@
+//! The application's handles to its candidacies in shard groups, and the node's table of them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use coterie_common::Rejection;
+use tokio::sync::{mpsc, watch};
+
+use super::activity::ActiveUntil;
+use super::shard_handle::{Requests, ShardHandle, ShardState};
+use crate::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input};
+
+/// The state of a candidacy. The last three variants are final.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CandidacyState {
+    /// The seeds have not accepted the candidacy yet.
+    Joining,
+    /// The seeds have accepted it.
+    Joined,
+    /// The seeds have ended it at the application's request.
+    Withdrawn,
+    /// The peer is leaving or has stopped.
+    Stopped,
+    /// The peer or the seeds have rejected it.
+    Rejected(Rejection),
+}
+
+/// The granted shards that the application has not taken yet.
+#[derive(Debug, Default)]
+struct Offers {
+    shards: BTreeMap<u32, ShardHandle>,
+    is_closed: bool,
+    waker: Option<Waker>,
+}
+
+type SharedOffers = Arc<Mutex<Offers>>;
+
+fn lock(offers: &SharedOffers) -> MutexGuard<'_, Offers> {
+    offers.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What the node publishes about one candidacy. Dropping it ends the candidacy and its shards for the application.
+#[derive(Debug)]
+struct Published {
+    state: watch::Sender<CandidacyState>,
+    offers: SharedOffers,
+    /// The token and the state of each shard that is offered or taken.
+    shards: BTreeMap<u32, (u64, watch::Sender<ShardState>)>,
+}
+
+impl Published {
+    fn change_offers(&self, change: impl FnOnce(&mut Offers)) {
+        let mut offers = lock(&self.offers);
+        change(&mut offers);
+        let waker = offers.waker.take();
+        drop(offers);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Published {
+    fn drop(&mut self) {
+        self.change_offers(|offers| {
+            offers.shards.clear();
+            offers.is_closed = true;
+        });
+    }
+}
+
+/// The application's end: it starts candidacies.
+#[derive(Clone, Debug)]
+pub struct Candidacies {
+    /// Carries the node's part of a new candidacy. It precedes the candidacy's first request.
+    started: mpsc::UnboundedSender<(CandidacyId, Published)>,
+    requests: Requests,
+    last_id: Arc<AtomicU64>,
+}
+
+impl Candidacies {
+    /// Makes this peer a candidate in `group`, which has `shards` shards. Dropping the result withdraws.
+    pub fn join(&self, group: String, shards: u32) -> CandidacyHandle {
+        let id = CandidacyId(self.last_id.fetch_add(1, Ordering::Relaxed));
+        let (sender, state) = watch::channel(CandidacyState::Joining);
+        let offers = SharedOffers::default();
+        // If the peer has stopped, `Published` is dropped and the handle sees that.
+        let _ = self
+            .started
+            .send((id, Published { state: sender, offers: Arc::clone(&offers), shards: BTreeMap::new() }));
+        let _ = self.requests.send((id, CandidacyRequest::Join { group, shards }));
+        CandidacyHandle { id, state, offers, requests: self.requests.clone() }
+    }
+}
+
+/// One candidacy of this peer. Dropping it withdraws.
+#[derive(Debug)]
+pub struct CandidacyHandle {
+    id: CandidacyId,
+    state: watch::Receiver<CandidacyState>,
+    offers: SharedOffers,
+    requests: Requests,
+}
+
+impl CandidacyHandle {
+    /// Returns the state at this moment.
+    pub fn state(&self) -> CandidacyState {
+        let is_stopped = self.state.has_changed().is_err();
+        match self.state.borrow().clone() {
+            CandidacyState::Joining | CandidacyState::Joined if is_stopped => CandidacyState::Stopped,
+            state => state,
+        }
+    }
+
+    /// Waits until the seeds have accepted the candidacy or it has ended, and returns the state.
+    pub async fn decided(&self) -> CandidacyState {
+        let _ = self.state.clone().wait_for(|state| *state != CandidacyState::Joining).await;
+        self.state()
+    }
+
+    /// Takes the next granted shard. Returns `None` once the candidacy has ended.
+    ///
+    /// A shard that is lost or must be released before the application takes it is never returned.
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<ShardHandle>> {
+        let mut offers = lock(&self.offers);
+        while let Some((_, shard)) = offers.shards.pop_first() {
+            if shard.state() == ShardState::Owned {
+                return Poll::Ready(Some(shard));
+            }
+        }
+        if offers.is_closed {
+            return Poll::Ready(None);
+        }
+        offers.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
+    /// Requests the release of all shards. The candidacy ends when the application has released them.
+    pub fn withdraw(&self) {
+        let _ = self.requests.send((self.id, CandidacyRequest::Withdraw));
+    }
+
+    /// Waits until the state is final, and returns it.
+    pub async fn ended(&self) -> CandidacyState {
+        let _ = self.state.clone().wait_for(|_| false).await;
+        self.state()
+    }
+}
+
+impl Drop for CandidacyHandle {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}
+
+/// The node's end: it turns the handles' requests into inputs, and publishes the core's results.
+#[derive(Debug)]
+pub(super) struct CandidacyTable {
+    started: mpsc::UnboundedReceiver<(CandidacyId, Published)>,
+    requests: (Requests, mpsc::UnboundedReceiver<(CandidacyId, CandidacyRequest)>),
+    /// A request that was read while releases were being merged.
+    next_request: Option<(CandidacyId, CandidacyRequest)>,
+    candidacies: BTreeMap<CandidacyId, Published>,
+    lease: ActiveUntil,
+}
+
+impl CandidacyTable {
+    /// Creates both ends. Shards check their ownership against `lease`.
+    pub(super) fn new(lease: ActiveUntil) -> (Self, Candidacies) {
+        let (sender, started) = mpsc::unbounded_channel();
+        let requests = mpsc::unbounded_channel();
+        let handle = Candidacies { started: sender, requests: requests.0.clone(), last_id: Arc::default() };
+        (
+            CandidacyTable { started, requests, next_request: None, candidacies: BTreeMap::new(), lease },
+            handle,
+        )
+    }
+
+    /// Waits for the next request of a handle. Releases that follow each other become one input.
+    pub(super) async fn next(&mut self) -> Option<Input> {
+        let (id, mut request) = match self.next_request.take() {
+            Some(request) => request,
+            None => self.requests.1.recv().await?,
+        };
+        self.candidacies.extend(std::iter::from_fn(|| self.started.try_recv().ok()));
+        if let CandidacyRequest::Release(shards) = &mut request {
+            while self.next_request.is_none() {
+                match self.requests.1.try_recv() {
+                    Ok((other, CandidacyRequest::Release(more))) if other == id => shards.extend(more),
+                    Ok(other) => self.next_request = Some(other),
+                    Err(_) => break,
+                }
+            }
+            if let Some(Published { shards: held, .. }) = self.candidacies.get_mut(&id) {
+                for (shard, token) in shards.iter() {
+                    if held.get(shard).is_some_and(|(current, _)| current == token) {
+                        held.remove(shard);
+                    }
+                }
+            }
+        }
+        Some(Input::Candidacy(id, request))
+    }
+
+    /// Publishes a change of a candidacy, and forgets the candidacy if the change is final.
+    pub(super) fn publish(&mut self, id: CandidacyId, event: CandidacyEvent) {
+        let Some(published) = self.candidacies.get_mut(&id) else { return };
+        let last = match event {
+            CandidacyEvent::Joined => return drop(published.state.send_replace(CandidacyState::Joined)),
+            CandidacyEvent::Granted { member, needs_lease, shards } => {
+                let offer = |(index, token)| {
+                    let (sender, state) = watch::channel(ShardState::Owned);
+                    published.shards.insert(index, (token, sender));
+                    let lease = needs_lease.then(|| self.lease.clone());
+                    let (has_lapsed, requests) = (AtomicBool::new(false), self.requests.0.clone());
+                    (
+                        index,
+                        ShardHandle {
+                            candidacy: id,
+                            index,
+                            token,
+                            member,
+                            lease,
+                            has_lapsed,
+                            state,
+                            requests,
+                        },
+                    )
+                };
+                let granted: Vec<_> = shards.into_iter().map(offer).collect();
+                return published.change_offers(|offers| offers.shards.extend(granted));
+            }
+            CandidacyEvent::ReleaseRequested(shards) => {
+                for (_, state) in shards.iter().filter_map(|shard| published.shards.get(shard)) {
+                    state.send_replace(ShardState::ReleaseRequested);
+                }
+                // Dropping an offer releases its shard, so that the application need not take it first.
+                return published
+                    .change_offers(|offers| shards.iter().for_each(|it| drop(offers.shards.remove(it))));
+            }
+            CandidacyEvent::Lost(reason) => {
+                for (_, state) in std::mem::take(&mut published.shards).into_values() {
+                    state.send_replace(ShardState::Lost(reason));
+                }
+                return published.change_offers(|offers| offers.shards.clear());
+            }
+            CandidacyEvent::Withdrawn => CandidacyState::Withdrawn,
+            CandidacyEvent::Stopped => CandidacyState::Stopped,
+            CandidacyEvent::Rejected(rejection) => CandidacyState::Rejected(rejection),
+        };
+        published.state.send_replace(last);
+        self.candidacies.remove(&id);
+    }
+}

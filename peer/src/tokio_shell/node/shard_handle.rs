@@ -1,0 +1,100 @@
+//! The application's handle to one shard that it holds.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use coterie_common::{Incarnation, MemberId};
+use tokio::sync::{mpsc, watch};
+
+use super::activity::ActiveUntil;
+use crate::core::{CandidacyId, CandidacyRequest, LossReason};
+
+/// The state of a shard that the application holds. It only moves forward, in the order of the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShardState {
+    /// The application owns the shard.
+    Owned,
+    /// The application still owns the shard, and should finish its work and release it.
+    ReleaseRequested,
+    /// The application must stop its work at once.
+    Lost(LossReason),
+}
+
+/// The queue of requests to the node. It has no bound, because `drop` cannot wait. Each handle sends at most two.
+pub(super) type Requests = mpsc::UnboundedSender<(CandidacyId, CandidacyRequest)>;
+
+/// One shard of this peer. Dropping it releases the shard.
+#[derive(Debug)]
+pub struct ShardHandle {
+    pub(super) candidacy: CandidacyId,
+    pub(super) index: u32,
+    pub(super) token: u64,
+    pub(super) member: MemberId,
+    /// The lease on which the ownership depends, if any.
+    pub(super) lease: Option<ActiveUntil>,
+    /// Whether a caller has found the lease expired. The shard stays lost, even if the lease is renewed.
+    pub(super) has_lapsed: AtomicBool,
+    pub(super) state: watch::Receiver<ShardState>,
+    pub(super) requests: Requests,
+}
+
+impl ShardHandle {
+    /// Returns the index of the shard.
+    pub fn index(&self) -> u32 {
+        self.index
+    }
+
+    /// Returns the fencing token.
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Returns the ID under which this peer owns the shard.
+    pub fn member(&self) -> MemberId {
+        self.member
+    }
+
+    /// Returns the state at this moment. It reads the clock, so the ownership ends with its lease even if the peer's
+    /// thread is stalled.
+    pub fn state(&self) -> ShardState {
+        let is_stopped = self.state.has_changed().is_err();
+        let state = *self.state.borrow();
+        let active = |lease: &ActiveUntil| -> Option<Incarnation> { Some(lease.get()?.0) };
+        if !matches!(state, ShardState::Lost(_))
+            && !is_stopped
+            && self.lease.as_ref().is_some_and(|lease| active(lease) != Some(self.member.incarnation))
+            && !self.has_lapsed.swap(true, Ordering::AcqRel)
+        {
+            // A release would claim that the caller has already stopped its work.
+            let expired = CandidacyRequest::LeaseExpired { shard: self.index, token: self.token };
+            let _ = self.requests.send((self.candidacy, expired));
+        }
+        match state {
+            _ if self.has_lapsed.load(Ordering::Acquire) => ShardState::Lost(LossReason::LeaseLapsed),
+            ShardState::Owned | ShardState::ReleaseRequested if is_stopped => {
+                ShardState::Lost(LossReason::Left)
+            }
+            state => state,
+        }
+    }
+
+    /// Waits until the state satisfies `is_wanted` or the shard is lost, and returns the state.
+    pub async fn wait_for(&self, is_wanted: impl Fn(ShardState) -> bool) -> ShardState {
+        let mut changes = self.state.clone();
+        loop {
+            changes.mark_unchanged();
+            let state = self.state();
+            if is_wanted(state) || matches!(state, ShardState::Lost(_)) {
+                return state;
+            }
+            // If the peer has stopped, the next state is a loss.
+            let _ = changes.changed().await;
+        }
+    }
+}
+
+impl Drop for ShardHandle {
+    fn drop(&mut self) {
+        let _ =
+            self.requests.send((self.candidacy, CandidacyRequest::Release(vec![(self.index, self.token)])));
+    }
+}

@@ -1,0 +1,201 @@
+//! The records that members own, of every kind that uses [`RecordUpdate`].
+//!
+//! This module orders each member's updates, and passes the events of the log to one [`RecordStore`] per kind.
+
+use std::collections::BTreeMap;
+
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::record::{Record, RecordKind, RecordUpdate, Refusals, Topic, TopicChanges};
+use coterie_common::{Ending, Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
+
+use super::shard_groups::ShardGroups;
+
+/// The name of the snapshot's section with the sequence numbers.
+const SEQUENCES: &str = "record sequences";
+
+/// The replicated state that results from one kind of record. `index` is always that of the entry being applied.
+pub(super) trait RecordStore {
+    /// Replaces the record of `member`. The record is of this kind, valid, and newer than the last one.
+    fn update(&mut self, index: u64, member: &Member, record: &Record);
+
+    /// Drops the record of a member that the entry has removed.
+    fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending);
+
+    /// Ends whatever `member` may hold only with a lease.
+    fn end_leased(&mut self, index: u64, member: MemberId);
+
+    /// Returns the members that hold something which [`end_leased`](Self::end_leased) would end.
+    fn lease_holders(&self) -> Vec<MemberId>;
+
+    /// Completes an entry that was proposed at `at`. It runs once per entry, after all other calls.
+    fn finish_entry(&mut self, index: u64, at: Timestamp);
+
+    /// Prepares the state for a successor cluster that starts at `index`.
+    fn continue_at(&mut self, index: u64);
+
+    /// Returns the refused items of the record of `member`.
+    fn refusals(&self, member: MemberId) -> Refusals;
+
+    /// Returns the epoch of the topic `name`. It never falls, even if the topic ceases to exist.
+    fn epoch(&self, name: &str) -> Epoch;
+
+    /// Returns the changes of the topic `name` after `since`, and the epoch from which they start. That is `None` if they
+    /// start from an empty state.
+    fn changes(&self, name: &str, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges);
+
+    /// Returns a log event for each topic that has changed after `since`, with its epoch.
+    fn events(&self, since: Epoch) -> Vec<(Epoch, EventLine)>;
+
+    /// Checks that some log could have produced this state.
+    fn check(&self, has_record: &dyn Fn(MemberId) -> bool) -> Result<(), String>;
+
+    /// Returns the bytes of the snapshot's section.
+    fn encode(&self) -> Vec<u8>;
+
+    /// Replaces the state with that of a snapshot's section.
+    fn decode(&mut self, bytes: &[u8]) -> Result<(), String>;
+}
+
+/// The stores of all kinds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Records {
+    /// The sequence number of the last update of each record. Only current members have records.
+    sequences: BTreeMap<(MemberId, RecordKind), u64>,
+    shard_groups: ShardGroups,
+}
+
+impl Records {
+    fn store(&self, kind: RecordKind) -> &dyn RecordStore {
+        match kind {
+            RecordKind::ShardGroups => &self.shard_groups,
+        }
+    }
+
+    fn store_mut(&mut self, kind: RecordKind) -> &mut dyn RecordStore {
+        match kind {
+            RecordKind::ShardGroups => &mut self.shard_groups,
+        }
+    }
+
+    /// Returns the shard groups.
+    pub fn shard_groups(&self) -> &ShardGroups {
+        &self.shard_groups
+    }
+
+    /// Applies an update of `member`. An invalid or outdated update changes nothing.
+    pub(super) fn update(
+        &mut self,
+        index: u64,
+        member: &Member,
+        update: &RecordUpdate,
+    ) -> Result<(), Rejection> {
+        update.record.check()?;
+        if !self.has_applied(update) {
+            let kind = update.record.kind();
+            self.sequences.insert((member.id, kind), update.sequence);
+            self.store_mut(kind).update(index, member, &update.record);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending) {
+        for kind in RecordKind::ALL {
+            if self.sequences.remove(&(member, kind)).is_some() {
+                self.store_mut(kind).remove_member(index, member, ending);
+            }
+        }
+    }
+
+    pub(super) fn end_leased(&mut self, index: u64, member: MemberId) {
+        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).end_leased(index, member));
+    }
+
+    pub(super) fn finish_entry(&mut self, index: u64, at: Timestamp) {
+        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).finish_entry(index, at));
+    }
+
+    pub(super) fn continue_at(&mut self, index: u64) {
+        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).continue_at(index));
+    }
+
+    /// Returns the sequence numbers of the records of `member`.
+    pub(super) fn sequences_of(&self, member: MemberId) -> impl Iterator<Item = u64> {
+        RecordKind::ALL.into_iter().filter_map(move |kind| self.sequences.get(&(member, kind)).copied())
+    }
+
+    /// Returns whether `update`, or a later one, is applied.
+    pub(crate) fn has_applied(&self, update: &RecordUpdate) -> bool {
+        self.sequences.get(&(update.member, update.record.kind())) >= Some(&update.sequence)
+    }
+
+    /// Returns the members that would lose something if the seeds found them without a lease.
+    pub(crate) fn lease_holders(&self) -> impl Iterator<Item = MemberId> {
+        RecordKind::ALL.into_iter().flat_map(|kind| self.store(kind).lease_holders())
+    }
+
+    /// Returns the refused items of a member's record.
+    pub(crate) fn refusals(&self, member: MemberId, kind: RecordKind) -> Refusals {
+        self.store(kind).refusals(member)
+    }
+
+    /// Returns the epoch of `topic`.
+    pub fn epoch(&self, topic: &Topic) -> Epoch {
+        self.store(topic.kind).epoch(&topic.name)
+    }
+
+    /// Returns the changes of `topic` after `since`, and the epoch from which they start. That is `None` if they start from
+    /// an empty state.
+    pub fn changes(&self, topic: &Topic, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges) {
+        self.store(topic.kind).changes(&topic.name, since)
+    }
+
+    /// Returns a log event for each topic that has changed after `since`, with its epoch.
+    pub(crate) fn events(&self, since: Epoch) -> impl Iterator<Item = (Epoch, EventLine)> {
+        RecordKind::ALL.into_iter().flat_map(move |kind| self.store(kind).events(since))
+    }
+
+    pub(super) fn check(&self, is_member: impl Fn(MemberId) -> bool) -> Result<(), String> {
+        if let Some((former, kind)) = self.sequences.keys().find(|(member, _)| !is_member(*member)) {
+            return Err(format!("{former} was removed but still has a record of {}", kind.name()));
+        }
+        RecordKind::ALL.into_iter().try_for_each(|kind| {
+            self.store(kind).check(&|member| self.sequences.contains_key(&(member, kind)))
+        })
+    }
+
+    /// Returns the sections of a snapshot at a version that has the `is_supported` kinds, by name.
+    pub(super) fn sections(&self, is_supported: impl Fn(RecordKind) -> bool) -> BTreeMap<String, Vec<u8>> {
+        let kinds = RecordKind::ALL.into_iter().filter(|kind| is_supported(*kind));
+        let stores = kinds.map(|kind| (kind.name().to_owned(), self.store(kind).encode()));
+        stores.chain([(SEQUENCES.to_owned(), to_bytes(&self.sequences))]).collect()
+    }
+
+    /// Reads the sections of a snapshot. A missing section means an empty store. An unknown one is an error, because
+    /// ignoring it would lose data.
+    pub(super) fn from_sections(sections: &BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
+        let mut records = Records::default();
+        for (name, bytes) in sections {
+            let result = match RecordKind::ALL.into_iter().find(|kind| kind.name() == name) {
+                Some(kind) => records.store_mut(kind).decode(bytes),
+                None if name == SEQUENCES => {
+                    from_bytes(bytes).map(|all| records.sequences = all).map_err(|error| error.to_string())
+                }
+                None => Err("it needs a newer release".to_owned()),
+            };
+            result.map_err(|cause| format!("cannot read the snapshot's section {name:?}: {cause}"))?;
+        }
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_section_is_empty_and_unknown_section_is_an_error() {
+        assert_eq!(Records::from_sections(&BTreeMap::new()), Ok(Records::default()));
+        let error = Records::from_sections(&[("locks".to_owned(), Vec::new())].into()).unwrap_err();
+        assert_eq!(error, "cannot read the snapshot's section \"locks\": it needs a newer release");
+    }
+}

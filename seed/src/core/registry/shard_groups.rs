@@ -1,0 +1,225 @@
+//! The shard groups: which candidacies exist, and the limits on them. `group` assigns the shards.
+
+mod group;
+
+use std::collections::BTreeMap;
+
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::limits::{
+    ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
+};
+use coterie_common::record::{Record, Refusals, TopicChanges};
+use coterie_common::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
+use coterie_common::shards::member_hash;
+use coterie_common::{Ending, Epoch, EventLine, Member, MemberId, RejectReason, Rejection, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::records::RecordStore;
+use group::Group;
+
+/// The replicated state of all shard groups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ShardGroups {
+    groups: BTreeMap<String, Group>,
+    /// Each candidacy that a member's record lists, with the name of its group or the reason why it is in none. A refused
+    /// or ended candidacy stays so, which keeps a later update from reviving it.
+    listed: BTreeMap<CandidateId, Result<String, Rejection>>,
+    /// The index of the entry that last removed a group. It is the epoch of every group that does not exist.
+    last_removal: Epoch,
+}
+
+impl ShardGroups {
+    /// Returns the summary of each group at the time `now`, ordered by name.
+    pub fn summaries(&self, now: Timestamp) -> Vec<GroupSummary> {
+        self.groups.iter().map(|(name, group)| group.summary(name, now)).collect()
+    }
+
+    /// Returns the owners of the group `name`.
+    pub fn table(&self, name: &str) -> ShardTable {
+        self.groups.get(name).map(|group| ShardTable::new(&group.changes(None))).unwrap_or_default()
+    }
+
+    fn listed_by(
+        &self,
+        member: MemberId,
+    ) -> impl Iterator<Item = (&CandidateId, &Result<String, Rejection>)> {
+        self.listed.range(CandidateId { member, number: 0 }..=CandidateId { member, number: u64::MAX })
+    }
+
+    fn ids_of(&self, member: MemberId) -> Vec<CandidateId> {
+        self.listed_by(member).map(|(id, _)| *id).collect()
+    }
+
+    /// Adds a candidate to its group, and creates the group if necessary.
+    fn admit(
+        &mut self,
+        index: u64,
+        id: CandidateId,
+        hash: u64,
+        candidacy: &Candidacy,
+    ) -> Result<(), Rejection> {
+        let Candidacy { group: name, shards, .. } = candidacy;
+        if self.groups.values().map(Group::candidates).sum::<usize>() >= ALL_CANDIDACIES_MAX {
+            let detail =
+                format!("the shard groups already have the maximum of {ALL_CANDIDACIES_MAX} candidates");
+            return Err(Rejection::new(RejectReason::Limit, detail));
+        }
+        match self.groups.get(name) {
+            Some(group) if group.shards() == *shards => {}
+            Some(group) if group.candidates() > 0 => {
+                let detail = format!(
+                    "shard group {name} has {} shards, but this member expects {shards}; to change the number, use \
+                     another name or stop all its candidates first",
+                    group.shards()
+                );
+                return Err(Rejection::new(RejectReason::Superseded, detail));
+            }
+            Some(_) | None => self.create(index, name, *shards)?,
+        }
+        self.groups.entry(name.clone()).and_modify(|group| group.add(id, hash));
+        Ok(())
+    }
+
+    /// Creates a group. The groups without candidates give way to it if it has the name of one, or needs their room.
+    fn create(&mut self, index: u64, name: &str, shards: u32) -> Result<(), Rejection> {
+        check_room(self.groups.values().filter(|group| group.candidates() > 0), shards)?;
+        self.remove_groups(index, |other, _| other == name);
+        if check_room(self.groups.values(), shards).is_err() {
+            self.remove_groups(index, |_, group| group.candidates() == 0);
+        }
+        self.groups.insert(name.to_owned(), Group::new(index, shards));
+        Ok(())
+    }
+
+    fn remove_groups(&mut self, index: u64, is_removed: impl Fn(&str, &Group) -> bool) {
+        if self.groups.extract_if(.., |name, group| is_removed(name, group)).count() > 0 {
+            self.last_removal = Epoch(index);
+        }
+    }
+
+    /// Forgets a candidacy and frees its shards. A group whose last candidate `has_failed` stays for a while.
+    fn unlist(&mut self, index: u64, id: CandidateId, has_failed: bool) {
+        let Some(Ok(name)) = self.listed.remove(&id) else { return };
+        let Some(group) = self.groups.get_mut(&name) else { return };
+        group.remove(index, id);
+        if group.candidates() == 0 && !has_failed {
+            self.remove_groups(index, |other, _| other == name);
+        }
+    }
+
+    /// Ends a candidacy that its member still lists.
+    fn end(&mut self, index: u64, id: CandidateId, detail: &str) {
+        if self.listed.get(&id).is_some_and(Result::is_ok) {
+            self.unlist(index, id, true);
+            self.listed.insert(id, Err(Rejection::new(RejectReason::Ended, detail)));
+        }
+    }
+}
+
+/// Checks that a new group of `shards` fits beside the `others`.
+fn check_room<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> Result<(), Rejection> {
+    let (groups, total) = others.fold((0, shards), |(groups, total), it| (groups + 1, total + it.shards()));
+    let detail = if groups >= SHARD_GROUPS_MAX {
+        format!("the cluster already has the maximum of {SHARD_GROUPS_MAX} shard groups")
+    } else if total > ALL_GROUP_SHARDS_MAX {
+        format!("all shard groups together would have {total} shards; the limit is {ALL_GROUP_SHARDS_MAX}")
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::new(RejectReason::Limit, detail))
+}
+
+impl RecordStore for ShardGroups {
+    fn update(&mut self, index: u64, member: &Member, Record::ShardGroups(candidacies): &Record) {
+        for id in self.ids_of(member.id) {
+            if candidacies.iter().all(|candidacy| candidacy.number != id.number) {
+                self.unlist(index, id, false);
+            }
+        }
+        for candidacy in candidacies {
+            let id = CandidateId { member: member.id, number: candidacy.number };
+            if !self.listed.contains_key(&id) {
+                let admitted = self.admit(index, id, member_hash(member), candidacy);
+                self.listed.insert(id, admitted.map(|()| candidacy.group.clone()));
+            }
+            if let Some(Ok(name)) = self.listed.get(&id)
+                && let Some(group) = self.groups.get_mut(name)
+            {
+                group.update(index, id, candidacy);
+            }
+        }
+    }
+
+    fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending) {
+        self.ids_of(member).into_iter().for_each(|id| self.unlist(index, id, ending != Ending::Left));
+    }
+
+    fn end_leased(&mut self, index: u64, member: MemberId) {
+        self.ids_of(member).into_iter().for_each(|id| self.end(index, id, "the member had no lease"));
+    }
+
+    fn lease_holders(&self) -> Vec<MemberId> {
+        self.listed.iter().filter(|(_, group)| group.is_ok()).map(|(id, _)| id.member).collect()
+    }
+
+    fn finish_entry(&mut self, index: u64, at: Timestamp) {
+        self.groups.values_mut().for_each(|group| group.assign(index, at));
+        self.remove_groups(index, |_, group| group.empty_for(at) >= EMPTY_GROUP_KEPT_FOR);
+    }
+
+    fn continue_at(&mut self, index: u64) {
+        // The lost seeds may have given these shards to others, under higher tokens.
+        let ids: Vec<CandidateId> = self.listed.keys().copied().collect();
+        ids.into_iter().for_each(|id| self.end(index, id, "the cluster was recovered"));
+        self.remove_groups(index, |_, _| true);
+    }
+
+    fn refusals(&self, member: MemberId) -> Refusals {
+        self.listed_by(member).filter_map(|(id, group)| Some((id.number, group.clone().err()?))).collect()
+    }
+
+    fn epoch(&self, name: &str) -> Epoch {
+        self.groups.get(name).map_or(self.last_removal, Group::epoch)
+    }
+
+    fn changes(&self, name: &str, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges) {
+        let group = self.groups.get(name);
+        let since = since.filter(|since| group.is_some_and(|group| group.existed_at(*since)));
+        let changes = group.map_or_else(ShardChanges::default, |group| group.changes(since));
+        (since, TopicChanges::ShardGroup(changes))
+    }
+
+    fn events(&self, since: Epoch) -> Vec<(Epoch, EventLine)> {
+        let changed = self.groups.iter().filter(|(_, group)| group.epoch() > since);
+        changed.map(|(name, group)| (group.epoch(), group.event(name, since))).collect()
+    }
+
+    fn check(&self, has_record: &dyn Fn(MemberId) -> bool) -> Result<(), String> {
+        let is_misplaced = |(id, name): &(&CandidateId, &Result<String, Rejection>)| {
+            !has_record(id.member)
+                || name.as_ref().is_ok_and(|name| self.groups.get(name).is_none_or(|group| !group.has(**id)))
+        };
+        if let Some((id, _)) = self.listed.iter().find(is_misplaced) {
+            return Err(format!("candidacy {} of {} lacks its record or its group", id.number, id.member));
+        }
+        let admitted = self.listed.values().filter(|name| name.is_ok()).count();
+        if self.groups.values().map(Group::candidates).sum::<usize>() != admitted {
+            return Err("a shard group has a candidate that no member lists".to_owned());
+        }
+        match self.groups.iter().find(|(_, group)| !group.is_consistent()) {
+            Some((name, _)) => Err(format!("the shards of group {name:?} are inconsistent")),
+            None => Ok(()),
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        to_bytes(self)
+    }
+
+    fn decode(&mut self, bytes: &[u8]) -> Result<(), String> {
+        from_bytes(bytes).map(|groups| *self = groups).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,277 @@
+//! The assignment of one group's shards to its candidates.
+//!
+//! A shard moves in two steps. The planner first requests its release, and names no successor. Once the owner has
+//! released it, or is gone, the planner grants it to the candidate that keeps the fewest shards at that time. No state
+//! of a move therefore outlives a participant.
+//!
+//! Every seed runs this planner on the same entries, so a change to it needs a new cluster version.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_common::shard_group::{
+    Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
+};
+use coterie_common::shards::ShardHash;
+use coterie_common::{Epoch, EventLine, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// One shard group. Each shard is in exactly one of `unowned` and the maps of the candidates.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Group {
+    shards: u32,
+    /// The index of the entry that created the group.
+    created: Epoch,
+    /// The index of the entry that last changed a shard.
+    epoch: Epoch,
+    candidates: BTreeMap<CandidateId, Candidate>,
+    /// The shards without an owner, each with the index of the entry that freed it.
+    unowned: BTreeMap<u32, u64>,
+    /// When the last candidate failed.
+    empty_since: Option<Timestamp>,
+    /// Whether the current entry has changed the group. It is false between entries.
+    #[serde(skip)]
+    needs_plan: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Candidate {
+    /// The hash of the member's name. It breaks ties, so that shards tend to return to a member after its restart.
+    hash: u64,
+    is_withdrawing: bool,
+    /// The shards that the candidate may keep, each with its token.
+    kept: BTreeMap<u32, u64>,
+    /// The shards that it must release. A request is never taken back, because the owner may have stopped its work.
+    releasing: BTreeMap<u32, Release>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Release {
+    token: u64,
+    /// The index of the entry that requested the release.
+    requested: u64,
+    /// The time of that entry. Informational only.
+    requested_at: Timestamp,
+}
+
+impl Candidate {
+    /// Requests the release of all but `keep` shards. Those with the highest scores for the member `receiver` go.
+    fn shed(&mut self, keep: usize, receiver: u64, index: u64, at: Timestamp) {
+        let mut shards: Vec<(u32, u64)> = self.kept.iter().map(|(shard, token)| (*shard, *token)).collect();
+        if keep > 0 {
+            shards.sort_by_cached_key(|(shard, _)| ShardHash::of(*shard).score(receiver));
+        }
+        for (shard, token) in shards.into_iter().skip(keep) {
+            self.kept.remove(&shard);
+            self.releasing.insert(shard, Release { token, requested: index, requested_at: at });
+        }
+    }
+
+    fn shards(&self) -> impl Iterator<Item = u32> {
+        self.kept.keys().chain(self.releasing.keys()).copied()
+    }
+}
+
+impl Group {
+    pub(super) fn new(index: u64, shards: u32) -> Self {
+        Group {
+            shards,
+            created: Epoch(index),
+            epoch: Epoch(index),
+            candidates: BTreeMap::new(),
+            unowned: (0..shards).map(|shard| (shard, index)).collect(),
+            empty_since: None,
+            needs_plan: true,
+        }
+    }
+
+    // ---- the members' records ----
+
+    pub(super) fn add(&mut self, id: CandidateId, hash: u64) {
+        self.candidates.insert(id, Candidate { hash, ..Candidate::default() });
+        self.needs_plan = true;
+    }
+
+    /// Removes a candidate and frees its shards.
+    pub(super) fn remove(&mut self, index: u64, id: CandidateId) {
+        if let Some(candidate) = self.candidates.remove(&id) {
+            candidate.shards().for_each(|shard| self.free(index, shard));
+            self.needs_plan = true;
+        }
+    }
+
+    /// Applies a candidate's withdrawal and releases. A release with another token than the shard's has no effect.
+    pub(super) fn update(&mut self, index: u64, id: CandidateId, candidacy: &Candidacy) {
+        let Some(candidate) = self.candidates.get_mut(&id) else { return };
+        self.needs_plan |=
+            candidacy.is_withdrawing && !std::mem::replace(&mut candidate.is_withdrawing, true);
+        let mut released = Vec::new();
+        for (shard, token) in &candidacy.released {
+            let current = candidate.kept.get(shard).or(candidate.releasing.get(shard).map(|it| &it.token));
+            if current == Some(token) {
+                candidate.kept.remove(shard);
+                candidate.releasing.remove(shard);
+                released.push(*shard);
+            }
+        }
+        released.into_iter().for_each(|shard| self.free(index, shard));
+    }
+
+    fn free(&mut self, index: u64, shard: u32) {
+        self.unowned.insert(shard, index);
+        self.epoch = Epoch(index);
+        self.needs_plan = true;
+    }
+
+    // ---- the planner ----
+
+    /// Grants the free shards and requests the releases that restore the balance, if the entry has changed the group.
+    pub(super) fn assign(&mut self, index: u64, at: Timestamp) {
+        if !std::mem::take(&mut self.needs_plan) {
+            return;
+        }
+        self.empty_since = self.candidates.is_empty().then_some(at);
+        let (withdrawing, mut active): (Vec<_>, Vec<_>) =
+            self.candidates.values_mut().partition(|candidate| candidate.is_withdrawing);
+        let mut is_changed = false;
+        for candidate in withdrawing.into_iter().filter(|candidate| !candidate.kept.is_empty()) {
+            candidate.shed(0, candidate.hash, index, at);
+            is_changed = true;
+        }
+        if !active.is_empty() {
+            is_changed |= !self.unowned.is_empty();
+            grant(&mut active, std::mem::take(&mut self.unowned).into_keys(), index);
+            is_changed |= request_releases(&mut active, self.shards as usize, index, at);
+        }
+        if is_changed {
+            self.epoch = Epoch(index);
+        }
+    }
+
+    // ---- queries ----
+
+    pub(super) fn shards(&self) -> u32 {
+        self.shards
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    pub(super) fn existed_at(&self, epoch: Epoch) -> bool {
+        self.created <= epoch
+    }
+
+    /// Returns the number of candidates.
+    pub(super) fn candidates(&self) -> usize {
+        self.candidates.len()
+    }
+
+    pub(super) fn has(&self, id: CandidateId) -> bool {
+        self.candidates.contains_key(&id)
+    }
+
+    /// Returns for how long the group has had no candidate.
+    pub(super) fn empty_for(&self, now: Timestamp) -> Duration {
+        self.empty_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// Returns the shards that have changed after `since`. Without `since`, returns all that have an owner.
+    pub(super) fn changes(&self, since: Option<Epoch>) -> ShardChanges {
+        let is_new = |index: u64| Some(Epoch(index)) > since;
+        let owned = self.candidates.iter().filter_map(|(id, candidate)| {
+            let kept = candidate.kept.iter().filter(|(_, token)| is_new(**token));
+            let kept = kept.map(|(&shard, &token)| Grant { shard, token, is_release_requested: false });
+            let releasing = candidate.releasing.iter().filter(|(_, it)| is_new(it.requested));
+            let releasing =
+                releasing.map(|(&shard, it)| Grant { shard, token: it.token, is_release_requested: true });
+            let grants: Vec<Grant> = kept.chain(releasing).collect();
+            (!grants.is_empty()).then_some((*id, grants))
+        });
+        let unowned = self.unowned.iter().filter(|(_, freed)| since.is_some() && is_new(**freed));
+        ShardChanges {
+            shards: self.shards,
+            owned: owned.collect(),
+            unowned: unowned.map(|(shard, _)| *shard).collect(),
+        }
+    }
+
+    pub(super) fn summary(&self, name: &str, now: Timestamp) -> GroupSummary {
+        let candidates = self.candidates.iter().map(|(id, candidate)| {
+            let oldest = candidate.releasing.values().map(|release| release.requested_at).min();
+            CandidateSummary {
+                id: *id,
+                owned: (candidate.kept.len() + candidate.releasing.len()) as u32,
+                releasing: candidate.releasing.len() as u32,
+                releasing_for: oldest.map_or(Duration::ZERO, |at| now.since(at)),
+                is_withdrawing: candidate.is_withdrawing,
+            }
+        });
+        GroupSummary {
+            name: name.to_owned(),
+            epoch: self.epoch,
+            shards: self.shards,
+            unowned: self.unowned.len() as u32,
+            candidates: candidates.collect(),
+        }
+    }
+
+    /// Returns the log event for the changes after `since`.
+    pub(super) fn event(&self, name: &str, since: Epoch) -> EventLine {
+        let tokens = self.candidates.values().flat_map(|candidate| candidate.kept.values());
+        EventLine::new("SHARDS_ASSIGNED")
+            .with("group", name)
+            .with("granted", tokens.filter(|token| **token > since.0).count())
+            .with("releasing", self.candidates.values().map(|it| it.releasing.len()).sum::<usize>())
+            .with("unowned", self.unowned.len())
+            .with("candidates", self.candidates.len())
+            .with("group_epoch", self.epoch)
+    }
+
+    /// Returns whether each shard is in exactly one place.
+    pub(super) fn is_consistent(&self) -> bool {
+        let owned = self.candidates.values().flat_map(Candidate::shards);
+        let mut all: Vec<u32> = owned.chain(self.unowned.keys().copied()).collect();
+        all.sort_unstable();
+        (1..=GROUP_SHARDS_MAX).contains(&self.shards) && all.into_iter().eq(0..self.shards)
+    }
+}
+
+/// Grants each of `shards` to a candidate that keeps the fewest. `candidates` must not be empty.
+fn grant(candidates: &mut [&mut Candidate], shards: impl Iterator<Item = u32>, index: u64) {
+    // The positions of the candidates that keep the fewest shards. Each gets one before any gets a second.
+    let mut least_loaded: Vec<usize> = Vec::new();
+    for shard in shards {
+        if least_loaded.is_empty() {
+            let least = candidates.iter().map(|candidate| candidate.kept.len()).min();
+            least_loaded.extend((0..candidates.len()).filter(|it| Some(candidates[*it].kept.len()) == least));
+        }
+        let hash = ShardHash::of(shard);
+        let best = (0..least_loaded.len()).max_by_key(|it| hash.score(candidates[least_loaded[*it]].hash));
+        if let Some(best) = best {
+            candidates[least_loaded.swap_remove(best)].kept.insert(shard, index);
+        }
+    }
+}
+
+/// Requests the fewest releases after which the counts can differ by at most one. Returns whether it requested any.
+///
+/// Each candidate may keep an equal share, and the most loaded ones share the remainder.
+fn request_releases(candidates: &mut [&mut Candidate], shards: usize, index: u64, at: Timestamp) -> bool {
+    let (share, remainder) = (shards / candidates.len(), shards % candidates.len());
+    let neediest = candidates.iter().min_by_key(|candidate| candidate.kept.len());
+    let receiver = neediest.map_or(0, |candidate| candidate.hash);
+    let mut loaded: Vec<_> = candidates.iter_mut().filter(|candidate| candidate.kept.len() > share).collect();
+    loaded.sort_by_key(|candidate| Reverse(candidate.kept.len()));
+    let mut has_requested = false;
+    for (rank, candidate) in loaded.into_iter().enumerate() {
+        let keep = share + usize::from(rank < remainder);
+        if candidate.kept.len() > keep {
+            candidate.shed(keep, receiver, index, at);
+            has_requested = true;
+        }
+    }
+    has_requested
+}

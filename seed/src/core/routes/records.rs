@@ -1,0 +1,112 @@
+//! Routes for the requests that members make about themselves, and for the topics that result from their records.
+
+use coterie_common::election::check_name;
+use coterie_common::limits::{SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
+use coterie_common::message::{Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage};
+use coterie_common::record::{RecordAnswer, Topic, cluster_too_old};
+use coterie_common::{Epoch, tag_bytes};
+
+use crate::core::effect::SessionId;
+use crate::core::forwarding::Caller;
+use crate::core::{Counter, Seed};
+
+impl Seed {
+    /// Forwards a request that arrives on the member's own session with its signature. The signature is needed because
+    /// any client with a copy of the view could open a session in the member's name.
+    ///
+    /// If the member's join is not applied here yet, it retries.
+    pub(super) fn handle_own_request(&mut self, id: SessionId, request: OwnRequest) {
+        let (feature, is_valid) = match &request.action {
+            OwnAction::Leave(_) => ("leaves", true),
+            OwnAction::Update(update) => ("tags", tag_bytes(&update.tags) <= TAG_BYTES_MAX),
+            OwnAction::Campaigns(update) => ("elections", update.is_valid()),
+            OwnAction::Services(update) => ("services", update.advertisement.check().is_ok()),
+            OwnAction::Record(update) => (update.record.kind().name(), update.record.check().is_ok()),
+        };
+        let member = request.member();
+        // A correct peer checks its request before it sends.
+        if !is_valid || self.sessions.member_on(id) != Some(member) {
+            return self.cx.count(Counter::FramesOutOfPlace);
+        }
+        if self.registry.version() < request.version() {
+            // A seed that is not ready may not have applied the upgrade yet. The peer retries.
+            if self.leadership.is_ready(self.cx.now, &self.registry) {
+                let rejection = cluster_too_old(feature, request.version(), self.registry.version());
+                self.answer_own_request(id, request.action, Answer::Rejected(rejection));
+            }
+            return;
+        }
+        match self.registry.member(member) {
+            Some(known) if request.is_signed_by(known.life) => {
+                self.forward(ForwardedRequest::Own(request), Caller::Session(id));
+            }
+            Some(_) => self.cx.count(Counter::RequestsOfOthers),
+            None => {}
+        }
+    }
+
+    /// Answers a member's request. The entry that the answer refers to is already applied and pushed.
+    pub(super) fn answer_own_request(&mut self, id: SessionId, action: OwnAction, answer: Answer) {
+        let result = if let Answer::Rejected(rejection) = answer { Err(rejection) } else { Ok(()) };
+        let message = match (action, result) {
+            // The member learns these outcomes from its view.
+            (OwnAction::Leave(_), _) | (OwnAction::Update(_), Ok(())) => return,
+            (OwnAction::Services(_), Ok(())) => {
+                return self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
+            }
+            (OwnAction::Update(update), Err(rejection)) => {
+                SessionMessage::TagsRejected { tags: update.tags, rejection }
+            }
+            (OwnAction::Services(update), Err(rejection)) => {
+                SessionMessage::ServicesRejected { sequence: update.sequence, rejection }
+            }
+            (OwnAction::Campaigns(update), result) => {
+                SessionMessage::CampaignsUpdated { sequence: update.sequence, result }
+            }
+            // The member was removed first.
+            (OwnAction::Record(update), Ok(())) if !self.registry.records().has_applied(&update) => return,
+            (OwnAction::Record(update), result) => {
+                self.push_topics();
+                let kind = update.record.kind();
+                let result = result.map(|()| self.registry.records().refusals(update.member, kind));
+                SessionMessage::RecordUpdated(RecordAnswer { kind, sequence: update.sequence, result })
+            }
+        };
+        self.sessions.send(&mut self.cx, id, message);
+    }
+
+    pub(super) fn handle_subscribe(&mut self, id: SessionId, topic: Topic) {
+        if check_name(&topic.name).is_err() || !self.sessions.subscribe(id, topic) {
+            let reason =
+                format!("a session may subscribe to at most {SUBSCRIPTIONS_MAX} topics with valid names");
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
+        }
+        self.push_topics();
+    }
+
+    /// Pushes the topics that have changed. New subscriptions wait while this seed's registry may be far behind.
+    pub(super) fn push_topics(&mut self) {
+        self.sessions.push_topics(&mut self.cx, &self.registry);
+        if self.unavailable_reason().is_none() && self.has_caught_up() {
+            self.sessions.start_subscriptions(&mut self.cx, &self.registry);
+        }
+    }
+
+    /// Logs the topics that have changed after `since`. A seed that is catching up logs none.
+    pub(super) fn log_topics(&mut self, since: Epoch) {
+        for (epoch, line) in self.registry.records().events(since) {
+            if self.leadership.is_new_entry(epoch.0) {
+                self.cx.log(line);
+            }
+        }
+    }
+
+    pub(super) fn handle_shard_groups_request(&mut self, id: SessionId) {
+        if let Some(reason) = self.unavailable_reason() {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        }
+        let groups = self.registry.records().shard_groups().summaries(self.cx.wall_time(self.cx.now));
+        self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
+        self.sessions.send(&mut self.cx, id, SessionMessage::ShardGroups(groups));
+    }
+}

@@ -1,0 +1,93 @@
+//! Pushes each topic to the sessions that subscribe to it.
+//!
+//! A subscription starts with the whole state. After that, all subscribers of a topic are at the same epoch, so the
+//! changes are computed once for all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coterie_common::limits::{SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
+use coterie_common::message::SessionMessage;
+use coterie_common::record::{Topic, TopicUpdate};
+use coterie_common::{Epoch, Message};
+
+use super::Sessions;
+use crate::core::context::Context;
+use crate::core::effect::{Effect, SessionId};
+use crate::core::registry::Registry;
+
+/// The subscriptions of all sessions.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscriptions {
+    /// The sessions that have each topic, and the epoch that they have. No set is empty.
+    started: BTreeMap<Topic, (Epoch, BTreeSet<SessionId>)>,
+    /// The subscriptions that wait for the whole state.
+    waiting: BTreeSet<(SessionId, Topic)>,
+}
+
+impl Subscriptions {
+    pub(super) fn remove(&mut self, id: SessionId, topic: &Topic) {
+        self.waiting.remove(&(id, topic.clone()));
+        if let Some((_, sessions)) = self.started.get_mut(topic)
+            && sessions.remove(&id)
+            && sessions.is_empty()
+        {
+            self.started.remove(topic);
+        }
+    }
+}
+
+impl Sessions {
+    /// Subscribes a session, which then waits for the whole state. Returns `false` if it has too many subscriptions.
+    #[must_use]
+    pub(crate) fn subscribe(&mut self, id: SessionId, topic: Topic) -> bool {
+        self.unsubscribe(id, &topic);
+        let topics = &mut self.session(id).topics;
+        let has_room = topics.len() < SUBSCRIPTIONS_MAX;
+        if has_room {
+            topics.insert(topic.clone());
+            self.subscriptions.waiting.insert((id, topic));
+        }
+        has_room
+    }
+
+    pub(crate) fn unsubscribe(&mut self, id: SessionId, topic: &Topic) {
+        self.session(id).topics.remove(topic);
+        self.subscriptions.remove(id, topic);
+    }
+
+    /// Sends the changes of each topic to its subscribers.
+    pub(crate) fn push_topics(&mut self, cx: &mut Context, registry: &Registry) {
+        for (topic, (sent, sessions)) in &mut self.subscriptions.started {
+            let epoch = registry.records().epoch(topic);
+            if epoch != *sent {
+                let message = push(cx, registry, topic, Some(std::mem::replace(sent, epoch)));
+                sessions.iter().for_each(|to| cx.emit(Effect::Send { to: *to, message: message.clone() }));
+            }
+        }
+    }
+
+    /// Sends the whole state to the waiting subscribers that are within their rate limits. Call `push_topics` first.
+    pub(crate) fn start_subscriptions(&mut self, cx: &mut Context, registry: &Registry) {
+        let Subscriptions { started, waiting } = &mut self.subscriptions;
+        let is_due = |(id, _): &(SessionId, Topic)| {
+            self.all
+                .get_mut(id)
+                .is_some_and(|it| it.rates.topics.try_acquire(cx.now, WHOLE_TOPICS_PER_SECOND))
+        };
+        for (to, topic) in waiting.extract_if(.., is_due).collect::<Vec<_>>() {
+            let message = push(cx, registry, &topic, None);
+            cx.emit(Effect::Send { to, message });
+            let epoch = registry.records().epoch(&topic);
+            started.entry(topic).or_insert((epoch, BTreeSet::new())).1.insert(to);
+        }
+    }
+}
+
+fn push(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Message {
+    let (previous, changes) = registry.records().changes(topic, since);
+    let epoch = registry.records().epoch(topic);
+    let needs_lease = !cx.config.lease.is_zero();
+    let update = TopicUpdate { topic: topic.clone(), previous, epoch, needs_lease, changes };
+    Message::Session(SessionMessage::Topic(Arc::new(update)))
+}
