@@ -123,7 +123,7 @@ pub const SUSPICIONS_MAX: Knob<usize> = Knob::new("SUSPICIONS_MAX", 256);
 pub const PROBES_MAX: Knob<usize> = Knob::new("PROBES_MAX", 256);
 
 /// The maximum number of one seed's concurrent probes, including single-connection ones. It equals the ballot limit.
-pub const SEED_PROBES_MAX: Knob<usize> = Knob::new("PROBES_OF_A_SEED_MAX", 4_096);
+pub const SEED_PROBES_MAX: Knob<usize> = Knob::new("SEED_PROBES_MAX", 4_096);
 
 /// The maximum number of joiners that a seed probes at once, and on which a leader holds ballots at once. Others wait.
 ///
@@ -253,7 +253,7 @@ pub const EVIDENCE_AGE_MAX: Knob<Duration> =
 pub const DEATH_GATHER_TIME: Knob<Duration> = Knob::new("DEATH_GATHER_TIME", Duration::from_millis(30));
 
 /// How long after a probe has finished a ballot may reuse its result.
-pub const PROBE_REUSE_TIME: Knob<Duration> = Knob::new("PROBE_SERVES_FOR", Duration::from_millis(500));
+pub const PROBE_REUSE_TIME: Knob<Duration> = Knob::new("PROBE_REUSE_TIME", Duration::from_millis(500));
 
 /// The maximum duration of a graceful leave, from SIGTERM to the exit of the process.
 pub const LEAVE_TIME_MAX: Knob<Duration> = Knob::new("LEAVE_TIME_MAX", Duration::from_secs(2));
@@ -275,7 +275,7 @@ pub const SOFT_STATE_EVERY: Knob<Duration> = Knob::new("SOFT_STATE_EVERY", Durat
 
 /// The minimum interval between a seed's announcements that the state of its data directory has changed.
 pub const DIRECTORY_INTERVAL_MIN: Knob<Duration> =
-    Knob::new("DIRECTORY_TOLD_EVERY", Duration::from_millis(100));
+    Knob::new("DIRECTORY_INTERVAL_MIN", Duration::from_millis(100));
 
 /// Returns the maximum interval between a seed's directory announcements, which also serve as heartbeats.
 ///
@@ -305,7 +305,7 @@ pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 pub const REQUESTS_PER_SECOND: Knob<u32> = Knob::new("REQUESTS_PER_SECOND", 256);
 
 /// How long a peer keeps a `Hello` from an address that is not in its view yet.
-pub const HELLO_WAIT_MAX: Knob<Duration> = Knob::new("HELLO_WAITS", Duration::from_secs(2));
+pub const HELLO_WAIT_MAX: Knob<Duration> = Knob::new("HELLO_WAIT_MAX", Duration::from_secs(2));
 
 /// The number of messages that a peer holds for one connection with a pending `Hello` (an estimate).
 pub const HELD_MAX: Knob<usize> = Knob::new("HELD_MAX", 64);
@@ -314,7 +314,7 @@ pub const HELD_MAX: Knob<usize> = Knob::new("HELD_MAX", 64);
 pub const HELD_BYTES_MAX: Knob<usize> = Knob::new("HELD_BYTES_MAX", 8 << 20);
 
 /// How long a new member waits for its remaining seed sessions before it counts as joined.
-pub const JOIN_WAIT_MAX: Knob<Duration> = Knob::new("JOIN_SETTLES", Duration::from_secs(5));
+pub const JOIN_WAIT_MAX: Knob<Duration> = Knob::new("JOIN_WAIT_MAX", Duration::from_secs(5));
 
 /// The maximum size of a jury, including the suspecting peer.
 pub const JURY_MAX: Knob<usize> = Knob::new("JURY_MAX", 7);

@@ -14,16 +14,16 @@ use crate::knob::Knob;
 
 /// The wake-up delay at which the event loop counts as stalled. It is ten times the worst scheduling delay measured on
 /// two busy cores.
-const STALL_THRESHOLD: Knob<Duration> = Knob::new("common/local_health/LATE", Duration::from_millis(100));
+const STALL_THRESHOLD: Knob<Duration> = Knob::new("STALL_THRESHOLD", Duration::from_millis(100));
 
 /// The wake-up delay at which the process counts as paused, which raises the score by 3 instead of 1.
-const PAUSE_THRESHOLD: Knob<Duration> = Knob::new("common/local_health/STOPPED", Duration::from_secs(1));
+const PAUSE_THRESHOLD: Knob<Duration> = Knob::new("PAUSE_THRESHOLD", Duration::from_secs(1));
 
 /// The minimum number of silent links from which a node may blame itself. With one link, either end may be at fault.
-const SILENT_LINKS_MIN: Knob<usize> = Knob::new("common/local_health/TOGETHER", 2).at_least(2);
+const SILENT_LINKS_MIN: Knob<usize> = Knob::new("SILENT_LINKS_MIN", 2).at_least(2);
 
 /// The time in which the score decays by 1. The effects of one pause arrive within this time.
-const DECAY_INTERVAL: Knob<Duration> = Knob::new("common/local_health/LASTS", Duration::from_secs(2));
+const DECAY_INTERVAL: Knob<Duration> = Knob::new("DECAY_INTERVAL", Duration::from_secs(2));
 
 /// Penalties within [`DECAY_INTERVAL`] divided by this value count once, because one cause has many symptoms.
 ///
@@ -31,8 +31,7 @@ const DECAY_INTERVAL: Knob<Duration> = Knob::new("common/local_health/LASTS", Du
 const PENALTY_WINDOW_DIVISOR: u32 = 4;
 
 /// The time in which the recorded wake-up delay decays by half.
-const LATENESS_HALF_LIFE: Knob<Duration> =
-    Knob::new("common/local_health/LATENESS_HALVED", Duration::from_secs(1));
+const LATENESS_HALF_LIFE: Knob<Duration> = Knob::new("LATENESS_HALF_LIFE", Duration::from_secs(1));
 
 /// The ping loss rate at which each further retry is penalized. One bad neighbour out of four stays below it.
 const LOSS_THRESHOLD: f64 = 0.25;

@@ -6,10 +6,10 @@ use crate::knob::Knob;
 use crate::timeouts::{self, Timeouts};
 
 /// The default idle time before a link is pinged. It keeps an idle peer's traffic below 700 bytes per second.
-const PING_INTERVAL: Knob<Duration> = Knob::new("ping_interval", Duration::from_millis(950));
+const PING_INTERVAL: Knob<Duration> = Knob::new("PING_INTERVAL", Duration::from_millis(950));
 
 /// The default number of consecutive missed pings that start a suspicion. It tolerates a lost ping and a lost retry.
-const PING_MISSES: Knob<u32> = Knob::new("ping_misses", 3);
+const PING_MISSES: Knob<u32> = Knob::new("PING_MISSES", 3);
 
 /// A preset of failure-detection timeouts for a kind of network, as `--network` selects it.
 ///

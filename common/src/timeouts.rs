@@ -15,7 +15,7 @@ use crate::knob::Knob;
 pub const DEFAULT: Duration = Duration::from_millis(800);
 
 /// The default as a knob. Simulations do not lower it, because their slowest links need all of it.
-const DEFAULT_KNOB: Knob<Duration> = Knob::new("patience", DEFAULT).at_least(DEFAULT);
+const FAILURE_TIMEOUT: Knob<Duration> = Knob::new("FAILURE_TIMEOUT", DEFAULT).at_least(DEFAULT);
 
 /// The allowed values of `--failure-timeout`. Below this range, scheduling delays look like deaths. Above it, detecting
 /// a paused peer takes minutes.
@@ -71,7 +71,7 @@ pub struct Timeouts {
 
 impl Default for Timeouts {
     fn default() -> Self {
-        Timeouts::new(DEFAULT_KNOB.get())
+        Timeouts::new(FAILURE_TIMEOUT.get())
     }
 }
 

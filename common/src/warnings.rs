@@ -11,7 +11,7 @@ use crate::knob::Knob;
 use crate::limits::WARNINGS_MAX;
 
 /// How long a problem must last before it is logged. An estimate that ignores startups, elections and restarts.
-pub const WARN_AFTER: Knob<Duration> = Knob::new("TOLD_AFTER", Duration::from_secs(5));
+pub const WARN_AFTER: Knob<Duration> = Knob::new("WARN_AFTER", Duration::from_secs(5));
 
 /// A node's health warnings, by subject.
 #[derive(Clone, Debug, Default)]
@@ -126,10 +126,10 @@ impl Warning {
 }
 
 /// The minimum time before a warning is logged again with a different reason.
-const WARN_AGAIN_AFTER: Knob<Duration> = Knob::new("TOLD_AGAIN_AFTER", Duration::from_secs(10));
+const WARN_AGAIN_AFTER: Knob<Duration> = Knob::new("WARN_AGAIN_AFTER", Duration::from_secs(10));
 
 /// How long a problem must stay away before it counts as cleared, so that a flapping problem is logged once.
-const CLEAR_AFTER: Knob<Duration> = Knob::new("common/troubles/SETTLES", Duration::from_secs(3));
+const CLEAR_AFTER: Knob<Duration> = Knob::new("CLEAR_AFTER", Duration::from_secs(3));
 
 #[cfg(test)]
 mod tests {

@@ -98,9 +98,10 @@ fn knobs_of(path: &std::path::Path) -> Vec<(String, String)> {
         };
         let min = min.unwrap_or_else(|| amount.scaled(0.25));
         let max = amount.scaled(4.0);
-        let constant = name.rsplit('/').next().unwrap_or_default().to_owned();
+        assert!(text.contains(&format!("const {name}: Knob<")), "the knob {name} differs from its constant");
         let module = relative_path(path).replace("/src/", "/").replace(".rs", "");
-        rows.push((name, format!("| {constant} | `{module}` | {amount} | {min} to {max} |\n")));
+        let row = format!("| {name} | `{module}` | {amount} | {min} to {max} |\n");
+        rows.push((name, row));
     }
     rows
 }
@@ -108,7 +109,7 @@ fn knobs_of(path: &std::path::Path) -> Vec<(String, String)> {
 #[test]
 fn knob_table_is_current() {
     let mut knobs = Vec::new();
-    for path in sources_of(&KNOB_DIRECTORIES).iter().filter(|path| !path.ends_with("knob.rs")) {
+    for path in sources_of(&KNOB_DIRECTORIES).iter().filter(|path| !path.ends_with("knob/mod.rs")) {
         knobs.extend(knobs_of(path));
     }
     let names: std::collections::BTreeSet<&String> = knobs.iter().map(|(name, _)| name).collect();
@@ -122,6 +123,10 @@ fn knob_table_is_current() {
             names.iter().any(|known| *known == name),
             "an injected bug forces {name}, which is not a knob"
         );
+    }
+    let renamed = before_tests(&root().join("common/src/knob/former_names.rs"));
+    for name in renamed.iter().filter_map(|line| line.trim().strip_prefix("(\"")?.split('"').next()) {
+        assert!(names.iter().any(|known| *known == name), "{name} has a former name, but is not a knob");
     }
     let head = "| Constant | Module | Default | Simulated range |\n|---|---|---|---|\n";
     let table: String = [head.to_owned()].into_iter().chain(knobs.into_iter().map(|(_, row)| row)).collect();

@@ -15,13 +15,13 @@ use coterie_common::knob::Knob;
 use coterie_common::{Instant, MemberId};
 
 /// The first cool-down (a guess).
-const FIRST: Knob<Duration> = Knob::new("peer/cool_down/FIRST", Duration::from_secs(1));
+const COOL_DOWN_MIN: Knob<Duration> = Knob::new("COOL_DOWN_MIN", Duration::from_secs(1));
 /// The longest cool-down. With a longer one, only the seeds' absence check would detect a real death.
-const MOST: Knob<Duration> = Knob::new("peer/cool_down/MOST", Duration::from_secs(60));
+const COOL_DOWN_MAX: Knob<Duration> = Knob::new("COOL_DOWN_MAX", Duration::from_secs(60));
 /// Each period of this length without a new cool-down halves the next one.
 const HALVED_AFTER: Knob<Duration> = Knob::new("HALVED_AFTER", Duration::from_secs(60));
 /// The minimum time between two probes of a cooling-down member whose connection broke (a guess).
-const RECHECK_INTERVAL: Knob<Duration> = Knob::new("ASKED_AGAIN_AFTER", Duration::from_secs(1));
+const RECHECK_INTERVAL: Knob<Duration> = Knob::new("RECHECK_INTERVAL", Duration::from_secs(1));
 
 /// The cool-downs of members that were found alive.
 #[derive(Clone, Debug, Default)]
@@ -42,10 +42,10 @@ impl CoolDown {
     /// Starts a cool-down for a member that the jury or the seeds found alive. It lasts twice as long as the previous
     /// one.
     pub(super) fn begin(&mut self, now: Instant, member: MemberId) {
-        let duration = self.members.get(&member).map_or(FIRST.get(), |before| {
+        let duration = self.members.get(&member).map_or(COOL_DOWN_MIN.get(), |before| {
             let quiet = now.since(before.until).as_nanos() / HALVED_AFTER.get().as_nanos();
             let halved = before.duration / 2_u32.pow(u32::try_from(quiet).unwrap_or(u32::MAX).min(31));
-            (halved * 2).clamp(FIRST.get(), MOST.get())
+            (halved * 2).clamp(COOL_DOWN_MIN.get(), COOL_DOWN_MAX.get())
         });
         self.members.insert(member, FoundAlive { until: now + duration, duration, rechecked_at: None });
     }

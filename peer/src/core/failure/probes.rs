@@ -33,27 +33,27 @@ use crate::core::membership::Membership;
 use crate::core::overlay::Overlay;
 
 /// The maximum number of requests that wait for one probe. It exceeds the size of a jury (a guess).
-const WAITING_REQUESTS_MAX: Knob<usize> = Knob::new("QUESTIONS_MAX", 64);
+const WAITING_REQUESTS_MAX: Knob<usize> = Knob::new("WAITING_REQUESTS_MAX", 64);
 
 /// The probe budget of a healthy peer: concurrent probes of eight connections each, and connections for twice as many
 /// probes per second (initial estimates).
 const ALLOWANCE: Knob<Allowance> = Knob::new("ALLOWANCE", Allowance { probes: 16, connections: 256 });
 
 /// The number of concurrent probes that even a degraded peer may run.
-const PROBES_MIN: Knob<usize> = Knob::new("peer/probes/PROBES_MIN", 8);
+const PROBES_MIN: Knob<usize> = Knob::new("PROBES_MIN", 8);
 
 /// The fraction of the budget open to other requesters. The rest is reserved for this peer's own suspicions.
 const REQUESTERS_SHARE: (usize, usize) = (3, 4);
 
 /// The maximum number of concurrent full probes for one requester.
-const PROBES_PER_REQUESTER_MAX: Knob<usize> = Knob::new("PROBES_OF_ASKER_MAX", 4);
+const PROBES_PER_REQUESTER_MAX: Knob<usize> = Knob::new("PROBES_PER_REQUESTER_MAX", 4);
 
 /// How long after a broken connection probes use the shorter timeout. It is about the duration of the resulting
 /// removal.
-const RECENT_BREAK: Knob<Duration> = Knob::new("BREAK_COUNTS_FOR", Duration::from_secs(2));
+const RECENT_BREAK: Knob<Duration> = Knob::new("RECENT_BREAK", Duration::from_secs(2));
 
 /// A frame within this time, or within two round trips, shows that its sender is alive.
-const RECENT_FRAME: Knob<Duration> = Knob::new("peer/probes/HEARD_LATELY", Duration::from_millis(100));
+const RECENT_FRAME: Knob<Duration> = Knob::new("RECENT_FRAME", Duration::from_millis(100));
 
 /// The party for which a probe runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

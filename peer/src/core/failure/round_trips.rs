@@ -13,7 +13,7 @@ use coterie_common::Wire;
 use coterie_common::knob::Knob;
 
 /// The minimum timeout on native links. Below 20 ms, a busy scheduler looks like packet loss (a guess).
-const TIMEOUT_MIN: Knob<Duration> = Knob::new("peer/round_trips/LEAST", Duration::from_millis(20));
+const TIMEOUT_MIN: Knob<Duration> = Knob::new("TIMEOUT_MIN", Duration::from_millis(20));
 
 /// The allowed lateness of an idle neighbour's timer (a guess). If it is later, the only cost is a redundant ping.
 const TIMER_SLACK: Duration = Duration::from_millis(5);
@@ -23,19 +23,18 @@ const TIMER_SLACK: Duration = Duration::from_millis(5);
 /// The minimum applies if packets are lost or this peer is late. TCP retransmits after 200 ms, and one loss must not
 /// raise a suspicion. The maximum bounds the time to suspect a silent peer.
 const TOTAL_TIMEOUT: Knob<(Duration, Duration)> =
-    Knob::new("peer/round_trips/TOGETHER", (Duration::from_millis(300), Duration::from_secs(2)));
+    Knob::new("TOTAL_TIMEOUT", (Duration::from_millis(300), Duration::from_secs(2)));
 
 /// The maximum sum of the ping timeouts while this peer is degraded.
-const TOTAL_TIMEOUT_DEGRADED: Knob<Duration> =
-    Knob::new("peer/round_trips/TOGETHER_UNWELL", Duration::from_secs(4));
+const TOTAL_TIMEOUT_DEGRADED: Knob<Duration> = Knob::new("TOTAL_TIMEOUT_DEGRADED", Duration::from_secs(4));
 
 /// The range of the ping timeout on JSON links, where a member may block for a second on its own probe. These timeouts
 /// do not double.
-const JSON: Knob<(Duration, Duration)> =
-    Knob::new("peer/round_trips/JSON", (Duration::from_secs(1), Duration::from_secs(2)));
+const JSON_TIMEOUT: Knob<(Duration, Duration)> =
+    Knob::new("JSON_TIMEOUT", (Duration::from_secs(1), Duration::from_secs(2)));
 
 /// The cap on a sample. A longer delay is a stall, not a round trip.
-const SAMPLE_MAX: Knob<Duration> = Knob::new("peer/round_trips/SAMPLE_MAX", Duration::from_secs(1));
+const SAMPLE_MAX: Knob<Duration> = Knob::new("SAMPLE_MAX", Duration::from_secs(1));
 
 /// The adjustments that local health makes to the timeouts of all links.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -112,7 +111,7 @@ impl RoundTrips {
     pub(super) fn timeout(&self, unanswered: u32, bounds: Bounds) -> Duration {
         let estimate = self.estimate();
         if self.wire == Wire::Json {
-            let (least, most) = JSON.get();
+            let (least, most) = JSON_TIMEOUT.get();
             let first = estimate.unwrap_or(most).clamp(least, most);
             return first
                 .mul_f64(bounds.multiplier)

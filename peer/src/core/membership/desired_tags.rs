@@ -12,10 +12,10 @@ use coterie_common::{Instant, Member, Tags};
 use crate::core::resend::Resend;
 
 /// The time after which an update that is not in the view is resent to another seed (a guess).
-const UPDATE_RETRY: Knob<Duration> = Knob::new("UPDATE_AGAIN", Duration::from_secs(1));
+const UPDATE_RETRY: Knob<Duration> = Knob::new("UPDATE_RETRY", Duration::from_secs(1));
 
 /// The retry delay after the seeds rejected an update for lack of capacity (a guess).
-const REJECTED_RETRY: Knob<Duration> = Knob::new("REFUSED_AGAIN", Duration::from_secs(60));
+const REJECTED_RETRY: Knob<Duration> = Knob::new("REJECTED_RETRY", Duration::from_secs(60));
 
 /// The tags that this peer wants to publish, and the retry state of its request.
 #[derive(Clone, Debug)]

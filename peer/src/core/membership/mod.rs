@@ -35,7 +35,7 @@ use crate::core::context::Context;
 use crate::core::effect::Effect;
 
 /// The interval between warnings while the peer cannot join.
-const JOIN_WARNING_INTERVAL: Knob<Duration> = Knob::new("WAITING_SAID_EVERY", Duration::from_secs(10));
+const JOIN_WARNING_INTERVAL: Knob<Duration> = Knob::new("JOIN_WARNING_INTERVAL", Duration::from_secs(10));
 
 /// This peer's membership state and its view of the cluster.
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ const REJOIN: Knob<(Duration, Duration)> =
 /// The maximum jitter added to [`REJOIN`]. The second value applies if more than [`MASS_REMOVAL`] members ended
 /// together, so that they do not all rejoin at once.
 const REJOIN_JITTER: Knob<(Duration, Duration)> =
-    Knob::new("RETURN_SPREAD", (Duration::from_millis(200), Duration::from_secs(2)));
+    Knob::new("REJOIN_JITTER", (Duration::from_millis(200), Duration::from_secs(2)));
 
 /// The largest number of simultaneous removals that uses the short jitter (a guess).
 const MASS_REMOVAL: usize = 20;
@@ -27,7 +27,7 @@ const REJOIN_RESET: Knob<Duration> = Knob::new("REJOIN_RESET", Duration::from_se
 
 /// The time after which an uncommitted leave is resent to another seed. Four attempts fit into `LEAVE_TIME_MAX` (a
 /// guess).
-const LEAVE_RETRY: Knob<Duration> = Knob::new("LEAVE_AGAIN", Duration::from_millis(500));
+const LEAVE_RETRY: Knob<Duration> = Knob::new("LEAVE_RETRY", Duration::from_millis(500));
 
 /// The lifecycle of a peer.
 ///

@@ -11,24 +11,24 @@ use coterie_common::{Address, Backoff, Instant};
 use rand::{Rng, RngExt};
 
 /// How long an address is blocked after it rejected a link or could not be dialled (a guess).
-const REDIAL_DELAY: Knob<Duration> = Knob::new("REFUSAL_LASTS", Duration::from_secs(5));
+const REDIAL_DELAY: Knob<Duration> = Knob::new("REDIAL_DELAY", Duration::from_secs(5));
 
 /// The time limit of a dial, including the handshake. The kernel resends a SYN after one second, so this tolerates one
 /// lost packet of each kind.
-const DIAL_TIME_MAX: Knob<Duration> = Knob::new("peer/dials/DIAL_TIME_MAX", Duration::from_secs(3));
+const DIAL_TIME_MAX: Knob<Duration> = Knob::new("DIAL_TIME_MAX", Duration::from_secs(3));
 
 /// The number of consecutive failed dials after which the peer pauses. If every member is full, it would otherwise keep
 /// dialling them all. A guess, above the usual link target.
-const FAILURES_BEFORE_BACKOFF: Knob<u32> = Knob::new("REFUSALS_IN_A_ROW", 16);
+const FAILURES_BEFORE_BACKOFF: Knob<u32> = Knob::new("FAILURES_BEFORE_BACKOFF", 16);
 
 /// The initial and maximum pause after repeated failed dials (guesses). Half of it is jitter. Dials that repair a split
 /// overlay ignore the pause.
 const DIAL_BACKOFF: Knob<(Duration, Duration)> =
-    Knob::new("peer/dials/RESTS", (Duration::from_millis(500), Duration::from_secs(10)));
+    Knob::new("DIAL_BACKOFF", (Duration::from_millis(500), Duration::from_secs(10)));
 
 /// The delay before a broken link is replaced. All neighbours of a dead peer would otherwise dial during its jury,
 /// which in a secure cluster took longer than the jury itself. A guess: most deaths are known by then.
-const REPLACE_DELAY: Knob<Duration> = Knob::new("REPLACES_AFTER", Duration::from_millis(50));
+const REPLACE_DELAY: Knob<Duration> = Knob::new("REPLACE_DELAY", Duration::from_millis(50));
 
 /// The state of this peer's outbound dials.
 #[derive(Clone, Debug, Default)]

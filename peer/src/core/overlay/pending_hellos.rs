@@ -19,7 +19,7 @@ use crate::core::effect::ConnectionId;
 /// The delay before a held `HELLO` triggers a request for changes, and the interval between such requests. A seed with
 /// few sessions pushes a join within milliseconds. One with thousands sends it with the next `PONG`.
 const CHANGES_REQUEST_DELAY: Knob<(Duration, Duration)> =
-    Knob::new("ASKS_FOR_NEWS", (Duration::from_millis(100), Duration::from_millis(500)));
+    Knob::new("CHANGES_REQUEST_DELAY", (Duration::from_millis(100), Duration::from_millis(500)));
 
 /// A `HELLO` from a peer that is not in the view yet.
 #[derive(Clone, Debug)]

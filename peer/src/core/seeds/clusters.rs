@@ -16,7 +16,7 @@ use crate::core::effect::SeedSlot;
 
 /// How long after the first answer a joining peer waits for a majority of the list to name one cluster. The first seed
 /// may be listed by mistake while the others are still starting (a guess).
-const MAJORITY_WAIT: Knob<Duration> = Knob::new("OTHERS_ANSWER", Duration::from_secs(3));
+const MAJORITY_WAIT: Knob<Duration> = Knob::new("MAJORITY_WAIT", Duration::from_secs(3));
 
 /// The cluster IDs that the seeds have named.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use crate::core::effect::{Activity, Effect, SeedSlot};
 
 /// The percentage by which the peer shortens each lease, to allow for clock drift. It covers two clocks that are each
 /// off by 2%, about 100 times the usual error.
-const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCKS_DIFFER", 5).at_least(5);
+const CLOCK_DRIFT_PERCENT: Knob<u32> = Knob::new("CLOCK_DRIFT_PERCENT", 5).at_least(5);
 
 /// The lease grants that this peer holds.
 #[derive(Clone, Debug, Default)]

@@ -11,17 +11,17 @@ use crate::core::effect::SeedSlot;
 
 /// The initial and maximum backoff after a rejection (a guess). After a timeout the peer retries immediately, with
 /// another seed if possible.
-const RETRY_BACKOFF: Knob<(Duration, Duration)> =
-    Knob::new("ASK_AGAIN", (Duration::from_millis(250), Duration::from_secs(5)));
+const REGISTER_BACKOFF: Knob<(Duration, Duration)> =
+    Knob::new("REGISTER_BACKOFF", (Duration::from_millis(250), Duration::from_secs(5)));
 
 /// The margin that later attempts add to the seed's own time limit. An earlier retry would only join the same ballot
 /// again.
-const ANSWER_MARGIN: Knob<Duration> = Knob::new("ANSWER_TRAVELS", Duration::from_secs(1));
+const ANSWER_MARGIN: Knob<Duration> = Knob::new("ANSWER_MARGIN", Duration::from_secs(1));
 
 /// The timeout of the first attempt. A seed with a hung disk may learn of the entry only after seconds, while another
 /// seed joins the same ballot and answers sooner. Only the first attempt is this short, so a mass join at most doubles
 /// the requests.
-const FIRST_ATTEMPT_TIMEOUT: Knob<Duration> = Knob::new("FIRST_ANSWERS", Duration::from_millis(500));
+const FIRST_ATTEMPT_TIMEOUT: Knob<Duration> = Knob::new("FIRST_ATTEMPT_TIMEOUT", Duration::from_millis(500));
 
 /// The state of this peer's registration. At most one attempt is in flight.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl RegistrationAttempt {
             timed_out: BTreeSet::new(),
             not_before: Instant::START,
             rejoin_at: Instant::START,
-            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            backoff: Backoff::new(REGISTER_BACKOFF.get().0, REGISTER_BACKOFF.get().1),
             final_rejections: BTreeSet::new(),
         }
     }

@@ -13,11 +13,11 @@ use super::digest_progress::DigestProgress;
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).
 const REDIAL: Knob<(Duration, Duration)> =
-    Knob::new("peer/session/REDIAL", (Duration::from_millis(100), Duration::from_secs(2)));
+    Knob::new("REDIAL", (Duration::from_millis(100), Duration::from_secs(2)));
 
 /// The time within which a seed must name its cluster. A seed that takes longer is still waiting to join one. A guess:
 /// a seed with a cluster names it immediately.
-const CLUSTER_ID_TIMEOUT: Knob<Duration> = Knob::new("GREETS_WITHIN", Duration::from_secs(1));
+const CLUSTER_ID_TIMEOUT: Knob<Duration> = Knob::new("CLUSTER_ID_TIMEOUT", Duration::from_secs(1));
 
 /// The lifecycle of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

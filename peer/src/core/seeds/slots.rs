@@ -44,10 +44,10 @@ const PING_INTERVAL_MAX: Knob<Duration> = Knob::new("PING_INTERVAL_MAX", Duratio
 /// The range of the random delay before a peer moves a session back to a preferred seed. Without the move, a restarted
 /// seed would get almost no sessions. The delay keeps the peers from moving together.
 const REBALANCE_DELAY: Knob<(Duration, Duration)> =
-    Knob::new("MOVES_AFTER", (Duration::from_secs(30), Duration::from_secs(90)));
+    Knob::new("REBALANCE_DELAY", (Duration::from_secs(30), Duration::from_secs(90)));
 
 /// How long a peer avoids a seed at capacity, if other seeds know this member. Half of it is jitter.
-const FULL_SEED_DELAY: Knob<Duration> = Knob::new("FULL_FOR", Duration::from_secs(60));
+const FULL_SEED_DELAY: Knob<Duration> = Knob::new("FULL_SEED_DELAY", Duration::from_secs(60));
 
 /// The size of the seed table: a full list, plus as many former seeds, which may know a newer list.
 const NAMES_MAX: usize = 2 * SEEDS_MAX;

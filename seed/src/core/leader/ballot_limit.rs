@@ -29,13 +29,13 @@ use crate::core::entry::DeathRecord;
 const REMOVED_KEPT: Knob<Duration> = Knob::new("REMOVED_KEPT", Duration::from_secs(75));
 
 /// How long a rejoin counts.
-const REJOIN_WINDOW: Knob<Duration> = Knob::new("RETURNS_COUNT_FOR", Duration::from_secs(10));
+const REJOIN_WINDOW: Knob<Duration> = Knob::new("REJOIN_WINDOW", Duration::from_secs(10));
 
 /// The number of rejoins that triggers the rate limit, or one per `MEMBERS_PER_REJOIN` members if that is more. Each
 /// address counts once, so a few members that stall repeatedly do not trigger it.
-const REJOINS_MIN: Knob<usize> = Knob::new("seed/returns/MANY", 10);
+const REJOINS_MIN: Knob<usize> = Knob::new("REJOINS_MIN", 10);
 /// In a large cluster, one rejoin per this many members triggers the rate limit.
-const MEMBERS_PER_REJOIN: Knob<usize> = Knob::new("seed/returns/MEMBERS_FOR_EACH", 200);
+const MEMBERS_PER_REJOIN: Knob<usize> = Knob::new("MEMBERS_PER_REJOIN", 200);
 
 /// After many rejoins, the leader opens one ballot per timeout for every 400 members, but at least `OPENINGS_MIN`. A
 /// cluster of 2,000 peers on two cores sustained 6 such removals per second, but not 36.

@@ -16,8 +16,8 @@ use crate::core::entry::DeathRecord;
 use crate::core::request::RequestId;
 
 /// The first and the longest pause before a ballot is retried. The pause doubles each time, and half of it is random.
-pub(super) const RETRY_BACKOFF: Knob<(Duration, Duration)> =
-    Knob::new("HELD_AGAIN_AFTER", (Duration::from_millis(150), Duration::from_secs(2)));
+pub(super) const BALLOT_BACKOFF: Knob<(Duration, Duration)> =
+    Knob::new("BALLOT_BACKOFF", (Duration::from_millis(150), Duration::from_secs(2)));
 
 /// How long a death by silence waits to share an entry with others, instead of [`DEATH_GATHER_TIME`]. The members of a
 /// failed host go silent together, so their probes end together. Detection has already taken about a second, so the
@@ -178,7 +178,7 @@ mod tests {
             cause: Cause::PingsMissed,
             jurors: Vec::new(),
             stages: Stages::default(),
-            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
             has_started: true,
             broke_since: false,
         };

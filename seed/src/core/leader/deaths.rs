@@ -31,7 +31,7 @@ use coterie_common::{
 };
 
 use super::ballot_limit::{BallotLimit, BallotLimiter};
-use super::death_ballot::{BallotState, DeathBallot, RETRY_BACKOFF, Report};
+use super::death_ballot::{BALLOT_BACKOFF, BallotState, DeathBallot, Report};
 use super::pending_removals::PendingRemovals;
 use super::{lease_wait, reports};
 use crate::core::Counter;
@@ -149,7 +149,7 @@ impl Deaths {
             cause,
             jurors: Vec::new(),
             stages,
-            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
             has_started: starts_now,
             broke_since: false,
         };
@@ -481,7 +481,7 @@ mod tests {
             cause: Cause::Absent,
             jurors: Vec::new(),
             stages: Stages::default(),
-            backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+            backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
             has_started: true,
             broke_since: false,
         };

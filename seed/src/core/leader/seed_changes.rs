@@ -35,7 +35,7 @@ use crate::core::request::RequestId;
 
 /// How long a voter change may take before the leader requests it again. It must exceed the 4 s that Raft gives a new
 /// seed to catch up.
-const CHANGE_RETRY_AFTER: Knob<Duration> = Knob::new("CHANGE_AGAIN", Duration::from_secs(5));
+const CHANGE_RETRY_AFTER: Knob<Duration> = Knob::new("CHANGE_RETRY_AFTER", Duration::from_secs(5));
 
 /// The seed changes and revocations in progress.
 #[derive(Clone, Debug, Default)]

@@ -31,12 +31,12 @@ use crate::core::registry::Registry;
 
 /// The time for which a report of the leader's crash stays valid. It is an estimate, many times what the other seeds
 /// need to notice the crash.
-const CRASH_REPORT_TTL: Knob<Duration> = Knob::new("FOUND_FOR", Duration::from_millis(500));
+const CRASH_REPORT_TTL: Knob<Duration> = Knob::new("CRASH_REPORT_TTL", Duration::from_millis(500));
 
 /// The delay before an election, for each seed that ranks higher by a longer log or else a lower ID. Simultaneous
 /// candidates would split the vote, and Raft takes 200 ms to retry. The higher-ranked seeds were alive a moment ago, so
 /// the delay only has to cover persisting their vote, which can take 60 ms.
-const ELECTION_STAGGER: Knob<Duration> = Knob::new("STANDS_AFTER", Duration::from_millis(100));
+const ELECTION_STAGGER: Knob<Duration> = Knob::new("ELECTION_STAGGER", Duration::from_millis(100));
 
 /// The reports of the current leader's crash, and the election that they schedule.
 #[derive(Clone, Debug, Default)]

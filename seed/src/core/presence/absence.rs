@@ -17,8 +17,8 @@ use coterie_common::{Backoff, Instant, MemberId};
 /// The minimum and maximum backoff before a rejected ballot on an absent member is retried. The backoff stops live
 /// members from keeping the seeds busy. The maximum bounds the time to detect a later death that no peer reports.
 /// Neither value is measured.
-const RETRY_BACKOFF: Knob<(Duration, Duration)> =
-    Knob::new("seed/absence/AGAIN", (Duration::from_secs(1), Duration::from_secs(15)));
+const ABSENCE_BACKOFF: Knob<(Duration, Duration)> =
+    Knob::new("ABSENCE_BACKOFF", (Duration::from_secs(1), Duration::from_secs(15)));
 
 /// The members that have sessions at each seed, and those that have none.
 #[derive(Clone, Debug, Default)]
@@ -101,7 +101,7 @@ impl Absences {
             let absence = self.absent.entry(member).or_insert_with(|| Absence {
                 since: now,
                 retry_at: None,
-                backoff: Backoff::new(RETRY_BACKOFF.get().0, RETRY_BACKOFF.get().1),
+                backoff: Backoff::new(ABSENCE_BACKOFF.get().0, ABSENCE_BACKOFF.get().1),
             });
             if now >= absence.retry_at.unwrap_or(absence.since + time) {
                 overdue.push(member);

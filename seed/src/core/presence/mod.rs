@@ -32,7 +32,7 @@ use crate::core::context::Context;
 use crate::core::registry::Registry;
 
 /// The time for which the vote of a removed juror still counts.
-const REMOVED_JUROR_GRACE: Knob<Duration> = Knob::new("ENDED_LATELY", Duration::from_secs(2));
+const REMOVED_JUROR_GRACE: Knob<Duration> = Knob::new("REMOVED_JUROR_GRACE", Duration::from_secs(2));
 
 /// The maximum size of one soft state message, which is half a frame.
 const FRAGMENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;

@@ -20,14 +20,14 @@ use crate::core::registry::Registry;
 
 /// The interval between two computations of the components. One takes a few milliseconds with 10,000 members. The value
 /// trades that cost against the time for which broadcasts miss some members, and is not measured.
-const CHECK_INTERVAL: Knob<Duration> = Knob::new("PIECES_EVERY", Duration::from_millis(500));
+const CHECK_INTERVAL: Knob<Duration> = Knob::new("CHECK_INTERVAL", Duration::from_millis(500));
 
 /// The time for which the overlay must be split before a repair, because new members are still dialling. The value is
 /// not measured.
-const SPLIT_GRACE: Knob<Duration> = Knob::new("PIECES_FOR", Duration::from_secs(1));
+const SPLIT_GRACE: Knob<Duration> = Knob::new("SPLIT_GRACE", Duration::from_secs(1));
 
 /// The minimum time between two rounds of orders. It is an estimate for a dial, its handshake and the link report.
-const REPAIR_INTERVAL: Knob<Duration> = Knob::new("REPAIR_AGAIN", Duration::from_secs(2));
+const REPAIR_INTERVAL: Knob<Duration> = Knob::new("REPAIR_INTERVAL", Duration::from_secs(2));
 
 /// The timers of the overlay repair.
 #[derive(Clone, Debug, Default)]

@@ -31,7 +31,7 @@ use crate::core::voter::Permission;
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
 /// before the lease ends, because the probes take longer than the remainder. The minimum is 2, because the latest ping
 /// may still be in transit.
-const SUSPECT_AFTER_PINGS: Knob<u32> = Knob::new("DOUBTED_AFTER", 3).at_least(2);
+const SUSPECT_AFTER_PINGS: Knob<u32> = Knob::new("SUSPECT_AFTER_PINGS", 3).at_least(2);
 
 impl Seed {
     /// Returns the lease that this seed grants. It never exceeds the lease in the log, from which a restarted seed

@@ -15,12 +15,12 @@ use crate::core::forwarding::Expired;
 use crate::core::leader::Suspicion;
 
 /// The interval between two runs of the periodic work.
-const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("seed/upkeep/EVERY", Duration::from_millis(100));
+const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("UPKEEP_INTERVAL", Duration::from_millis(100));
 
 /// The interval between scans of all sessions and members, per session and member, up to `SCAN_INTERVAL_MAX`. It is
 /// about 200 times the cost of scanning one, so an idle seed stays idle in a large cluster.
-const SCAN_INTERVAL_PER_ITEM: Knob<Duration> = Knob::new("EVERY_FOR_EACH", Duration::from_micros(50));
-const SCAN_INTERVAL_MAX: Knob<Duration> = Knob::new("ALL_AT_LEAST", Duration::from_secs(1));
+const SCAN_INTERVAL_PER_ITEM: Knob<Duration> = Knob::new("SCAN_INTERVAL_PER_ITEM", Duration::from_micros(50));
+const SCAN_INTERVAL_MAX: Knob<Duration> = Knob::new("SCAN_INTERVAL_MAX", Duration::from_secs(1));
 
 /// The health warning of a seed whose probes keep failing.
 const CANNOT_PROBE: &str = "this seed cannot probe or vote";

@@ -63,7 +63,7 @@ pub(crate) const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10)
 
 /// The limit on members listed to non-members per second. It covers all their sessions, because each request may use a
 /// new one. It costs about a tenth of a core, and allows 10,000 requests in a cluster of 100 members.
-pub(crate) const MEMBERS_LISTED_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_TOLD_PER_SECOND", 1_000_000);
+pub(crate) const MEMBERS_LISTED_PER_SECOND: Knob<u32> = Knob::new("MEMBERS_LISTED_PER_SECOND", 1_000_000);
 
 /// The reasons for rejecting a linearizable read, which must not be answered from a stale view.
 const NOT_CONFIRMED: &str = "no leader could confirm the read";

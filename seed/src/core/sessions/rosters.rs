@@ -15,7 +15,7 @@ use crate::core::registry::Registry;
 
 /// The time for which a cached roster is reused. Peers choose their neighbours by its degrees, which take about this
 /// long to reach a seed anyway.
-const ROSTER_TTL: Knob<Duration> = Knob::new("DEGREES_STAND_FOR", Duration::from_millis(200));
+const ROSTER_TTL: Knob<Duration> = Knob::new("ROSTER_TTL", Duration::from_millis(200));
 
 /// A cache of the last roster. Without it, a mass join would build thousands of rosters.
 #[derive(Clone, Debug, Default)]

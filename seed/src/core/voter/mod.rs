@@ -59,8 +59,7 @@ use crate::core::registry::Registry;
 const CUT_OFF_FOR: Knob<Duration> = Knob::new("CUT_OFF_FOR", Duration::from_secs(8));
 
 /// A message received within this time proves that its sender is alive.
-const RECENT_TRAFFIC_WINDOW: Knob<Duration> =
-    Knob::new("seed/voter/HEARD_LATELY", Duration::from_millis(100));
+const RECENT_TRAFFIC_WINDOW: Knob<Duration> = Knob::new("RECENT_TRAFFIC_WINDOW", Duration::from_millis(100));
 
 /// The state with which this seed votes and grants leases.
 #[derive(Clone, Debug, Default)]

@@ -25,16 +25,16 @@ use coterie_common::{
 
 /// The probe budget of a healthy seed with up to 1,280 members: 64 concurrent probes, and 16 connections per second for
 /// each. In a larger cluster, it may probe 5% of the members at once.
-const PROBES: Knob<usize> = Knob::new("seed/probes/PROBES", 64);
+const SEED_PROBES: Knob<usize> = Knob::new("SEED_PROBES", 64);
 const MEMBERS_PER_PROBE: Knob<usize> = Knob::new("MEMBERS_PER_PROBE", 20);
 const CONNECTIONS_PER_PROBE: Knob<usize> = Knob::new("CONNECTIONS_PER_PROBE", 16);
 
 /// The minimum number of concurrent probes of a degraded seed.
-const PROBES_MIN: Knob<usize> = Knob::new("seed/probes/PROBES_MIN", 8);
+const SEED_PROBES_MIN: Knob<usize> = Knob::new("SEED_PROBES_MIN", 8);
 
 /// How long a member that was found alive after a broken connection is not probed again for another break. Its
 /// neighbours report the same break within this time.
-const BREAK_RESULT_TTL: Knob<Duration> = Knob::new("ANSWERS_BREAKS_FOR", Duration::from_millis(50));
+const BREAK_RESULT_TTL: Knob<Duration> = Knob::new("BREAK_RESULT_TTL", Duration::from_millis(50));
 
 /// How long all probes must fail for the failure to count as lasting. A gap this long without a probe resets the
 /// streak.
@@ -42,9 +42,9 @@ const UNABLE_FOR: Knob<Duration> = Knob::new("UNABLE_FOR", Duration::from_secs(1
 
 /// Returns the probe budget for a cluster size and a health score.
 pub(super) fn allowance(members: usize, score: u32) -> Allowance {
-    let probes = PROBES.get().max(members / MEMBERS_PER_PROBE.get());
+    let probes = SEED_PROBES.get().max(members / MEMBERS_PER_PROBE.get());
     let connections = u32::try_from(probes * CONNECTIONS_PER_PROBE.get()).unwrap_or(u32::MAX);
-    Allowance { probes, connections }.divided_by(score, PROBES_MIN.get())
+    Allowance { probes, connections }.divided_by(score, SEED_PROBES_MIN.get())
 }
 
 /// The result of a probe.

@@ -162,28 +162,26 @@ impl InjectedBug {
     pub fn forced_knobs(self) -> &'static [(&'static str, f64)] {
         match self {
             InjectedBug::NoCoolDown => &[
-                ("PROBE_SERVES_FOR", 0.0),
-                ("peer/cool_down/FIRST", 1e-6),
-                ("peer/cool_down/MOST", 1e-6),
-                ("ASKED_AGAIN_AFTER", 0.0),
+                ("PROBE_REUSE_TIME", 0.0),
+                ("COOL_DOWN_MIN", 1e-6),
+                ("COOL_DOWN_MAX", 1e-6),
+                ("RECHECK_INTERVAL", 0.0),
             ],
-            InjectedBug::NoHealthScore => &[("common/local_health/LASTS", 1e-6)],
+            InjectedBug::NoHealthScore => &[("DECAY_INTERVAL", 1e-6)],
             InjectedBug::NoStallDetection | InjectedBug::StalledReporterTrusted => {
-                &[("common/local_health/LATE", 1e6), ("common/local_health/LATENESS_HALVED", 1e-6)]
+                &[("STALL_THRESHOLD", 1e6), ("LATENESS_HALF_LIFE", 1e-6)]
             }
-            InjectedBug::NoAdaptiveTimeouts => &[("peer/round_trips/SAMPLE_MAX", 0.001)],
+            InjectedBug::NoAdaptiveTimeouts => &[("SAMPLE_MAX", 0.001)],
             InjectedBug::NoProbeBudgets => &[
                 ("ALLOWANCE", 1e4),
-                ("seed/probes/PROBES", 1e4),
-                ("QUESTIONS_MAX", 1e4),
-                ("PROBES_OF_ASKER_MAX", 1e4),
+                ("SEED_PROBES", 1e4),
+                ("WAITING_REQUESTS_MAX", 1e4),
+                ("PROBES_PER_REQUESTER_MAX", 1e4),
             ],
-            InjectedBug::RecentTrafficIgnored => {
-                &[("peer/probes/HEARD_LATELY", 0.0), ("seed/voter/HEARD_LATELY", 0.0)]
-            }
-            InjectedBug::NoRemovalSlowdown => &[("seed/returns/MANY", 1e6)],
+            InjectedBug::RecentTrafficIgnored => &[("RECENT_FRAME", 0.0), ("RECENT_TRAFFIC_WINDOW", 0.0)],
+            InjectedBug::NoRemovalSlowdown => &[("REJOINS_MIN", 1e6)],
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
-            InjectedBug::NoIsolationDetection => &[("common/local_health/TOGETHER", 1e6)],
+            InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             _ => &[],
         }

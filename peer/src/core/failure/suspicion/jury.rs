@@ -32,7 +32,7 @@ use crate::core::failure::vote_request::Vote;
 /// The initial and maximum backoff between inconclusive probes. Half of it is jitter, so that peers that failed
 /// together do not retry together.
 const PROBE_RETRY: Knob<(Duration, Duration)> =
-    Knob::new("UNDECIDED_PAUSE", (Duration::from_millis(150), Duration::from_secs(2)));
+    Knob::new("PROBE_RETRY", (Duration::from_millis(150), Duration::from_secs(2)));
 
 /// The outcome of a jury.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

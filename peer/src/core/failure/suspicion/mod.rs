@@ -40,11 +40,11 @@ use crate::core::overlay::Overlay;
 /// The range of the random delay before an undecided juror is replaced. The overload may be widespread, so reporters
 /// neither retry at once nor all together.
 const REPLACE_UNDECIDED_AFTER: Knob<(Duration, Duration)> =
-    Knob::new("ASK_ANOTHER_AFTER", (Duration::from_millis(50), Duration::from_millis(150)));
+    Knob::new("REPLACE_UNDECIDED_AFTER", (Duration::from_millis(50), Duration::from_millis(150)));
 
 /// The window over which peers spread their repeated reports, because all notice at once that the seeds regained a
 /// quorum (a guess).
-const REPORT_RETRY_SPREAD: Knob<Duration> = Knob::new("REPORTED_AGAIN_WITHIN", Duration::from_millis(200));
+const REPORT_RETRY_SPREAD: Knob<Duration> = Knob::new("REPORT_RETRY_SPREAD", Duration::from_millis(200));
 
 /// A message for the seeds about a suspect.
 #[derive(Debug)]

@@ -12,11 +12,11 @@ use rand::{Rng, RngExt};
 
 /// How long a peer probes alone after its connection to the suspect broke. It also limits a deferral once the peer has
 /// found the suspect dead. A guess: both take a few milliseconds if the process is gone.
-const OWN_PROBE_FIRST: Knob<Duration> = Knob::new("LOOKS_FIRST", Duration::from_millis(20));
+const OWN_PROBE_FIRST: Knob<Duration> = Knob::new("OWN_PROBE_FIRST", Duration::from_millis(20));
 
 /// How long only neighbours serve as jurors, because other jurors need a new connection. A guess: longer than a refused
 /// probe takes, and short compared with a timeout.
-const NEIGHBOURS_FIRST: Knob<Duration> = Knob::new("NEIGHBOURS_JUDGE", Duration::from_millis(20));
+const NEIGHBOURS_FIRST: Knob<Duration> = Knob::new("NEIGHBOURS_FIRST", Duration::from_millis(20));
 
 /// The timing of one peer's vote requests about one suspect.
 #[derive(Clone, Debug)]

@@ -8,9 +8,13 @@
 //! its first step. A constant that affects the meaning of the log or the wire must not be a knob, because it has to be
 //! equal on every seed and in every release.
 
+mod former_names;
+
 use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
+
+use former_names::stable_hash;
 
 /// The factors by which a simulation scales a knob. Each is exact in binary, so all machines get the same values.
 const FACTORS: [f64; 9] = [0.25, 0.375, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0];
@@ -53,7 +57,7 @@ pub fn max_scaled(default: Duration) -> Duration {
 #[derive(Clone, Copy, Debug)]
 pub struct Knob<T> {
     name: &'static str,
-    /// The hash of `name`. Together with the RNG seed, it selects the factor.
+    /// The hash of the knob's first name. Together with the RNG seed, it selects the factor.
     hash: u64,
     default: T,
     /// A lower bound on the randomized value, if another constant depends on one.
@@ -68,9 +72,9 @@ pub trait Quantity: Copy + PartialOrd {
 }
 
 impl<T: Quantity> Knob<T> {
-    /// Creates a knob. Changing `name` changes the knob's value in every simulation.
+    /// Creates a knob. `name` is the name of its constant, and is unique in the workspace.
     pub const fn new(name: &'static str, default: T) -> Self {
-        Knob { name, hash: hash(name), default, least: None }
+        Knob { name, hash: stable_hash(name), default, least: None }
     }
 
     /// Sets a lower bound on the randomized value.
@@ -101,18 +105,6 @@ impl<T: Quantity> Knob<T> {
         let mixed = mixed ^ mixed >> 31;
         (mixed & 1 == 1).then(|| FACTORS[((mixed >> 1) % FACTORS.len() as u64) as usize])
     }
-}
-
-/// Returns the FNV-1a hash of `name`.
-const fn hash(name: &str) -> u64 {
-    let bytes = name.as_bytes();
-    let mut hash = 0xcbf2_9ce4_8422_2325;
-    let mut at = 0;
-    while at < bytes.len() {
-        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x0100_0000_01b3);
-        at += 1;
-    }
-    hash
 }
 
 impl<T: Quantity + fmt::Display> fmt::Display for Knob<T> {
@@ -151,7 +143,7 @@ mod tests {
     use super::*;
 
     const WAIT: Knob<Duration> = Knob::new("WAIT", Duration::from_secs(1));
-    const LIMIT: Knob<usize> = Knob::new("MOST", 2);
+    const LIMIT: Knob<usize> = Knob::new("LIMIT", 2);
 
     #[test]
     fn knobs_vary_only_in_simulations() {
