@@ -156,7 +156,7 @@ impl Seed {
             // A ping decides nothing. Skip the polling, because there may be thousands of sessions and open ballots.
             return self.cx.take_effects(self.leadership.leads());
         }
-        self.leadership.poll_election(&mut self.cx);
+        self.leadership.poll_raft_election(&mut self.cx);
         self.poll_upkeep();
         self.poll_registrations();
         self.poll_deaths();

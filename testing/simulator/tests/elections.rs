@@ -81,7 +81,7 @@ fn candidates_lead_in_commit_order() {
     let plan = fenced([
         (AT, Fault::Resign(0, 0)),
         (AT + 200, Fault::Campaign(0, 0)),
-        (AT + 300, Fault::Carry(0)),
+        (AT + 300, Fault::SetTags(0)),
         (AT + 400, Fault::Resign(1, 0)),
         (AT + 600, Fault::Kill(Host::Peer(2))),
     ]);

@@ -86,7 +86,7 @@ fn revocation_waits_for_a_lease_of_an_earlier_run() {
     let partitions =
         seeds().map(|seed| Fault::Partition(vec![seed], seeds().filter(|it| *it != seed).collect()));
     let mut plan = plan(restart(Duration::ZERO).chain(partitions).chain([Fault::Revoke(1)]));
-    let fill_snapshot = (0..20).map(|change| (1_500 + 50 * change, Fault::Carry(0)));
+    let fill_snapshot = (0..20).map(|change| (1_500 + 50 * change, Fault::SetTags(0)));
     plan.faults.extend(fill_snapshot.chain(restart(LEASE).map(|fault| (2_500, fault))));
     plan.faults.push((AT + 600, Fault::Heal));
     plan.swarm.lease = Duration::ZERO;
@@ -97,7 +97,7 @@ fn revocation_waits_for_a_lease_of_an_earlier_run() {
 /// A restarted seed must honour the longer grants of its earlier run.
 #[test]
 fn lowered_lease_does_not_shorten_a_grant() {
-    let lower = [Fault::KillAllSeeds, Fault::SetLease(LEASE / 10), Fault::Darken(Host::Peer(0))];
+    let lower = [Fault::KillAllSeeds, Fault::SetLease(LEASE / 10), Fault::PowerOff(Host::Peer(0))];
     let plan = plan(lower.into_iter().chain((0..3).map(Host::Seed).map(Fault::Start)));
     assert_lease_holds(plan, "leases_lowered", InjectedBug::RestartsIgnoreLeases, "its death");
 }

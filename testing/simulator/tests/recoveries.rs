@@ -29,7 +29,7 @@ fn peers_follow_a_survivor_that_lags() {
     let plan = exclusive([
         (AT, Fault::Kill(Host::Seed(0))),
         (AT + 1_000, Fault::Resign(0, 0)),
-        (AT + 1_000, Fault::Carry(1)),
+        (AT + 1_000, Fault::SetTags(1)),
         (AT + 1_000, Fault::Kill(Host::Peer(2))),
         (AT + 1_100, Fault::Start(Host::Peer(2))),
         (AT + 4_000, Fault::RecoverFrom(0)),
@@ -63,7 +63,7 @@ fn recovery_waits_for_a_lease_that_the_survivor_has_missed() {
 /// The second survivor knows nothing of the first successor and of the tokens that it has issued.
 #[test]
 fn tokens_rise_across_a_recovery_from_a_second_survivor() {
-    let changes = (0..20).map(|change| (AT + 5_000 + 50 * change, Fault::Carry(0)));
+    let changes = (0..20).map(|change| (AT + 5_000 + 50 * change, Fault::SetTags(0)));
     let plan = exclusive(changes.chain([
         (AT, Fault::RecoverFrom(0)),
         (AT + 6_500, Fault::Campaign(0, 1)),

@@ -42,7 +42,7 @@ fn peers_ahead_of_the_restored_seeds_rejoin() {
         (2_500, Fault::Kill(Host::Peer(0))),
         (2_600, Fault::Kill(Host::Peer(1))),
         (2_700, Fault::Start(Host::Peer(1))),
-        (3_000, Fault::Carry(2)),
+        (3_000, Fault::SetTags(2)),
     ]);
     assert_eq!(marks(&plan).get("epoch_resets"), 3);
     assert_found(&plan, InjectedBug::ResetsAreNotReported, "followers", "its events add up to");
@@ -54,11 +54,11 @@ fn peers_ahead_of_the_restored_seeds_rejoin() {
 fn peer_behind_restored_seeds_detects_the_restore() {
     let seeds = (0..3).map(Host::Seed).collect();
     let mut faults = vec![
-        (2_500, Fault::Carry(0)),
+        (2_500, Fault::SetTags(0)),
         (3_900, Fault::Partition(seeds, vec![Host::Peer(0)])),
         (6_500, Fault::Heal),
     ];
-    faults.extend((0..3).map(|change| (6_000 + 100 * change, Fault::Carry(2))));
+    faults.extend((0..3).map(|change| (6_000 + 100 * change, Fault::SetTags(2))));
     let plan = restore_with(faults);
     assert_eq!(marks(&plan).get("epoch_resets"), PEERS as u64);
     for bug in [InjectedBug::HistoryIsNotChecked, InjectedBug::ListsAreNotCompared] {
@@ -72,12 +72,12 @@ fn peer_behind_restored_seeds_detects_the_restore() {
 fn leaving_peer_ignores_a_contradicting_view() {
     let seeds = (0..3).map(Host::Seed).collect();
     let mut faults = vec![
-        (2_500, Fault::Carry(0)),
+        (2_500, Fault::SetTags(0)),
         (3_900, Fault::Partition(seeds, vec![Host::Peer(0)])),
         (6_499, Fault::Leave(0)),
         (6_500, Fault::Heal),
     ];
-    faults.extend((0..8).map(|change| (5_600 + 100 * change, Fault::Carry(2))));
+    faults.extend((0..8).map(|change| (5_600 + 100 * change, Fault::SetTags(2))));
     let mut plan = restore_with(faults);
     // The seeds keep few changes, so they send whole views.
     plan.swarm.is_crowded = true;
@@ -96,7 +96,7 @@ fn restore_that_loses_nothing_causes_no_rejoin() {
 #[test]
 fn restart_of_all_seeds_causes_no_rejoin() {
     let starts = (0..3).map(|seed| (4_100, Fault::Start(Host::Seed(seed))));
-    let plan = plan(starts.chain([(3_000, Fault::Carry(0)), (4_000, Fault::KillAllSeeds)]).collect());
+    let plan = plan(starts.chain([(3_000, Fault::SetTags(0)), (4_000, Fault::KillAllSeeds)]).collect());
     let marks = marks(&plan);
     assert_eq!(marks.get("history_checks"), PEERS as u64);
     assert_eq!((marks.get("epoch_resets"), marks.get("rejoins")), (0, 0));

@@ -24,7 +24,7 @@ fn first_runs_keep_every_invariant() {
 #[test]
 fn injected_bug_violates_an_invariant() {
     let swarm = Swarm { chaos: Duration::from_secs(20), lease: Duration::from_secs(6), ..Swarm::calm(3, 6) };
-    let plan = Plan::new(0, swarm, vec![(6_000, Fault::Darken(Host::Peer(0)))]);
+    let plan = Plan::new(0, swarm, vec![(6_000, Fault::PowerOff(Host::Peer(0)))]);
     run(&plan, None).unwrap();
     let with_bug = Plan { injected_bug: Some(InjectedBug::VotesIgnoreLeases), ..plan };
     assert_eq!(run(&with_bug, Some("leases")).unwrap_err().invariant, "leases");

@@ -177,7 +177,7 @@ fn seed_rolled_back_during_the_upgrade_is_rejected() {
     // The upgrade is lost if this seed is the leader.
     for seed in 0..SEEDS {
         let at = AT + APART;
-        let race = vec![(at, Fault::Darken(Host::Seed(seed))), (at + 1, Fault::Upgrade(0, NEW))];
+        let race = vec![(at, Fault::PowerOff(Host::Seed(seed))), (at + 1, Fault::Upgrade(0, NEW))];
         let faults = [restart(AT, 2, NEW), race, restart(at + 2, seed, OLD)].concat();
         let Outcome { versions, marks, .. } = run_without_removal(plan(&[2], faults));
         assert_eq!(marks.get("outdated_seeds_upgraded"), u64::from(versions == [OLD, NEW]));
@@ -196,7 +196,7 @@ fn seed_rolled_back_during_the_upgrade_stops_at_its_entry() {
         let leader = rng_seed as usize % SEEDS;
         let mut faults = [restart(AT, 2, NEW), vec![(at + 1, Fault::Upgrade(leader, NEW))]].concat();
         for (seed, back) in (0..SEEDS).filter(|seed| *seed != leader).zip([at + 2, at + APART]) {
-            faults.push((at, Fault::Darken(Host::Seed(seed))));
+            faults.push((at, Fault::PowerOff(Host::Seed(seed))));
             faults.extend(restart(back, seed, OLD));
         }
         let Outcome { versions, marks, .. } = run_without_removal(Plan { rng_seed, ..plan(&[2], faults) });

@@ -111,7 +111,7 @@ impl Leadership {
     }
 
     /// Starts the scheduled election if it is due.
-    pub(crate) fn poll_election(&mut self, cx: &mut Context) {
+    pub(crate) fn poll_raft_election(&mut self, cx: &mut Context) {
         if self.failover.election_at.take_if(|at| *at <= cx.now).is_some() {
             assert!(!self.leads(), "the leader of term {} must not start an election", self.term);
             self.failover.has_started_election = true;

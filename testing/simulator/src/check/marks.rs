@@ -117,14 +117,14 @@ pub const MARKS: [&str; 105] = [
     "sequence_seeds_change_among_losses",
     "sequence_elections_fail",
     // triggers
-    "trigger_steal",
-    "trigger_stop_all",
+    "trigger_steal_cpu",
+    "trigger_pause_all",
     "trigger_flood",
-    "trigger_questions",
+    "trigger_vote_requests",
     "trigger_mass_death",
     "trigger_mass_join",
     "trigger_slow_disks",
-    "trigger_uplink_gone",
+    "trigger_isolate_seeds",
 ];
 
 /// The marks that a batch of runs with real nodes must reach. Those runs focus on Raft logs and disks.

@@ -183,8 +183,8 @@ fn changes(rng: &mut ChaCha8Rng, swarm: &Swarm, during: Range<u64>, most: usize)
         let fault = match rng.random_range(0..6) {
             0 => Fault::Kill(Host::Peer(peer)),
             1 => Fault::Leave(peer),
-            2 => Fault::Say(peer),
-            _ => Fault::Carry(peer),
+            2 => Fault::Broadcast(peer),
+            _ => Fault::SetTags(peer),
         };
         if matches!(fault, Fault::Kill(_) | Fault::Leave(_)) && rng.random_bool(0.7) {
             faults.push((at + rng.random_range(1..2_000), Fault::Start(Host::Peer(peer))));

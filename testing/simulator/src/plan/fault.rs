@@ -29,7 +29,8 @@ pub enum Fault {
     /// A process is killed. Its kernel closes its connections.
     Kill(Host),
     /// A host loses power. Its connections end without notice.
-    Darken(Host),
+    #[serde(alias = "Darken")]
+    PowerOff(Host),
     /// A process starts, unless one already runs on the host.
     Start(Host),
     /// A process pauses for this time.
@@ -113,9 +114,11 @@ pub enum Fault {
     /// These seeds vote in an election without a winner.
     FailElection(Vec<usize>),
     /// A peer sends a broadcast.
-    Say(usize),
+    #[serde(alias = "Say")]
+    Broadcast(usize),
     /// A peer changes its tags.
-    Carry(usize),
+    #[serde(alias = "Carry")]
+    SetTags(usize),
     /// A peer replaces its services. From the lowest, the bits of the number mean: it has `web`, `web` is healthy, it
     /// has `api`, `api` is healthy, and it is draining. A restart of the peer forgets them.
     Advertise(usize, u8),
@@ -133,7 +136,7 @@ impl Fault {
     pub fn hosts(&self) -> Vec<Host> {
         match self {
             Fault::Kill(host)
-            | Fault::Darken(host)
+            | Fault::PowerOff(host)
             | Fault::Start(host)
             | Fault::Pause(host, _)
             | Fault::Slow(host, _)
@@ -143,7 +146,7 @@ impl Fault {
             | Fault::Proxy(host, _)
             | Fault::Install(host, _)
             | Fault::PacketLossAt(host, _) => vec![*host],
-            Fault::Leave(peer) | Fault::Say(peer) | Fault::Carry(peer) => vec![Host::Peer(*peer)],
+            Fault::Leave(peer) | Fault::Broadcast(peer) | Fault::SetTags(peer) => vec![Host::Peer(*peer)],
             // The other hosts of a firewall or a cut need not exist, so the fault survives shrinking to fewer peers.
             Fault::Firewall(peer, ..)
             | Fault::CutOutgoing(peer, _)
@@ -172,7 +175,7 @@ impl Fault {
                 vec![Host::Seed(*seed)]
             }
             Fault::FailElection(voters) => voters.iter().copied().map(Host::Seed).collect(),
-            Fault::Trigger(Trigger::MassDeath(peers) | Trigger::Questions(peers)) => {
+            Fault::Trigger(Trigger::MassDeath(peers) | Trigger::VoteRequests(peers)) => {
                 peers.iter().copied().map(Host::Peer).collect()
             }
             Fault::PacketLoss(_)
@@ -231,7 +234,7 @@ impl Fault {
         let seed_host = Host::Seed(seed);
         match kind {
             FaultKind::KillPeer => Fault::Kill(peer_host),
-            FaultKind::DarkenPeer => Fault::Darken(peer_host),
+            FaultKind::PowerOffPeer => Fault::PowerOff(peer_host),
             FaultKind::StartPeer => Fault::Start(peer_host),
             FaultKind::PausePeer => Fault::Pause(peer_host, millis(rng, 20..8_000)),
             FaultKind::LeavePeer => Fault::Leave(peer),
@@ -251,7 +254,7 @@ impl Fault {
             FaultKind::PacketLossAt => Fault::PacketLossAt(peer_host, rng.random_range(20..=90)),
             FaultKind::Heal => Fault::Heal,
             FaultKind::KillSeed => Fault::Kill(seed_host),
-            FaultKind::DarkenSeed => Fault::Darken(seed_host),
+            FaultKind::PowerOffSeed => Fault::PowerOff(seed_host),
             FaultKind::StartSeed => Fault::Start(seed_host),
             FaultKind::PauseSeed => Fault::Pause(seed_host, millis(rng, 20..5_000)),
             FaultKind::KillAllSeeds => Fault::KillAllSeeds,
@@ -265,8 +268,8 @@ impl Fault {
             FaultKind::RemoveSeed => Fault::RemoveSeed(rng.random_range(0..swarm.seeds + SPARE_SEEDS)),
             FaultKind::ReplaceSeed => Fault::ReplaceSeed(rng.random_range(0..swarm.seeds + SPARE_SEEDS)),
             FaultKind::DeposeLeader => Fault::DeposeLeader,
-            FaultKind::Say => Fault::Say(peer),
-            FaultKind::Carry => Fault::Carry(peer),
+            FaultKind::Broadcast => Fault::Broadcast(peer),
+            FaultKind::SetTags => Fault::SetTags(peer),
         }
     }
 
@@ -281,5 +284,32 @@ impl Fault {
             _ => seeds.chain(peers).partition(|_| rng.random_bool(0.5)),
         };
         Fault::Partition(some, others)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_names_in_saved_plans_are_accepted() {
+        let saved = r#"[
+            {"Say": 1}, {"Carry": 2}, {"Darken": "peer 3"},
+            {"Trigger": {"Questions": [4]}},
+            {"Trigger": {"StopAll": {"secs": 1, "nanos": 0}}},
+            {"Trigger": {"UplinkGone": {"secs": 1, "nanos": 0}}},
+            {"Trigger": {"Steal": [5, {"secs": 1, "nanos": 0}]}}
+        ]"#;
+        let second = Duration::from_secs(1);
+        let expected = [
+            Fault::Broadcast(1),
+            Fault::SetTags(2),
+            Fault::PowerOff(Host::Peer(3)),
+            Fault::Trigger(Trigger::VoteRequests(vec![4])),
+            Fault::Trigger(Trigger::PauseAll(second)),
+            Fault::Trigger(Trigger::IsolateSeeds(second)),
+            Fault::Trigger(Trigger::StealCpu(5, second)),
+        ];
+        assert_eq!(serde_json::from_str::<Vec<Fault>>(saved).unwrap(), expected);
     }
 }

@@ -73,7 +73,7 @@ fn lag(rng: &mut ChaCha8Rng, swarm: &Swarm, until: u64, survivor: usize) -> Vec<
         let at = rng.random_range(at..until);
         faults.push((
             at,
-            if rng.random_bool(0.5) { Fault::Kill(Host::Peer(peer)) } else { Fault::Carry(peer) },
+            if rng.random_bool(0.5) { Fault::Kill(Host::Peer(peer)) } else { Fault::SetTags(peer) },
         ));
         faults.push((at + rng.random_range(1..2_000), Fault::Start(Host::Peer(peer))));
     }

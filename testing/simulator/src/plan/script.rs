@@ -47,7 +47,7 @@ impl Script {
         let hosts = faulty.iter().map(|index| Host::Peer(*index));
         match self.fault {
             ScriptFault::Killed => hosts.map(|host| (0, Fault::Kill(host))).collect(),
-            ScriptFault::PoweredOff => hosts.map(|host| (0, Fault::Darken(host))).collect(),
+            ScriptFault::PoweredOff => hosts.map(|host| (0, Fault::PowerOff(host))).collect(),
             ScriptFault::InboundDropped => hosts
                 .flat_map(|host| {
                     let periods = 0..self.time.as_millis() as u64 / 40_000;

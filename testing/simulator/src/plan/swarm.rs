@@ -23,7 +23,7 @@ use crate::model::machine::CpuModel;
 #[allow(missing_docs, reason = "`Fault` documents the corresponding variants")]
 pub enum FaultKind {
     KillPeer,
-    DarkenPeer,
+    PowerOffPeer,
     StartPeer,
     PausePeer,
     LeavePeer,
@@ -38,7 +38,7 @@ pub enum FaultKind {
     PacketLossAt,
     Heal,
     KillSeed,
-    DarkenSeed,
+    PowerOffSeed,
     StartSeed,
     PauseSeed,
     KillAllSeeds,
@@ -49,15 +49,15 @@ pub enum FaultKind {
     RemoveSeed,
     ReplaceSeed,
     DeposeLeader,
-    Say,
-    Carry,
+    Broadcast,
+    SetTags,
 }
 
 impl FaultKind {
     /// All kinds of faults.
     pub const ALL: [FaultKind; 29] = [
         FaultKind::KillPeer,
-        FaultKind::DarkenPeer,
+        FaultKind::PowerOffPeer,
         FaultKind::StartPeer,
         FaultKind::PausePeer,
         FaultKind::LeavePeer,
@@ -72,7 +72,7 @@ impl FaultKind {
         FaultKind::PacketLossAt,
         FaultKind::Heal,
         FaultKind::KillSeed,
-        FaultKind::DarkenSeed,
+        FaultKind::PowerOffSeed,
         FaultKind::StartSeed,
         FaultKind::PauseSeed,
         FaultKind::KillAllSeeds,
@@ -83,8 +83,8 @@ impl FaultKind {
         FaultKind::RemoveSeed,
         FaultKind::ReplaceSeed,
         FaultKind::DeposeLeader,
-        FaultKind::Say,
-        FaultKind::Carry,
+        FaultKind::Broadcast,
+        FaultKind::SetTags,
     ];
 }
 
@@ -99,7 +99,7 @@ const HAS_LEASES: f64 = 0.3;
 
 /// The kinds that are sampled after all other options, so that the plans that tests name by RNG seed do not change.
 const SAMPLED_LAST: [FaultKind; 3] =
-    [FaultKind::CopyDirectory, FaultKind::UseForeignDirectory, FaultKind::Carry];
+    [FaultKind::CopyDirectory, FaultKind::UseForeignDirectory, FaultKind::SetTags];
 
 /// The options of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -195,13 +195,13 @@ impl Swarm {
             outdated_for: OUTDATED_FOR,
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
-        let [copy, mistake, carry] = SAMPLED_LAST;
+        let [copy, mistake, set_tags] = SAMPLED_LAST;
         swarm.sample_kind(rng, copy);
         swarm.sample_kind(rng, mistake);
         if rng.random_bool(0.15) {
             swarm.seeds_within = millis(rng, 300..8_000);
         }
-        swarm.sample_kind(rng, carry);
+        swarm.sample_kind(rng, set_tags);
         swarm
     }
 

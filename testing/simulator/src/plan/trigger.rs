@@ -16,14 +16,17 @@ use crate::model::machine::CpuModel;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Trigger {
     /// Other programs take the CPU, so every step is slower by this factor.
-    Steal(u32, Duration),
+    #[serde(alias = "Steal")]
+    StealCpu(u32, Duration),
     /// All nodes pause, as during the migration of a virtual machine.
-    StopAll(Duration),
+    #[serde(alias = "StopAll")]
+    PauseAll(Duration),
     /// Every peer sends this number of broadcasts, one per millisecond.
     Flood(u32),
     /// These peers send each neighbour a vote request about every member at once. Coterie's peers keep to a budget, but
     /// another implementation may not.
-    Questions(Vec<usize>),
+    #[serde(alias = "Questions")]
+    VoteRequests(Vec<usize>),
     /// These peers are killed at once.
     MassDeath(Vec<usize>),
     /// All stopped peers start at once.
@@ -31,7 +34,8 @@ pub enum Trigger {
     /// Every disk is slower by this factor.
     SlowDisks(u32, Duration),
     /// The seeds can reach each other but no peer.
-    UplinkGone(Duration),
+    #[serde(alias = "UplinkGone")]
+    IsolateSeeds(Duration),
 }
 
 impl Trigger {
@@ -39,40 +43,40 @@ impl Trigger {
     pub(super) fn generate(rng: &mut ChaCha8Rng, swarm: &Swarm, cpu_model: &CpuModel) -> Self {
         let duration = Duration::from_millis(rng.random_range(1_000..10_000));
         match rng.random_range(0..8) {
-            0 => Trigger::Steal(rng.random_range(20..400), duration),
-            1 => Trigger::StopAll(duration),
+            0 => Trigger::StealCpu(rng.random_range(20..400), duration),
+            1 => Trigger::PauseAll(duration),
             2 => Trigger::Flood(rng.random_range(1..=cpu_model.flood_messages(swarm.peers))),
             3 => Trigger::MassDeath((0..swarm.peers).filter(|_| rng.random_bool(0.4)).collect()),
             4 => Trigger::MassJoin,
             5 => Trigger::SlowDisks(rng.random_range(10..100), duration),
-            6 => Trigger::Questions((0..swarm.peers).filter(|_| rng.random_bool(0.3)).collect()),
-            _ => Trigger::UplinkGone(duration),
+            6 => Trigger::VoteRequests((0..swarm.peers).filter(|_| rng.random_bool(0.3)).collect()),
+            _ => Trigger::IsolateSeeds(duration),
         }
     }
 
     /// Returns the name of the trigger's coverage mark.
     pub fn name(&self) -> &'static str {
         match self {
-            Trigger::Steal(..) => "trigger_steal",
-            Trigger::StopAll(_) => "trigger_stop_all",
+            Trigger::StealCpu(..) => "trigger_steal_cpu",
+            Trigger::PauseAll(_) => "trigger_pause_all",
             Trigger::Flood(_) => "trigger_flood",
-            Trigger::Questions(_) => "trigger_questions",
+            Trigger::VoteRequests(_) => "trigger_vote_requests",
             Trigger::MassDeath(_) => "trigger_mass_death",
             Trigger::MassJoin => "trigger_mass_join",
             Trigger::SlowDisks(..) => "trigger_slow_disks",
-            Trigger::UplinkGone(_) => "trigger_uplink_gone",
+            Trigger::IsolateSeeds(_) => "trigger_isolate_seeds",
         }
     }
 
     /// Returns the duration of the trigger.
     pub fn duration(&self) -> Duration {
         match self {
-            Trigger::Steal(_, time)
-            | Trigger::StopAll(time)
+            Trigger::StealCpu(_, time)
+            | Trigger::PauseAll(time)
             | Trigger::SlowDisks(_, time)
-            | Trigger::UplinkGone(time) => *time,
+            | Trigger::IsolateSeeds(time) => *time,
             Trigger::Flood(messages) => Duration::from_millis(u64::from(*messages)),
-            Trigger::Questions(_) | Trigger::MassDeath(_) | Trigger::MassJoin => Duration::ZERO,
+            Trigger::VoteRequests(_) | Trigger::MassDeath(_) | Trigger::MassJoin => Duration::ZERO,
         }
     }
 }

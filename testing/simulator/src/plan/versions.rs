@@ -127,7 +127,7 @@ impl Generator<'_> {
             let stopped = at - 10 + self.rng.random_range(0..12);
             // The leader does not notice a loss of power at once, and still counts on the seed's last statement.
             if self.rng.random_bool(0.9) {
-                self.faults.push((stopped, Fault::Darken(seed)));
+                self.faults.push((stopped, Fault::PowerOff(seed)));
             }
             self.faults.push((stopped, Fault::Install(seed, Version(version.0 - 1))));
             self.faults.push((stopped + self.rng.random_range(1..3_000), Fault::Start(seed)));

@@ -24,7 +24,7 @@ impl Simulation {
         self.observe_fault(fault);
         match fault {
             Fault::Kill(host) => self.end_process(*host),
-            Fault::Darken(host) => self.power_off(*host),
+            Fault::PowerOff(host) => self.power_off(*host),
             Fault::Start(Host::Peer(index)) => self.start_peer(*index),
             Fault::Start(Host::Seed(index)) => self.start_seed(*index),
             Fault::Pause(host, time) => self.pause(*host, *time),
@@ -91,8 +91,8 @@ impl Simulation {
                 self.elect(leading);
             }
             Fault::FailElection(voters) => self.fail_election(voters),
-            Fault::Say(index) => drop(self.broadcast(*index)),
-            Fault::Carry(index) => {
+            Fault::Broadcast(index) => drop(self.broadcast(*index)),
+            Fault::SetTags(index) => {
                 let start = self.peers[*index].start;
                 let turn = ("turn".to_owned(), self.now.as_nanos().to_string());
                 self.step_peer(*index, start, PeerInput::SetTags([turn].into()));
@@ -102,8 +102,8 @@ impl Simulation {
         if !matches!(
             fault,
             Fault::Start(_)
-                | Fault::Say(_)
-                | Fault::Carry(_)
+                | Fault::Broadcast(_)
+                | Fault::SetTags(_)
                 | Fault::Advertise(..)
                 | Fault::Campaign(..)
                 | Fault::Resign(..)
@@ -159,7 +159,7 @@ impl Simulation {
             | Fault::RecoverFrom(_) => self.peers.len(),
             Fault::Trigger(Trigger::MassDeath(peers)) => peers.len(),
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
-            Fault::Heal | Fault::Say(_) | Fault::Carry(_) | Fault::Upgrade(..) => 0,
+            Fault::Heal | Fault::Broadcast(_) | Fault::SetTags(_) | Fault::Upgrade(..) => 0,
             Fault::Campaign(..) | Fault::Resign(..) | Fault::Advertise(..) => 0,
             other => other.hosts().len(),
         }

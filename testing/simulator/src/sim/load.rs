@@ -40,7 +40,7 @@ impl Load {
     pub(super) fn start_trigger(&mut self, trigger: &Trigger) {
         self.active_trigger = Some(trigger.clone());
         match (trigger, &mut self.machines) {
-            (Trigger::Steal(times, _), Some(machines)) => machines.slow_down(*times),
+            (Trigger::StealCpu(times, _), Some(machines)) => machines.slow_down(*times),
             (Trigger::SlowDisks(times, _), _) => self.disk_slowdown = *times,
             _ => {}
         }
@@ -49,7 +49,7 @@ impl Load {
     /// Undoes a trigger's slowdown. The trigger stays active until `clear_trigger`.
     pub(super) fn end_slowdown(&mut self, trigger: &Trigger) {
         match (trigger, &mut self.machines) {
-            (Trigger::Steal(..), Some(machines)) => machines.slow_down(1),
+            (Trigger::StealCpu(..), Some(machines)) => machines.slow_down(1),
             (Trigger::SlowDisks(..), _) => self.disk_slowdown = 1,
             _ => {}
         }
@@ -65,6 +65,6 @@ impl Load {
 
     /// Returns whether the active trigger can make a node too busy to answer.
     pub(super) fn can_starve(&self) -> bool {
-        matches!(self.active_trigger, Some(Trigger::Steal(..) | Trigger::Flood(_) | Trigger::MassJoin))
+        matches!(self.active_trigger, Some(Trigger::StealCpu(..) | Trigger::Flood(_) | Trigger::MassJoin))
     }
 }

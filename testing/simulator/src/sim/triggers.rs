@@ -35,8 +35,8 @@ impl Simulation {
         self.load.start_trigger(trigger);
         let peers = self.peers.len();
         match trigger {
-            Trigger::Steal(..) | Trigger::SlowDisks(..) => {}
-            Trigger::StopAll(time) => {
+            Trigger::StealCpu(..) | Trigger::SlowDisks(..) => {}
+            Trigger::PauseAll(time) => {
                 let seeds = (0..self.seeds.len()).map(Host::Seed);
                 for host in seeds.chain((0..peers).map(Host::Peer)).collect::<Vec<_>>() {
                     self.apply_fault(&Fault::Pause(host, *time));
@@ -54,12 +54,12 @@ impl Simulation {
                     }
                 }
             }
-            Trigger::Questions(requesters) => {
+            Trigger::VoteRequests(requesters) => {
                 requesters.iter().for_each(|index| self.flood_vote_requests(*index));
             }
             Trigger::MassDeath(dead) => dead.iter().for_each(|index| self.end_process(Host::Peer(*index))),
             Trigger::MassJoin => (0..peers).for_each(|index| self.start_peer(index)),
-            Trigger::UplinkGone(_) => {
+            Trigger::IsolateSeeds(_) => {
                 let seeds = (0..self.seeds.len()).map(Host::Seed).collect();
                 self.apply_fault(&Fault::Partition(seeds, (0..peers).map(Host::Peer).collect()));
             }
@@ -90,7 +90,7 @@ impl Simulation {
 
     pub(super) fn end_trigger(&mut self, trigger: &Trigger) {
         self.load.end_slowdown(trigger);
-        if matches!(trigger, Trigger::UplinkGone(_)) {
+        if matches!(trigger, Trigger::IsolateSeeds(_)) {
             self.heal_network();
         }
         // Wait first, because the trigger's last messages are still in flight.

@@ -49,7 +49,7 @@ fn assert_matters(rng_seeds: std::ops::Range<u64>, plan: impl Fn(u64) -> Plan, b
 
 /// Returns a plan in which one host loses power.
 fn power_loss(number: u64, lease: Duration) -> Plan {
-    Plan::new(number, swarm(lease), vec![(AT, Fault::Darken(Host::Peer(0)))])
+    Plan::new(number, swarm(lease), vec![(AT, Fault::PowerOff(Host::Peer(0)))])
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn death_vote_blocks_lease_grant() {
 fn lease_counts_from_the_request() {
     let slow = |number| {
         let peer = Host::Peer(0);
-        let faults = vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 4_000, Fault::Darken(peer))];
+        let faults = vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 4_000, Fault::PowerOff(peer))];
         Plan::new(number, swarm(4_000 * MS), faults)
     };
     assert_matters(0..100, slow, InjectedBug::LeaseStartsAtGrant);

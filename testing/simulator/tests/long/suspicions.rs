@@ -55,8 +55,8 @@ fn starved() -> (Swarm, Vec<(u64, Fault)>) {
         outbox: 16_384,
     };
     let swarm = Swarm { cpu_model: Some(prices), ..swarm(60) };
-    let steal = Fault::Trigger(Trigger::Steal(30, 8_000 * MS));
-    (swarm, vec![(AT, steal), (AT + 2_000, Fault::Darken(Host::Peer(3)))])
+    let steal = Fault::Trigger(Trigger::StealCpu(30, 8_000 * MS));
+    (swarm, vec![(AT, steal), (AT + 2_000, Fault::PowerOff(Host::Peer(3)))])
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn isolated_peer_raises_fewer_suspicions() {
 #[test]
 fn recent_traffic_saves_probes() {
     let peers = 14;
-    let broadcasts = (0..2_000).map(|n| (10_000 + 20 * n, Fault::Say(n as usize % peers)));
-    let vote_requests = (0..20).map(|n| (AT + 1 + 1_000 * n, Fault::Trigger(Trigger::Questions(vec![0]))));
+    let broadcasts = (0..2_000).map(|n| (10_000 + 20 * n, Fault::Broadcast(n as usize % peers)));
+    let vote_requests = (0..20).map(|n| (AT + 1 + 1_000 * n, Fault::Trigger(Trigger::VoteRequests(vec![0]))));
     let mut faults: Vec<(u64, Fault)> = broadcasts.chain(vote_requests).collect();
     faults.sort_by_key(|(at, _)| *at);
     let (_, connections) = cost(&swarm(peers), &faults, None);
@@ -136,8 +136,8 @@ fn recent_traffic_saves_probes() {
 fn vote_request_flood_respects_connection_budget() {
     let peers = 180;
     let mut faults: Vec<(u64, Fault)> =
-        (60..peers).map(|peer| (AT, Fault::Darken(Host::Peer(peer)))).collect();
-    faults.push((AT + 100, Fault::Trigger(Trigger::Questions((0..10).collect()))));
+        (60..peers).map(|peer| (AT, Fault::PowerOff(Host::Peer(peer)))).collect();
+    faults.push((AT + 100, Fault::Trigger(Trigger::VoteRequests((0..10).collect()))));
     let found = |bug| {
         let plan = Plan { injected_bug: bug, ..Plan::new(0, swarm(peers), faults.clone()) };
         run(&plan, Some("limits")).err().map(|violation| violation.invariant)
@@ -150,7 +150,7 @@ fn vote_request_flood_respects_connection_budget() {
 #[test]
 fn mass_power_loss_removes_only_dead_peers() {
     let peers = 90;
-    let faults = (30..peers).map(|peer| (AT, Fault::Darken(Host::Peer(peer)))).collect();
+    let faults = (30..peers).map(|peer| (AT, Fault::PowerOff(Host::Peer(peer)))).collect();
     let ran = run(&Plan::new(0, swarm(peers), faults), None).unwrap();
     assert_eq!(ran.marks.get("rejoins"), 0);
 }
@@ -163,7 +163,7 @@ fn removed_under_flood(runs: u64, version: Version) -> u64 {
     let peers = (0..40).map(|peer| (Host::Peer(peer), version));
     let old_programs = peers.filter(|_| version < Version::LATEST).collect();
     let swarm = Swarm { cpu_model: Some(prices), old_programs, ..swarm(40) };
-    let faults = vec![(AT, Fault::Trigger(Trigger::Questions((0..10).collect())))];
+    let faults = vec![(AT, Fault::Trigger(Trigger::VoteRequests((0..10).collect())))];
     let mut marks = Marks::default();
     for number in 0..runs {
         marks.merge(&run(&Plan::new(number, swarm.clone(), faults.clone()), None).unwrap().marks);
@@ -192,7 +192,7 @@ fn slow_reader_that_states_versions_is_rarely_removed() {
 fn rejoins_slow_down_removals() {
     let peers = 90;
     let mut faults: Vec<(u64, Fault)> =
-        (0..3).map(|peer| (AT + 10_000, Fault::Darken(Host::Peer(peer)))).collect();
+        (0..3).map(|peer| (AT + 10_000, Fault::PowerOff(Host::Peer(peer)))).collect();
     for round in 0..7 {
         let starved = (0..30).map(|peer| Host::Peer((3 * peer + round) % peers));
         faults.extend(starved.map(|host| (AT + 4_500 * round as u64, Fault::Pause(host, 3_800 * MS))));
@@ -212,7 +212,7 @@ fn rejoins_slow_down_removals() {
 /// per failure timeout.
 #[test]
 fn isolated_seeds_remove_few_members() {
-    let gone = [(AT, Fault::Trigger(Trigger::UplinkGone(7_000 * MS)))];
+    let gone = [(AT, Fault::Trigger(Trigger::IsolateSeeds(7_000 * MS)))];
     let marks = run(&Plan::new(1, swarm(60), gone.to_vec()), None).unwrap().marks;
     let removed = marks.get("rejoins");
     assert!((1..=12).contains(&removed), "{removed} of 60 are removed");

@@ -80,7 +80,10 @@ fn random_knobs_alone_cause_no_suspicion() {
 /// faults.
 fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation)> {
     let is_peaceful = |fault: &Fault| {
-        matches!(fault, Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Say(_) | Fault::Carry(_))
+        matches!(
+            fault,
+            Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Broadcast(_) | Fault::SetTags(_)
+        )
     };
     // Exclusive leadership is checked only with leases and campaigns, so other runs do not count.
     let applies = |number: &u64| {

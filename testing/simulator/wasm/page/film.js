@@ -24,7 +24,7 @@ const readable = (text) => text
   .replace(/1[01]\.0\.\d+\.\d+:7000/g, (address) => labelOf(hostAt(address)))
   .replace(/\b(?:peer|seed) \d+\b/, labelOf)
   .replace(/(Peer|Seed)\((\d+)\)/g, (_, kind, index) => labelOf(`${kind.toLowerCase()} ${index}`))
-  .replace(/ (Leave|Say|Carry)\((\d+)/, (_, deed, index) => ` ${deed}(${labelOf(`peer ${index}`)}`);
+  .replace(/ (Leave|Broadcast|SetTags)\((\d+)/, (_, deed, index) => ` ${deed}(${labelOf(`peer ${index}`)}`);
 
 const hostsOf = (fault) =>
   [...fault.matchAll(/(Peer|Seed)\((\d+)\)/g)].map(([, kind, index]) => `${kind.toLowerCase()} ${index}`);
@@ -123,7 +123,7 @@ export class Film {
       const isStarted = fault.startsWith('Start') && !this.#nodes.get(name)?.runs;
       if (isStarted) this.#nodes.set(name, { ...anew, links: new Set(), suspects: new Set() });
       const node = this.#nodes.get(name);
-      if (/^(Kill|Darken)/.test(fault) && node) Object.assign(node, { runs: false, leads: false, links: new Set() });
+      if (/^(Kill|PowerOff)/.test(fault) && node) Object.assign(node, { runs: false, leads: false, links: new Set() });
       if (fault.startsWith('Pause') && node) node.still = at + milliseconds(/, ([\d.]+m?s)\)/.exec(fault)[1]);
     }
   }
