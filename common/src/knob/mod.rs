@@ -1,8 +1,9 @@
 //! Constants that the simulator randomizes.
 //!
-//! A timeout or limit may work only in combination with the other defaults. Each one that a core uses is therefore a
-//! *knob*, as in FoundationDB. A real node always uses the default. A simulation may scale each knob independently by
-//! 0.25 to 4, which exposes undocumented dependencies between constants.
+//! A timeout or limit may work only in combination with the other defaults. Most of those that a core uses are
+//! therefore *knobs*, as in FoundationDB. A real node always uses the default. A simulation may scale each knob
+//! independently by 0.25 to 4, which exposes undocumented dependencies between constants. `docs/internals/knobs.md`
+//! lists the knobs, and the timers that are fixed.
 //!
 //! Knobs are the only input that a core reads implicitly. They are equal on all nodes of a simulation, and fixed before
 //! its first step. A constant that affects the meaning of the log or the wire must not be a knob, because it has to be
