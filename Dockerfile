@@ -5,12 +5,12 @@ FROM ${RUST_IMAGE} AS build
 WORKDIR /build
 # The build passes --target, because +crt-static would otherwise also apply to proc macros, which then cannot be loaded.
 # Symbols are stripped through RUSTFLAGS, because the profile's `strip` setting does not apply to a package that has its own
-# profile overrides. Packed relocations save 0.4 MB, and need glibc 2.36 or later in RUST_IMAGE.
+# profile overrides. Packed relocations make the program smaller, and need glibc 2.36 or later in RUST_IMAGE.
 ENV RUSTFLAGS="-C target-feature=+crt-static -C strip=symbols -C link-arg=-Wl,-z,pack-relative-relocs"
 COPY . .
-RUN cargo build --profile image --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
+RUN cargo build --release --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
  && mkdir -p /image/data /image/logs \
- && cp target/*/image/coterie /image/
+ && cp target/*/release/coterie /image/
 
 FROM scratch
 # The user is a numeric ID because the image has no /etc/passwd. New volumes inherit their owner from these directories.

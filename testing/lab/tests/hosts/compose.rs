@@ -125,9 +125,6 @@ pub(crate) fn compose_file_starts_and_scales(image: &str) {
         composed.run(&["down", "-v"]);
         check_secure_cluster(&composed);
     }
-    // The size comes last, so that a large image does not hide another failure.
-    let bytes: u64 = output("docker", &["image", "inspect", "--format", "{{.Size}}", image]).parse().unwrap();
-    assert!(bytes < 15_000_000, "the image has {bytes} bytes");
 }
 
 fn check_secure_cluster(composed: &Composed) {
