@@ -17,8 +17,18 @@ const INPUTS: u64 = 4_000;
 /// The length limit for a fully random input.
 const LONGEST: usize = 600;
 
-fn files(kind: &str, target: &str) -> Vec<Vec<u8>> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(kind).join(target);
+/// Returns a target's corpus. Its file has one input per line, in hexadecimal.
+fn corpus(target: &str) -> Vec<Vec<u8>> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("corpus/{target}.hex"));
+    let decode = |line: &str| {
+        (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
+    };
+    std::fs::read_to_string(path).unwrap().lines().map(decode).collect()
+}
+
+/// Returns the inputs on which a target once failed.
+fn crashes(target: &str) -> Vec<Vec<u8>> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("crashes").join(target);
     let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -52,9 +62,9 @@ fn generate(rng: &mut ChaCha8Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
 
 fn run_target(name: &str) {
     let (_, target) = find(name).expect("a target");
-    let corpus = files("corpus", name);
+    let corpus = corpus(name);
     assert!(!corpus.is_empty(), "{name} has no corpus");
-    corpus.iter().chain(&files("crashes", name)).for_each(|input| target(input));
+    corpus.iter().chain(&crashes(name)).for_each(|input| target(input));
     let mut rng = ChaCha8Rng::seed_from_u64(number("COTERIE_FUZZ_SEED", 1));
     for _ in 0..number("COTERIE_FUZZ_INPUTS", INPUTS) {
         let input = generate(&mut rng, &corpus);
