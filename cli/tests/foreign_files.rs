@@ -1,6 +1,6 @@
 //! Files that someone else manages: links, modes, changing templates, log rotation and hooks' processes.
 //!
-//! `.ci/mounts` has the cases that need root: mounts and the files of other users.
+//! `deploy/tests/mounts` has the cases that need root: mounts and the files of other users.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};

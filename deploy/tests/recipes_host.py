@@ -1,4 +1,4 @@
-"""A Debian system in a container, on which the tests follow the manual. `.ci/recipes` creates the system."""
+"""A Debian system in a container, on which the tests follow the manual. `deploy/tests/recipes` creates the system."""
 
 import ctypes
 import os

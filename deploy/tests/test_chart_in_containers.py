@@ -17,7 +17,7 @@ REMOVAL = re.compile(r".* (?:DEAD_CONFIRMED|DECLARED_DEAD|LEFT) .*")
 @pytest.fixture(scope="module")
 def image():
     tag = f"coterie-chart-{secrets.token_hex(4)}"
-    run(ROOT / ".ci/image", tag, PROGRAM)
+    run(ROOT / "deploy/tests/image", tag, PROGRAM)
     yield tag
     run("docker", "image", "rm", tag)
 

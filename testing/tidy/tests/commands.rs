@@ -87,7 +87,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("curl -H", "https_follows_renewed_files_and_keeps_the_last_valid_ones"),
     ("curl localhost:8080", "compose_file_starts_and_scales"),
     ("curl localhost:8000", "haproxy_follows_the_instances_over_udp"),
-    ("docker compose -f docker-compose.yml -f docker/discovery.yml", ".ci/compose-discovery"),
+    ("docker compose -f docker-compose.yml -f docker/discovery.yml", "deploy/tests/compose-discovery"),
     ("docker network", "compose_file_starts_and_scales"),
     ("docker", "compose_file_starts_and_scales"),
 ];

@@ -47,5 +47,5 @@ prepare_demo() {
   mkdir "$directory/logs"
   cp -r docker docker-compose.yml "$directory"
   sed -i "s/image: coterie$/image: $NAME/" "$directory/docker-compose.yml" "$directory"/docker/*.yml
-  .ci/image "$NAME" "$1"
+  deploy/tests/image "$NAME" "$1"
 }
