@@ -38,7 +38,7 @@ pub struct LeadArgs {
 
     /// Time that the command and its process group have to exit after the stop signal, before they are killed
     #[arg(long, value_name = "TIME", default_value = "10s", env = "COTERIE_GRACE", value_parser = parse_duration)]
-    #[arg(help_heading = "Membership")]
+    #[arg(visible_alias = "stop-timeout", help_heading = "Membership")]
     grace: Duration,
 
     /// Processes that receive the stop signal and forwarded signals
@@ -87,4 +87,18 @@ pub(crate) fn lead(_: LeadArgs) -> std::process::ExitCode {
 
     let problem = "`coterie lead` needs Unix process groups, which this system lacks";
     process::exit("coterie", Err(Failure::usage(problem)))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn stop_timeout_is_an_alias_of_grace() {
+        let words = ["lead", "scheduler", "--stop-timeout", "3s", "--", "job"];
+        let matches = LeadArgs::augment_args(Command::new("lead")).try_get_matches_from(words).unwrap();
+        assert_eq!(LeadArgs::from_arg_matches(&matches).unwrap().grace, Duration::from_secs(3));
+    }
 }
