@@ -193,6 +193,9 @@ class Member(Features):
             except asyncio.TimeoutError:
                 raise DeadlineError(f"could not broadcast within {timeout} s: no other member is reachable") from None
         self._sequence += 1
+        # Peers drop a number that they have seen, and a process of a discarded history may have had this member ID.
+        while _own_number(self._incarnation, self._sequence) in self._known:
+            self._sequence += 1
         gossip = {
             "content": content,
             "hash": wire.digest(content),
@@ -473,6 +476,9 @@ class Member(Features):
             renewed = {self.address, *(a for a, life in self._life_at.items() if lives_before.get(a) != life)}
             found += [Change("replaced", m, after) for a, m in after.members.items() if a in renewed and m in before]
             self._dead.clear()
+            # A new process with a reused member ID may repeat the ID of a message of the discarded history.
+            self._known.clear()
+            self._recent = RecentMessages()
         elif roster.incarnation != self._incarnation:
             self._sequence = 0
         self._incarnation = roster.incarnation
@@ -658,6 +664,8 @@ class Member(Features):
         self._remember(name)
         origin = wire.at(message, "origin_")
         numbers = (message.get("seq") or 0, message.get("incarnation") or 0)
+        if origin == self.address:
+            self._remember(_own_number(numbers[1], numbers[0]))
         self._messages.tell(Message(origin, message["content"], *numbers))
         self._pass_on(message, neighbour)
 
@@ -724,6 +732,11 @@ class Member(Features):
 def _describe(error: OSError) -> str:
     # The text that asyncio gives this error does not say that the connection was refused.
     return "connection refused" if isinstance(error, ConnectionRefusedError) else str(error) or type(error).__name__
+
+
+def _own_number(incarnation: int, sequence: int) -> str:
+    """Returns the key that marks a sequence number of this address as used. It differs from every message ID."""
+    return f"{incarnation}/{sequence}"
 
 
 def _guard(keys: dict[str, str], token: Optional[str]) -> Optional[Guard]:

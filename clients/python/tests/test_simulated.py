@@ -15,6 +15,7 @@ from test_conformance import OWN_ADDRESS
 
 import coterie
 import coterie.aio
+from coterie.wire import place
 
 
 def simulated(test):
@@ -113,3 +114,32 @@ class SimulatedTest(unittest.TestCase):
             self.play("start 2,3 x")
             await asyncio.sleep(60)
             self.assertEqual((member.view().cluster, member.view().resets), ("a", 0))
+
+    def gossip(self, origin, incarnation, sequence):
+        return {"content": "hello", **place("origin_", origin), "incarnation": incarnation, "seq": sequence}
+
+    @simulated
+    async def test_broadcast_skips_numbers_of_earlier_process_with_same_member_id(self):
+        self.play("log a seeds=1", "start 1 a")
+        async with await self.join() as member:
+            incarnation = member.view().members[OWN_ADDRESS].incarnation
+            for sequence in (1, 2, 4):
+                member._on_gossip(self.gossip(OWN_ADDRESS, incarnation, sequence), None)
+            member._on_gossip(self.gossip(OWN_ADDRESS, incarnation + 1, 3), None)
+            await member.broadcast("new")
+            await member.broadcast("new")
+            self.assertEqual([sent["seq"] for sent in member._recent.get() if sent["content"] == "new"], [3, 5])
+
+    @simulated
+    async def test_message_under_reused_member_id_is_delivered_after_restore(self):
+        self.play("log a seeds=1", "copy a old", "start 1 a")
+        async with await self.join() as member:
+            messages, gossip = member.messages(), self.gossip("127.0.0.1:7002", 2, 1)
+            self.play("commit a join=7002")
+            member._on_gossip(gossip, None)
+            self.assertEqual((await asyncio.wait_for(anext(messages), 5)).content, "hello")
+            self.play("start 1 old")
+            await asyncio.sleep(60)
+            self.assertEqual(member.view().resets, 1)
+            member._on_gossip(gossip, None)
+            self.assertEqual((await asyncio.wait_for(anext(messages), 5)).content, "hello")
