@@ -185,9 +185,8 @@ pub(crate) fn tests_in(files: &[PathBuf]) -> BTreeSet<String> {
 }
 
 /// Asserts that each table row selected by `is_row` names existing tests. Returns the number of rows.
-fn check_test_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
+fn check_test_rows(table: &str, is_row: fn(&str) -> bool) -> usize {
     let tests = tests();
-    let table = read(&root().join(document));
     let rows = || table.lines().filter(|line| is_row(line));
     for row in rows() {
         let proof = row.trim_end_matches('|').rsplit('|').next().unwrap();
@@ -202,10 +201,11 @@ fn check_test_rows(document: &str, is_row: fn(&str) -> bool) -> usize {
 
 #[test]
 fn features_and_threats_name_existing_tests() {
-    let is_numbered = |line: &str| line.starts_with("| ") && line.as_bytes()[2].is_ascii_digit();
-    assert_eq!(check_test_rows("docs/internals/requirements.md", is_numbered), 31);
+    let requirements = read(&root().join("docs/internals/requirements.md"));
+    let (core, _) = requirements.split_once("## Features").unwrap();
+    assert_eq!(check_test_rows(core, |line| line.starts_with("| ") && !line.ends_with("| Tests |")), 31);
     let is_threat = |line: &str| line.starts_with("| ") && !line.starts_with("| Attacker |");
-    assert!(check_test_rows("SECURITY.md", is_threat) > 0);
+    assert!(check_test_rows(&read(&root().join("SECURITY.md")), is_threat) > 0);
 }
 
 /// The compiler cannot detect an unused counter, because `Counter::ALL` uses every variant.
