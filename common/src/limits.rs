@@ -351,7 +351,7 @@ pub const ELECTIONS_MAX: usize = 256;
 /// The maximum number of shards in one shard group. A new subscriber receives all their owners in one message.
 pub const GROUP_SHARDS_MAX: u32 = 16_384;
 
-/// The maximum number of shards in all shard groups together. Each takes up to 30 bytes in a snapshot.
+/// The maximum number of shards in all shard groups together. Each takes up to 40 bytes in a snapshot.
 pub const ALL_GROUP_SHARDS_MAX: u32 = 131_072;
 
 /// The maximum number of shard groups. It bounds the series of their metrics.

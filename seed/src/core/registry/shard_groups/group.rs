@@ -29,6 +29,8 @@ pub(super) struct Group {
     candidates: BTreeMap<CandidateId, Candidate>,
     /// The shards without an owner, each with the index of the entry that freed it.
     unowned: BTreeMap<u32, u64>,
+    /// The hash of each shard's previous owner, or 0. A member that restarts gets those shards back first.
+    previous_owners: Vec<u64>,
     /// When the last candidate failed.
     empty_since: Option<Timestamp>,
     /// Whether the current entry has changed the group. It is false between entries.
@@ -38,7 +40,7 @@ pub(super) struct Group {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Candidate {
-    /// The hash of the member's name. It breaks ties, so that shards tend to return to a member after its restart.
+    /// The hash of the member's name, which identifies it across restarts.
     hash: u64,
     is_withdrawing: bool,
     /// The shards that the candidate may keep, each with its token.
@@ -57,11 +59,11 @@ struct Release {
 }
 
 impl Candidate {
-    /// Requests the release of all but `keep` shards. Those with the highest scores for the member `receiver` go.
-    fn shed(&mut self, keep: usize, receiver: u64, index: u64, at: Timestamp) {
+    /// Requests the release of all but `keep` shards. Those with the highest `rank` go.
+    fn shed<R: Ord>(&mut self, keep: usize, rank: impl Fn(u32) -> R, index: u64, at: Timestamp) {
         let mut shards: Vec<(u32, u64)> = self.kept.iter().map(|(shard, token)| (*shard, *token)).collect();
         if keep > 0 {
-            shards.sort_by_cached_key(|(shard, _)| ShardHash::of(*shard).score(receiver));
+            shards.sort_by_cached_key(|(shard, _)| rank(*shard));
         }
         for (shard, token) in shards.into_iter().skip(keep) {
             self.kept.remove(&shard);
@@ -82,6 +84,7 @@ impl Group {
             epoch: Epoch(index),
             candidates: BTreeMap::new(),
             unowned: (0..shards).map(|shard| (shard, index)).collect(),
+            previous_owners: vec![0; shards as usize],
             empty_since: None,
             needs_plan: true,
         }
@@ -97,7 +100,7 @@ impl Group {
     /// Removes a candidate and frees its shards.
     pub(super) fn remove(&mut self, index: u64, id: CandidateId) {
         if let Some(candidate) = self.candidates.remove(&id) {
-            candidate.shards().for_each(|shard| self.free(index, shard));
+            candidate.shards().for_each(|shard| self.free(index, shard, candidate.hash));
             self.needs_plan = true;
         }
     }
@@ -116,10 +119,12 @@ impl Group {
                 released.push(*shard);
             }
         }
-        released.into_iter().for_each(|shard| self.free(index, shard));
+        let owner = candidate.hash;
+        released.into_iter().for_each(|shard| self.free(index, shard, owner));
     }
 
-    fn free(&mut self, index: u64, shard: u32) {
+    fn free(&mut self, index: u64, shard: u32, owner: u64) {
+        self.previous_owners[shard as usize] = owner;
         self.unowned.insert(shard, index);
         self.epoch = Epoch(index);
         self.needs_plan = true;
@@ -137,13 +142,13 @@ impl Group {
             self.candidates.values_mut().partition(|candidate| candidate.is_withdrawing);
         let mut is_changed = false;
         for candidate in withdrawing.into_iter().filter(|candidate| !candidate.kept.is_empty()) {
-            candidate.shed(0, candidate.hash, index, at);
+            candidate.shed(0, |_| (), index, at);
             is_changed = true;
         }
         if !active.is_empty() {
             is_changed |= !self.unowned.is_empty();
             grant(&mut active, std::mem::take(&mut self.unowned).into_keys(), index);
-            is_changed |= request_releases(&mut active, self.shards as usize, index, at);
+            is_changed |= request_releases(&mut active, &self.previous_owners, index, at);
         }
         if is_changed {
             self.epoch = Epoch(index);
@@ -235,7 +240,9 @@ impl Group {
         let owned = self.candidates.values().flat_map(Candidate::shards);
         let mut all: Vec<u32> = owned.chain(self.unowned.keys().copied()).collect();
         all.sort_unstable();
-        (1..=GROUP_SHARDS_MAX).contains(&self.shards) && all.into_iter().eq(0..self.shards)
+        (1..=GROUP_SHARDS_MAX).contains(&self.shards)
+            && self.previous_owners.len() == all.len()
+            && all.into_iter().eq(0..self.shards)
     }
 }
 
@@ -259,17 +266,25 @@ fn grant(candidates: &mut [&mut Candidate], shards: impl Iterator<Item = u32>, i
 /// Requests the fewest releases after which the counts can differ by at most one. Returns whether it requested any.
 ///
 /// Each candidate may keep an equal share, and the most loaded ones share the remainder.
-fn request_releases(candidates: &mut [&mut Candidate], shards: usize, index: u64, at: Timestamp) -> bool {
+fn request_releases(
+    candidates: &mut [&mut Candidate],
+    previous_owners: &[u64],
+    index: u64,
+    at: Timestamp,
+) -> bool {
+    let shards = previous_owners.len();
     let (share, remainder) = (shards / candidates.len(), shards % candidates.len());
     let neediest = candidates.iter().min_by_key(|candidate| candidate.kept.len());
     let receiver = neediest.map_or(0, |candidate| candidate.hash);
+    let suits_receiver =
+        |shard: u32| (previous_owners[shard as usize] == receiver, ShardHash::of(shard).score(receiver));
     let mut loaded: Vec<_> = candidates.iter_mut().filter(|candidate| candidate.kept.len() > share).collect();
     loaded.sort_by_key(|candidate| Reverse(candidate.kept.len()));
     let mut has_requested = false;
     for (rank, candidate) in loaded.into_iter().enumerate() {
         let keep = share + usize::from(rank < remainder);
         if candidate.kept.len() > keep {
-            candidate.shed(keep, receiver, index, at);
+            candidate.shed(keep, suits_receiver, index, at);
             has_requested = true;
         }
     }

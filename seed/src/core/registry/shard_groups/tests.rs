@@ -206,15 +206,14 @@ fn fleet_that_starts_together_moves_each_shard_at_most_once() {
 }
 
 #[test]
-fn most_shards_return_to_a_restarted_member() {
+fn shards_return_to_a_restarted_member() {
     let mut log = Log::balanced(240, 5);
     let owned = |log: &Log| -> BTreeSet<usize> { (0..240).filter(|it| log.ports()[*it] == 3).collect() };
     let before = owned(&log);
     log.kill(3);
     log.update(3, vec![candidacy(1, "jobs", 240)]);
     log.release_requested();
-    // Chance alone would return a fifth.
-    assert!(owned(&log).intersection(&before).count() > before.len() / 2);
+    assert_eq!(owned(&log), before);
 }
 
 #[test]
