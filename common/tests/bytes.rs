@@ -18,6 +18,12 @@ use coterie_common::message::{
     Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus,
     SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
+use coterie_common::record::{
+    Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
+};
+use coterie_common::shard_group::{
+    Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
+};
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
     Epoch, Event, Finding, Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId, Message, Past,
@@ -507,7 +513,69 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         (Message::Link(LinkMessage::Campaigns([("a".to_owned(), true)].into())), "05030b01016101"),
         (Message::Session(SessionMessage::Outages(outages)), "050436010161010162"),
     ];
-    messages.map(|(message, bytes)| (Message::Mesh(message), bytes)).into_iter().chain(others).collect()
+    messages
+        .map(|(message, bytes)| (Message::Mesh(message), bytes))
+        .into_iter()
+        .chain(others)
+        .chain(records())
+        .collect()
+}
+
+fn records() -> [(Message, &'static str); 7] {
+    let (topic, owner) = (Topic::shard_group("a"), CandidateId { member: id(6001), number: 2 });
+    let candidacy = Candidacy {
+        number: 2,
+        group: "a".to_owned(),
+        shards: 4,
+        is_withdrawing: true,
+        released: vec![(3, 9)],
+    };
+    let update = RecordUpdate { member: id(6001), sequence: 5, record: Record::ShardGroups(vec![candidacy]) };
+    let own = OwnRequest::new(&SecretKey::from_bytes([7; 32]), OwnAction::Record(update));
+    let answer = RecordAnswer {
+        kind: RecordKind::ShardGroups,
+        sequence: 5,
+        result: Ok(vec![(2, RejectReason::Limit.into())]),
+    };
+    let grant = Grant { shard: 3, token: 9, is_release_requested: true };
+    let changes = TopicChanges::ShardGroup(ShardChanges {
+        shards: 4,
+        owned: vec![(owner, vec![grant])],
+        unowned: vec![1],
+    });
+    let push = TopicUpdate {
+        topic: topic.clone(),
+        previous: Some(Epoch(8)),
+        epoch: Epoch(10),
+        needs_lease: true,
+        changes,
+    };
+    let releasing_for = Duration::from_secs(7);
+    let candidate =
+        CandidateSummary { id: owner, owned: 3, releasing: 2, releasing_for, is_withdrawing: true };
+    let summary = GroupSummary {
+        name: "a".to_owned(),
+        epoch: Epoch(10),
+        shards: 4,
+        unowned: 1,
+        candidates: vec![candidate],
+    };
+    [
+        (SessionMessage::Own(own), "05040c04007f000001fb7117fb71170500010201610401010309ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22cf19c4e601254f982e588d7377427a0569ed367ea5b1b3c0bc1ffe9118dc765ea538260058fe23af16a6bdd5a4b68b6b7c87a0f5686744d05619e700779f7a70f"),
+        (SessionMessage::RecordUpdated(answer), "05043700050001020400"),
+        (SessionMessage::Subscribe(topic.clone()), "050438000161"),
+        (SessionMessage::Unsubscribe(topic), "050439000161"),
+        (
+            SessionMessage::Topic(Arc::new(push)),
+            "05043a00016101080a01000401007f000001fb7117fb711702010309010101",
+        ),
+        (SessionMessage::ShardGroupsRequest, "05043b"),
+        (
+            SessionMessage::ShardGroups(vec![summary]),
+            "05043c0101610a040101007f000001fb7117fb7117020302070001",
+        ),
+    ]
+    .map(|(message, bytes)| (Message::Session(message), bytes))
 }
 
 #[test]

@@ -6,14 +6,14 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie::{Error, Leader, Leadership, LocalMember, LocalSeed, LossReason};
+use coterie::{Error, Leader, Leadership, LocalMember, LossReason};
 use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, ELECTIONS_MAX};
-use coterie_common::net::ports;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 
 use crate::member::{id, with_deadline};
+use crate::seeds::Seeds;
 
 const JOBS: &str = "jobs";
 const LEASE: Duration = Duration::from_secs(2);
@@ -62,48 +62,6 @@ fn leader(leadership: &Leadership) -> Option<Leader> {
 async fn wait_for_leader(member: &LocalMember, expected: Option<Leader>) {
     let mut watch = member.election(JOBS).watch();
     with_deadline("the leader", async { while watch.next().await.unwrap() != expected {} }).await;
-}
-
-/// Three seeds that a test can stop and start again on their data directories.
-struct Seeds {
-    addresses: Vec<String>,
-    lease: Duration,
-    running: Vec<LocalSeed>,
-    directory: tempfile::TempDir,
-}
-
-impl Seeds {
-    async fn start(lease: Duration) -> Self {
-        let addresses =
-            ports::free([127, 0, 0, 1].into(), 3).unwrap().iter().map(ToString::to_string).collect();
-        let mut seeds =
-            Seeds { addresses, lease, running: Vec::new(), directory: tempfile::tempdir().unwrap() };
-        seeds.start_stopped().await;
-        seeds
-    }
-
-    async fn stop_all_but(&mut self, count: usize) {
-        with_deadline("the seeds to stop", join_all(self.running.drain(count..).map(LocalSeed::stop))).await;
-    }
-
-    async fn start_stopped(&mut self) {
-        let started = async {
-            while let Some(address) = self.addresses.get(self.running.len()) {
-                let data = self.directory.path().join(self.running.len().to_string());
-                // The previous seed may not have released its port and its file yet.
-                match coterie::seed(address).seeds(&self.addresses).data_dir(data).lease(self.lease).await {
-                    Ok(seed) => self.running.push(seed),
-                    Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
-                }
-            }
-        };
-        with_deadline("the seeds to start", started).await;
-    }
-
-    async fn join(&self) -> LocalMember {
-        let join = coterie::join("127.0.0.1:0").seeds(&self.addresses);
-        with_deadline("joining", join.into_future()).await.unwrap()
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,9 @@ mod member;
 mod metrics;
 mod outages;
 mod secure;
+mod seeds;
 mod services;
+mod shard_groups;
 mod shards;
 mod startup;
 #[rustfmt::skip]

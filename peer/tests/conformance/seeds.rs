@@ -270,6 +270,7 @@ impl Seeds {
     fn handle_own_request(&mut self, slot: SeedSlot, action: OwnAction) {
         let log = self.log(slot);
         match action {
+            OwnAction::Record(update) => panic!("no case uses a record: {update:?}"),
             OwnAction::Services(update) => {
                 log.set_services(update);
                 self.push_all();

@@ -119,6 +119,7 @@ impl Player {
             ping_interval: Duration::from_secs(1),
             ping_misses: 3,
             token: words.key("token-file").map(token),
+            hand_over_timeout: Config::default().hand_over_timeout,
             token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: false,
             max_version: version(words.key("max-version").unwrap_or("1")),
