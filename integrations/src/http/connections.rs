@@ -22,12 +22,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::timeout;
+use tokio_io_timeout::TimeoutWriter;
 
 use crate::http::access::{Endpoints, Port};
 use crate::http::phase::Dispatcher;
 use crate::http::server::LeaveRequested;
 use crate::http::tls;
-use crate::http::write_timeout::WriteTimeoutStream;
 
 /// The maximum number of connections to `--http`. It allows for about 50 event streams and some scrapers.
 const API_CONNECTIONS_MAX: usize = 256;
@@ -47,6 +47,10 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a write may make no progress, so that a client that stops reading cannot hold memory and a connection. The
+/// value is an estimate.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server of one listener.
 #[derive(Clone, Debug)]
@@ -107,7 +111,9 @@ impl Server {
         let (Ok(here), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
         let ends = Endpoints { local: here.ip(), remote: remote.ip(), port: self.port };
         let leave_requested = LeaveRequested::default();
-        let stream = WriteTimeoutStream::new(stream);
+        let mut stream = TimeoutWriter::new(stream);
+        stream.set_timeout(Some(WRITE_TIMEOUT));
+        let stream = Box::pin(stream);
         let served = async {
             let Some(config) = self.tls.as_ref().map(|config| Arc::clone(&config.borrow())) else {
                 return self.serve_requests(stream, ends, &has_requested, &leave_requested).await;

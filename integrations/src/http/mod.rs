@@ -10,7 +10,7 @@
 //! `problem`.
 //!
 //! A slow client cannot block the node. The server runs in its own thread, limits its connections, and applies timeouts
-//! to reads (`body`) and writes (`write_timeout`).
+//! to reads (`body`) and writes (`connections`).
 
 pub(crate) mod access;
 pub(crate) mod agreement;
@@ -39,4 +39,3 @@ pub(crate) mod services;
 pub(crate) mod state;
 pub(crate) mod tls;
 pub(crate) mod versions;
-pub(crate) mod write_timeout;
