@@ -20,7 +20,7 @@ from browser import Browser, wait
 TREE = Path(__file__).parents[3]
 
 # As the README has it.
-COMMAND = "cargo run --release -- up"
+COMMAND = "cargo coterie up"
 
 # Seconds, of which three quarters are for the compiler.
 ALL_MAX = 240

@@ -113,8 +113,7 @@ fn commands() -> Vec<(String, String)> {
 fn command(words: &str) -> Option<String> {
     let words: Vec<&str> = words.split_whitespace().skip_while(|word| word.contains('=')).collect();
     let words = words.join(" ");
-    let words =
-        words.strip_prefix("cargo run --release -- ").map_or(words.clone(), |rest| format!("coterie {rest}"));
+    let words = words.strip_prefix("cargo coterie ").map_or(words.clone(), |rest| format!("coterie {rest}"));
     let (program, rest) = words.split_once(' ').unwrap_or((&words, ""));
     match program {
         ".ci/run" | ".ci/full" => Some(words),

@@ -5,6 +5,7 @@
 mod alerts;
 mod commands;
 mod documents;
+mod first_build;
 mod generated;
 mod knobs;
 mod layers;
