@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::{Clock, wall};
+use coterie_common::clock::{Clock, sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_common::{Address, Instant, Role, Timestamp};
 use rand::seq::IndexedRandom;
@@ -170,7 +170,7 @@ impl Crowd<'_> {
     fn watch_for(&mut self, time: Duration) {
         let clock = Clock::start();
         while clock.now() < Instant::START + time {
-            std::thread::park_timeout(POLL_INTERVAL.min(time));
+            sleep_thread(POLL_INTERVAL.min(time));
             self.read_events();
         }
     }
@@ -192,7 +192,7 @@ impl Crowd<'_> {
                 let problem = format!("{} peers did not log {event} within {time:?}", missing.len());
                 return Err(failure_with_logs(self.cluster, &problem));
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
     }
 
@@ -211,7 +211,7 @@ impl Crowd<'_> {
             if clock.now() >= quiet_from + QUIET_PERIOD {
                 return Some(last);
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
         None
     }

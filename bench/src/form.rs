@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::limits::ABSENCE_GRACE;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{Authenticator, Failure};
@@ -182,7 +182,7 @@ impl FormBench {
         // If all of a dead peer's neighbours are dead too, only the leader's absence check finds it. That check is
         // suspended for `ABSENCE_GRACE` after an election.
         let old_enough = Instant::START + ABSENCE_GRACE.get() + Duration::from_secs(1);
-        std::thread::park_timeout(old_enough.since(self.clock.now()));
+        sleep_thread(old_enough.since(self.clock.now()));
         let stopped: Vec<Address> =
             self.peers.drain(staying..args.peers).map(|watched| watched.address).collect();
         self.peers.iter().for_each(|peer| peer.seen().views = 0);
@@ -313,7 +313,7 @@ impl FormBench {
             if self.clock.now() >= until {
                 return Err(format!("timed out after {TIME_MAX:?} waiting for {description}"));
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
         Ok(())
     }

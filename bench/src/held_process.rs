@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
 
 /// The timeout for the child's answer. It is long, because the child may have gigabytes to fill.
@@ -95,7 +95,7 @@ impl HeldProcess {
             if clock.now().since(Instant::START) > ANSWER_TIMEOUT {
                 return Err(io::Error::from(io::ErrorKind::TimedOut));
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
     }
 

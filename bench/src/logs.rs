@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::{Address, Instant};
 
 use coterie_local_cluster::LogEvent;
@@ -32,8 +32,7 @@ pub fn wait(
 pub(super) fn poll_until<T>(description: &str, mut found: impl FnMut() -> Option<T>) -> Result<T, String> {
     let clock = Clock::start();
     loop {
-        // A finished thread may have left an unpark token, so a single `park_timeout` could return immediately.
-        settle(POLL_INTERVAL, Vec::new);
+        sleep_thread(POLL_INTERVAL);
         if let Some(it) = found() {
             return Ok(it);
         }
@@ -47,7 +46,7 @@ pub(super) fn poll_until<T>(description: &str, mut found: impl FnMut() -> Option
 pub fn settle(time: Duration, mut events: impl FnMut() -> Vec<(usize, LogEvent)>) {
     let clock = Clock::start();
     while clock.now() < Instant::START + time {
-        std::thread::park_timeout(POLL_INTERVAL);
+        sleep_thread(POLL_INTERVAL);
         events();
     }
 }

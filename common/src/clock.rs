@@ -150,7 +150,7 @@ fn civil_from_days(days: u64) -> (u64, u64, u64) {
 #[cfg(all(feature = "net", coterie_simulated))]
 pub use system::seed_entropy;
 #[cfg(feature = "net")]
-pub use system::{Clock, entropy, time_including_suspend, wall};
+pub use system::{Clock, entropy, sleep_thread, time_including_suspend, wall};
 
 /// Whether a [`Clock`] follows the kernel's time and not a simulation's.
 #[cfg(feature = "net")]
@@ -188,6 +188,13 @@ mod system {
         pub fn timer(&self, at: Instant) -> tokio::time::Instant {
             self.origin + Duration::from_nanos(at.0)
         }
+    }
+
+    /// Blocks this thread for at least `time`. Use it between two polls of a condition, or to make a delay that a test
+    /// injects. It is not a way to wait for another thread or process.
+    #[expect(clippy::disallowed_methods, reason = "every blocking pause goes through this function")]
+    pub fn sleep_thread(time: Duration) {
+        std::thread::sleep(time);
     }
 
     /// Returns the current wall-clock time. It can jump when the system clock is set.

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::{Authenticator, Prober};
 use coterie_common::{Address, Effort, Finding, ProbeOrder, RunId, Wire};
@@ -96,7 +97,7 @@ async fn stalled_prober_abstains() {
     let (_listener, address) = mute();
     let stall = async {
         tokio::task::yield_now().await;
-        std::thread::park_timeout(TIMEOUT * 3);
+        sleep_thread(TIMEOUT * 3);
     };
     let prober = prober(address);
     let ((finding, _), ()) = tokio::join!(prober.probe(order(address)), stall);
@@ -126,7 +127,7 @@ async fn stall_before_the_first_connection_is_not_silence() {
     let (_reservation, address) = closed_port();
     let prober = prober(address);
     let probe = async |timeout| {
-        let stall = async { std::thread::park_timeout(TIMEOUT + Duration::from_millis(10)) };
+        let stall = async { sleep_thread(TIMEOUT + Duration::from_millis(10)) };
         let ((finding, _), ()) =
             tokio::join!(biased; prober.probe(ProbeOrder { timeout, ..order(address) }), stall);
         finding

@@ -339,6 +339,7 @@ async fn campaigns_and_elections_are_limited() {
 }
 
 /// Runs a future on this thread, without Tokio.
+#[expect(clippy::disallowed_methods, reason = "the waker unparks this thread")]
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(std::thread::Thread);
     impl Wake for Unpark {

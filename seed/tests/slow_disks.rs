@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::registry_owner::spawn_registry_owner;
 use bytes::Bytes;
+use coterie_common::clock::sleep_thread;
 use coterie_common::message::{OwnAction, OwnRequest, SeedId};
 use coterie_common::{Address, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
@@ -45,8 +46,7 @@ impl redb::StorageBackend for SlowDisk {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // Nothing unparks this thread, so this is a sleep.
-        std::thread::park_timeout(Duration::from_millis(self.1.load(Ordering::Relaxed)));
+        sleep_thread(Duration::from_millis(self.1.load(Ordering::Relaxed)));
         self.0.sync_data()
     }
 

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use coterie_common::Timestamp;
-use coterie_common::clock::wall;
+use coterie_common::clock::{sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_integrations::dns::{service_ports, service_query};
 
@@ -58,7 +58,7 @@ impl Lookup {
                     "DNS still lists a backend {TIME_MAX:?} after its kill"
                 )));
             }
-            std::thread::park_timeout(QUERY_INTERVAL);
+            sleep_thread(QUERY_INTERVAL);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};
@@ -133,7 +133,7 @@ impl Lease {
     /// Renews the lease for as long as the process runs.
     pub(crate) fn keep_alive(self, server: Address) {
         loop {
-            std::thread::park_timeout(self.time / RENEWALS_PER_LEASE);
+            sleep_thread(self.time / RENEWALS_PER_LEASE);
             post(server, "lease/keepalive", &json!({"ID": self.id.to_string()}).to_string());
         }
     }

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, Stdio};
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::notify;
 pub use coterie_common::net::process::DIES_WITH;
 
@@ -144,7 +144,7 @@ impl NodeProcess {
                 let _ = self.child.wait();
                 return None;
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
         self.child.wait().ok()?.code()
     }

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use coterie_common::clock::sleep_thread;
+
 use crate::common::{ClusterLogs, TestCluster, run, wait_until};
 
 #[test]
@@ -172,7 +174,7 @@ fn split_overlay_is_repaired() {
         };
         let reached_all = |message: String| peers.iter().all(|peer| received(*peer, &message));
         // Space the messages out: this loop would otherwise flood the overlay.
-        std::thread::park_timeout(std::time::Duration::from_millis(100));
+        sleep_thread(std::time::Duration::from_millis(100));
         (1..=round).map(|round| format!("round {round}")).any(reached_all)
     });
 }

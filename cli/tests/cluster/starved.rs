@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster};
@@ -30,9 +30,9 @@ fn starve(cluster: &mut TestCluster, seed: usize) -> bool {
     cluster.start(peer);
     (0..20).any(|_| {
         cluster.pause(seed);
-        std::thread::park_timeout(STALL_TIME);
+        sleep_thread(STALL_TIME);
         cluster.resume(seed);
-        std::thread::park_timeout(RUN_TIME);
+        sleep_thread(RUN_TIME);
         transfers() > earlier
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::{Address, Instant};
 use coterie_local_cluster::LogEvent;
 
@@ -53,7 +53,7 @@ pub trait ClusterLogs {
                 self.format_events(mark),
                 self.stderr()
             );
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
     }
 

@@ -12,7 +12,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::{Address, Instant, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
@@ -82,7 +82,7 @@ pub fn became_true(mut condition: impl FnMut() -> bool) -> bool {
         if clock.now() >= Instant::START + DEADLINE {
             return false;
         }
-        std::thread::park_timeout(POLL_INTERVAL);
+        sleep_thread(POLL_INTERVAL);
     }
     true
 }

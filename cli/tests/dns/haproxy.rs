@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::ports;
 use coterie_local_cluster::NodeProcess;
 
@@ -180,7 +180,7 @@ fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
             for proxy in &mut proxies {
                 assert_eq!(proxy.pages(), both, "{phase}: {}", proxy.source.display());
             }
-            std::thread::park_timeout(Duration::from_millis(50));
+            sleep_thread(Duration::from_millis(50));
         }
     };
     let has_status = |status| dig(dns[0], "web.service.coterie").contains(status);

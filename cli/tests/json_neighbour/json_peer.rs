@@ -8,6 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use serde_json::{Value, json};
 
 use super::wire::*;
@@ -135,7 +136,7 @@ impl SharedState {
             }
             "SUSPECT_REQUEST" => {
                 if !self.behaviour.probe_time.is_zero() {
-                    std::thread::park_timeout(self.behaviour.probe_time);
+                    sleep_thread(self.behaviour.probe_time);
                 }
                 let suspect = address_in(&message, "suspect_");
                 let alive = TcpStream::connect(&suspect).is_ok();

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use coterie_common::limits::{DESCRIPTORS_RESERVED, OVERFLOW_CONNECTIONS_MAX};
 use coterie_local_cluster::LogEvent;
 
@@ -66,7 +67,7 @@ fn slowly_sent_frame_times_out() {
                 stream.write_all(&0x0010_0000_u32.to_be_bytes()).expect("the node reads the data");
                 // A write fails some time after the other end has closed.
                 wait_until(&format!("the end of a dripping frame at node {node}"), || {
-                    std::thread::park_timeout(Duration::from_millis(200));
+                    sleep_thread(Duration::from_millis(200));
                     stream.write_all(b"{").is_err()
                 });
             })

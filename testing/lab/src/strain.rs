@@ -6,6 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::tool::run;
@@ -52,7 +53,7 @@ impl Strain {
                     "strace cannot attach ({status}); check the ptrace permissions"
                 )));
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -167,7 +167,7 @@ mod tests {
         event_log.log(&EventLine::new("STOPPED"));
         drop(event_log);
         let has_ended = (0..10_000).any(|_| {
-            std::thread::park_timeout(std::time::Duration::from_millis(1));
+            crate::clock::sleep_thread(std::time::Duration::from_millis(1));
             sink.strong_count() == 0
         });
         let text = std::fs::read_to_string(&file).unwrap();

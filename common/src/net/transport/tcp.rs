@@ -52,7 +52,7 @@ pub fn bind_blocking(address: SocketAddr) -> io::Result<Bound> {
     let clock = Clock::start();
     loop {
         match bind(address) {
-            Err(error) if may_retry(&error, &clock) => std::thread::park_timeout(BIND_RETRY_INTERVAL),
+            Err(error) if may_retry(&error, &clock) => crate::clock::sleep_thread(BIND_RETRY_INTERVAL),
             bound => return bound,
         }
     }

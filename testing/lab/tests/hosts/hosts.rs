@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, wall};
+use coterie_common::clock::{Clock, sleep_thread, wall};
 use coterie_common::{Address, Instant, Role, Timestamp};
 use coterie_lab::{HostKind, HostLayout, Lab, enter};
 use coterie_local_cluster::LogEvent;
@@ -163,7 +163,7 @@ impl Hosts {
         let clock = Clock::start();
         while clock.now() < Instant::START + time {
             self.poll_logs();
-            std::thread::park_timeout(super::common::POLL_INTERVAL);
+            sleep_thread(super::common::POLL_INTERVAL);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::clock::{sleep_thread, wall};
 use coterie_lab::HostKind;
 
 use super::Hosts;
@@ -357,7 +357,7 @@ pub(crate) fn packet_loss_removes_only_dead_peers(kind: HostKind) {
     while clock.now() < coterie_common::Instant::START + loss_time() {
         at_peers.assert_no_deaths(marks.0);
         at_all.assert_no_deaths(marks.1);
-        std::thread::park_timeout(Duration::from_millis(100));
+        sleep_thread(Duration::from_millis(100));
     }
     // Seeds must keep their connections instead of redialling after every timeout.
     let lost = at_all.count(marks.1, "SEED_LOST");

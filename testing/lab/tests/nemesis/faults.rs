@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::{Instant, Role};
 use coterie_lab::{Lab, enter};
 use rand::rngs::StdRng;
@@ -103,13 +103,13 @@ impl<'a> Nemesis<'a> {
                 self.done.push(fault);
             }
             let quiet = random_duration(&mut self.rng, QUIET_MS);
-            std::thread::park_timeout(quiet);
+            sleep_thread(quiet);
         }
     }
 
     fn hold_fault(&mut self) {
         let time = random_duration(&mut self.rng, DURATION_MS);
-        std::thread::park_timeout(time);
+        sleep_thread(time);
     }
 
     fn note(&self, description: &str) {
@@ -275,7 +275,7 @@ impl<'a> Nemesis<'a> {
                 clock.now() < Instant::START + CHANGE_TIME_MAX,
                 "waited {CHANGE_TIME_MAX:?} for {description}"
             );
-            std::thread::park_timeout(Duration::from_millis(100));
+            sleep_thread(Duration::from_millis(100));
         }
     }
 

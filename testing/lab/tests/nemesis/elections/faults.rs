@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::time_including_suspend;
+use coterie_common::clock::{sleep_thread, time_including_suspend};
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
 use rand::SeedableRng;
@@ -96,7 +96,7 @@ impl<'a> Nemesis<'a> {
                 );
                 self.inject(fault, &write);
                 self.lab.heal_all().unwrap();
-                std::thread::park_timeout(random_duration(&mut self.rng, QUIET_MS));
+                sleep_thread(random_duration(&mut self.rng, QUIET_MS));
             }
             if self.wait_for_leader().after >= end {
                 return;
@@ -125,7 +125,7 @@ impl<'a> Nemesis<'a> {
             if write.is_some() || time_including_suspend() > deadline {
                 return write;
             }
-            std::thread::park_timeout(POLL_INTERVAL);
+            sleep_thread(POLL_INTERVAL);
         }
     }
 
@@ -138,7 +138,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn hold(&mut self) {
-        std::thread::park_timeout(random_duration(&mut self.rng, DURATION_MS));
+        sleep_thread(random_duration(&mut self.rng, DURATION_MS));
     }
 
     /// Injects one fault while the writer of `write` leads. Undoes all of it but the firewall rules.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::clock::{sleep_thread, time_including_suspend};
 use serde_json::{Map, json};
 
 use super::cluster::{Cluster, DNS_PORT, Kind, MEMBER_HOSTS, SERVICE_PORT, members_of};
@@ -30,7 +30,7 @@ pub(super) fn wait_for<T>(description: &str, mut attempt: impl FnMut() -> Result
                 assert!(has_time, "waited {WAIT_TIME_MAX:?} for {description}: {error}");
             }
         }
-        std::thread::park_timeout(POLL_INTERVAL);
+        sleep_thread(POLL_INTERVAL);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::clock::{time_including_suspend, wall};
+use coterie_common::clock::{sleep_thread, time_including_suspend, wall};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
@@ -310,7 +310,7 @@ impl<'a> Nemesis<'a> {
         let end = time_including_suspend() + random_duration(&mut self.rng, DURATION_MS);
         while time_including_suspend() < end {
             self.change_state();
-            std::thread::park_timeout(CHANGE_INTERVAL);
+            sleep_thread(CHANGE_INTERVAL);
         }
     }
 

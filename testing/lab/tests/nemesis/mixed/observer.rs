@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use coterie_local_cluster::Tail;
 use serde_json::{Map, Value, json};
 
@@ -108,7 +109,7 @@ fn keep_polling(host: usize, address: SocketAddr, sender: &Sender<Vec<Shown>>) {
                 shown.push(Shown { host, subject: Subject::Services, epoch, value: services_of(&view) });
             }
             Ok((304, _)) => {}
-            Ok(_) | Err(_) => std::thread::park_timeout(POLL_TIME),
+            Ok(_) | Err(_) => sleep_thread(POLL_TIME),
         }
         if let Ok(elections) = get_json(address, "/v1/elections") {
             let epoch = elections["epoch"].as_u64().unwrap();
