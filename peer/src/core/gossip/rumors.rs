@@ -272,6 +272,17 @@ mod tests {
     }
 
     #[test]
+    fn known_id_with_other_content_is_not_a_duplicate() {
+        let mut rumors = Rumors::default();
+        let (real, honest, forger) = (rumor(1, 5), LinkNumber(1), LinkNumber(2));
+        rumors.insert(Instant::START, &real, None);
+        assert!(rumors.mark_if_known(Instant::START, &real, honest));
+        assert!(!rumors.mark_crossed(real.id, honest), "the duplicate arrived on this link");
+        assert!(!rumors.mark_if_known(Instant::START, &Rumor { id: real.id, ..rumor(1, 6) }, forger));
+        assert!(rumors.mark_crossed(real.id, forger), "this link has not carried the real rumor");
+    }
+
+    #[test]
     fn unnumbered_copy_is_a_duplicate() {
         let stripped = |rumor: Rumor| Rumor {
             id: RumorId::of_content(&rumor.content),

@@ -336,6 +336,7 @@ fn split_into_fragments(state: SoftState) -> Vec<SoftState> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::registry::tests::{bootstrapped, join};
     use coterie_common::Incarnation;
     use coterie_common::codec::to_bytes;
 
@@ -402,6 +403,24 @@ mod tests {
         };
         assert_eq!(overdue(&mut leader, 100), []);
         assert!((0..MEMBERS).all(|port| leader.degree(id(port).address) == 20));
+    }
+
+    #[test]
+    fn link_reports_of_possible_members_are_limited() {
+        let mut registry = bootstrapped(1);
+        for (index, port) in [(2, 1), (3, 2)] {
+            registry.apply(index, &join(port, 1, 0, &[0]));
+        }
+        let mut presence = Presence::default();
+        let mut report = |port, incarnation| {
+            let member = MemberId { incarnation: Incarnation(incarnation), ..id(port) };
+            presence.handle_link_report(&registry, member, links(1, &[9]))
+        };
+        assert!(!report(3, 3), "the log has passed this incarnation without admitting it");
+        let capacity = 2 + EARLY_LINKS_MAX.get();
+        assert_eq!((10..).take(capacity + 1).filter(|port| report(*port, 100)).count(), capacity);
+        assert!(report(1, 2), "a member's report needs no capacity");
+        assert_eq!(presence.degree(id(9).address) as usize, capacity + 1);
     }
 
     /// A seed that was partitioned reports old links. If the leader accepted them, a split overlay could look connected

@@ -583,4 +583,4 @@ fn rejected(reason: RejectReason, detail: &str) -> Applied {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

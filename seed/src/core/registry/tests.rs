@@ -13,7 +13,7 @@ fn address(port: u16) -> Address {
     Address::new([127, 0, 0, 1].into(), port)
 }
 
-pub(super) fn bootstrapped(seeds: u64) -> Registry {
+pub(crate) fn bootstrapped(seeds: u64) -> Registry {
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![(0..seeds).map(SeedId).collect()]);
     let record =
@@ -28,7 +28,7 @@ fn votes(subject: &Subject, finding: Finding, seeds: &[u64]) -> Vec<Vote> {
     seeds.iter().map(vote).collect()
 }
 
-pub(super) fn join(port: u16, run_id: u64, replaces: u64, seeds: &[u64]) -> Entry {
+pub(crate) fn join(port: u16, run_id: u64, replaces: u64, seeds: &[u64]) -> Entry {
     let candidate = Candidate::new(address(port), RunId(run_id));
     let replaces = Incarnation(replaces);
     let subject = Subject::admission(&candidate, replaces);
