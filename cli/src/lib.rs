@@ -33,4 +33,8 @@ pub mod versions;
 mod wait_notice;
 pub mod watch;
 
+// Linking this crate resets the state that the unit tests inherit.
+#[cfg(test)]
+use coterie_test_support as _;
+
 pub use coterie_supervision::child::run_helper;

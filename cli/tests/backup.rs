@@ -10,19 +10,12 @@ use coterie_common::{Instant, Role};
 use coterie_local_cluster::directory::seed_list_path;
 use tokio::time::timeout;
 
-use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, wait_for_success, wait_until};
-use crate::directories::data_dir;
-use crate::http::client::{http_address, json, member_count};
+use crate::common::backup::{epoch_in, lose_seeds, restore, save};
+use crate::common::http::{http_address, json, member_count};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, succeed, wait_for_success, wait_until};
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
-}
-
-/// Runs the program, asserts that it succeeds, and returns its stdout.
-fn succeed(args: &[&str]) -> String {
-    let output = run(args);
-    assert!(output.status.success(), "{args:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Runs the program, and asserts that it exits with `code` and an error that contains `cause`.
@@ -30,39 +23,6 @@ fn fail(args: &[&str], code: i32, cause: &str) {
     let output = run(args);
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(code) && printed.contains(cause), "{args:?}: {output:?}");
-}
-
-/// Returns the number that follows `epoch` in a command's output.
-fn epoch_in(printed: &str) -> u64 {
-    let rest = printed.split_once("epoch ").unwrap().1;
-    rest.split([',', '\n']).next().unwrap().parse().unwrap()
-}
-
-/// Saves a backup in the cluster's directory, and returns the file.
-pub(crate) fn save(cluster: &TestCluster) -> PathBuf {
-    let file = cluster.path().join("cluster.backup");
-    wait_for_success(&["backup", "save", text(&file), "--config", text(&seed_list_path(cluster.path()))]);
-    file
-}
-
-/// Kills the running seeds and deletes their data directories.
-pub(crate) fn lose_seeds(cluster: &mut TestCluster) {
-    for seed in cluster.seeds() {
-        if cluster.cluster.is_alive(seed) {
-            cluster.kill(seed);
-            fs::remove_dir_all(data_dir(cluster, seed)).unwrap();
-        }
-    }
-}
-
-/// Restores `file` into the first seed's directory, starts that seed, and returns the first epoch.
-pub(crate) fn restore(cluster: &mut TestCluster, file: &Path) -> u64 {
-    let address = cluster.address(0).to_string();
-    let data = data_dir(cluster, 0);
-    let printed =
-        succeed(&["backup", "restore", text(file), "--address", &address, "--data-dir", text(&data)]);
-    cluster.start(0);
-    epoch_in(&printed)
 }
 
 /// Waits until each of `peers` has joined above `epoch`.

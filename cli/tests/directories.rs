@@ -5,10 +5,6 @@ use std::path::{Path, PathBuf};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_for_success, wait_until};
 use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 
-pub(crate) fn data_dir(cluster: &TestCluster, seed: usize) -> PathBuf {
-    cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
-}
-
 /// Replaces the directory `to` with a copy of the files in `from`.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     if to.exists() {
@@ -33,7 +29,7 @@ fn raise_start_count(directory: &Path) {
 fn kill_and_copy(cluster: &mut TestCluster, seed: usize) -> PathBuf {
     cluster.kill(seed);
     let copied = cluster.path().join(format!("copy-of-{seed}"));
-    copy_dir(&data_dir(cluster, seed), &copied);
+    copy_dir(&cluster.data_dir(seed), &copied);
     copied
 }
 
@@ -92,7 +88,7 @@ fn stale_directory_is_rejected_and_replaced() {
     cluster.kill(old);
     start_and_handshake(&mut cluster, old, leader);
     cluster.kill(old);
-    copy_dir(&copied, &data_dir(&cluster, old));
+    copy_dir(&copied, &cluster.data_dir(old));
     let printed = start_and_expect_exit(&mut cluster, old);
     let own = cluster.address(old).to_string();
     assert!(printed.contains("is a copy of another: its log ends at entry "), "{printed}");
@@ -100,7 +96,7 @@ fn stale_directory_is_rejected_and_replaced() {
         format!("shows a leader without this seed, move the directory away, run coterie seed-replace {own}");
     assert!(printed.contains(&advice) && printed.contains("Otherwise keep every directory"), "{printed}");
     // Follow the advice.
-    std::fs::remove_dir_all(data_dir(&cluster, old)).unwrap();
+    std::fs::remove_dir_all(cluster.data_dir(old)).unwrap();
     let list = seed_list_path(cluster.path()).display().to_string();
     let replaced = run(&["seed-replace", &own, "--config", &list]);
     assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
@@ -124,8 +120,8 @@ fn stale_directory_is_rejected_after_full_restart() {
     for seed in 0..3 {
         cluster.stop(seed);
     }
-    copy_dir(&copied, &data_dir(&cluster, 2));
-    raise_start_count(&data_dir(&cluster, 2));
+    copy_dir(&copied, &cluster.data_dir(2));
+    raise_start_count(&cluster.data_dir(2));
     cluster.start(0);
     let printed = start_and_expect_exit(&mut cluster, 2);
     // If an election happened in between, the copy also has an old term, which the seeds check first.
@@ -139,14 +135,14 @@ fn stale_directory_is_rejected_after_full_restart() {
 fn copy_from_before_bootstrap_is_rejected() {
     let mut cluster = TestCluster::prepare(3, 2, &[], &["--messages", "0"]);
     cluster.start(0);
-    wait_until("the first seed's directory", || data_dir(&cluster, 0).join("log.redb").exists());
+    wait_until("the first seed's directory", || cluster.data_dir(0).join("log.redb").exists());
     let socket = cluster.socket(0);
     wait_until("the first seed", || run(&["status", "--seed", &socket.to_string()]).status.success());
     let copied = kill_and_copy(&mut cluster, 0);
     cluster.start_all();
     cluster.kill(0);
-    copy_dir(&copied, &data_dir(&cluster, 0));
-    raise_start_count(&data_dir(&cluster, 0));
+    copy_dir(&copied, &cluster.data_dir(0));
+    raise_start_count(&cluster.data_dir(0));
     let printed = start_and_expect_exit(&mut cluster, 0);
     assert!(printed.contains("is a copy of another: its log ends at entry 0 of term 0"), "{printed}");
 }
@@ -160,7 +156,7 @@ fn copy_with_same_start_count_is_rejected() {
     let copied = kill_and_copy(&mut cluster, twin);
     start_and_handshake(&mut cluster, twin, leader);
     cluster.kill(twin);
-    copy_dir(&copied, &data_dir(&cluster, twin));
+    copy_dir(&copied, &cluster.data_dir(twin));
     let printed = start_and_expect_exit(&mut cluster, twin);
     // If an election happened in between, the stated reason is missing data instead.
     assert!(printed.contains("is a copy of another"), "{printed}");
@@ -174,8 +170,8 @@ fn swapped_directories_stop_both_seeds() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0"]);
     cluster.kill(0);
     cluster.kill(1);
-    let first = data_dir(&cluster, 0);
-    let second = data_dir(&cluster, 1);
+    let first = cluster.data_dir(0);
+    let second = cluster.data_dir(1);
     let aside = cluster.path().join("aside");
     std::fs::rename(&first, &aside).unwrap();
     std::fs::rename(&second, &first).unwrap();
@@ -212,7 +208,7 @@ fn clear_copy_mark_option_applies_only_once() {
     let mut cluster = TestCluster::form(1, 1, &["--messages", "0"]);
     let mark = |cluster: &mut TestCluster| {
         cluster.stop(0);
-        coterie_seed::raft::Store::open(&data_dir(cluster, 0))
+        coterie_seed::raft::Store::open(&cluster.data_dir(0))
             .unwrap()
             .mark_as_copy("a false report")
             .unwrap();
@@ -237,7 +233,7 @@ fn clear_copy_mark_option_applies_only_once() {
 fn damaged_store_is_rejected_and_replaced() {
     let mut cluster = TestCluster::form(3, 1, &["--messages", "0", "--tag", "marker=AAAAAAAAAAAAAAAA"]);
     cluster.stop(2);
-    let file = data_dir(&cluster, 2).join("log.redb");
+    let file = cluster.data_dir(2).join("log.redb");
     let mut bytes = std::fs::read(&file).unwrap();
     let markers: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&[b'A'; 16])).collect();
     markers.into_iter().for_each(|at| bytes[at + 8] ^= 2);
@@ -248,7 +244,7 @@ fn damaged_store_is_rejected_and_replaced() {
         printed.contains("the store is damaged") && printed.contains(&format!("coterie seed-replace {own}")),
         "{printed}"
     );
-    std::fs::rename(data_dir(&cluster, 2), cluster.path().join("damaged")).unwrap();
+    std::fs::rename(cluster.data_dir(2), cluster.path().join("damaged")).unwrap();
     wait_for_success(&[
         "seed-replace",
         &own,

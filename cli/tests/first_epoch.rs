@@ -2,9 +2,8 @@
 
 use coterie_common::limits::FIRST_EPOCH_MAX;
 
+use crate::common::http::{http_address, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, run, wait_for_success, wait_until};
-use crate::directories::data_dir;
-use crate::http::client::{http_address, json, member_count};
 
 fn start_with(cluster: &mut TestCluster, seed: usize, first_epoch: u64) {
     cluster.cluster.layout.seed_args = vec!["--first-epoch".to_owned(), first_epoch.to_string()];
@@ -20,7 +19,7 @@ fn new_cluster_starts_above_the_first_epoch() {
     let before = json(http, "/v1/view");
     for seed in cluster.seeds() {
         cluster.kill(seed);
-        std::fs::remove_dir_all(data_dir(&cluster, seed)).unwrap();
+        std::fs::remove_dir_all(cluster.data_dir(seed)).unwrap();
     }
     // Seeds with different values do not bootstrap.
     let mark = cluster.mark();
@@ -47,7 +46,7 @@ fn new_cluster_starts_above_the_first_epoch() {
     let first = cluster.address(0).to_string();
     wait_for_success(&["seed", "--check", &first]);
     cluster.kill(2);
-    std::fs::remove_dir_all(data_dir(&cluster, 2)).unwrap();
+    std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
     let third = cluster.address(2).to_string();
     wait_for_success(&["seed-replace", &third, "--force", "--seed", &first]);
     start_with(&mut cluster, 2, 8_000);

@@ -7,8 +7,8 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, run, wait_until};
-use crate::http::client::{get, http_address};
 use crate::library_elections::{join, lead, queue, with_deadline};
 
 /// Relays connections to `seed` while `is_open` is true. Returns the relay's address.

@@ -6,7 +6,7 @@ use coterie::{Error, Leadership, LocalMember, LossReason};
 use coterie_local_cluster::directory::seed_list_path;
 use tokio::task::JoinHandle;
 
-use crate::backup::{lose_seeds, restore, save};
+use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_for_success};
 
 const JOBS: &str = "jobs";

@@ -8,10 +8,9 @@ mod backup_streams;
 mod causes;
 mod cli;
 mod cluster;
-mod common;
 mod directories;
 #[cfg(feature = "dns")]
-mod dns;
+mod dns_limits;
 mod everything;
 mod first_epoch;
 mod foreign_files;
@@ -24,14 +23,14 @@ mod library_elections;
 mod member_text;
 mod negotiation;
 mod notify;
-mod observed;
 mod recovery;
 mod released;
 mod restore;
-mod run_benchmark;
 mod seed_changes;
 mod services;
 mod upgrade;
 mod upgrade_to_elections;
 mod wire_abuse;
 mod wrapped;
+
+use coterie_test_support as common;

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 
+use crate::common::http::{get, http_address, http_request, send};
 use crate::common::{ClusterLogs, TestCluster, run, wait_until};
-use crate::http::client::{get, http_address, http_request, send};
 
 /// Text that would start a line, clear a terminal, reverse the rest of a line and run a command.
 const TEXT: &str = "x\nforged\r\u{1b}[2J\u{9b}2J\u{85}\u{2028}\u{202e}\"$(touch ran)";

@@ -1,17 +1,12 @@
 //! Recovery from the permanent loss of a quorum with `--force-new-cluster`, as in `docs/operate/recovery.md`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_for_success, wait_until};
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 use coterie_local_cluster::directory::{seed_list_path, stderr_path};
-
-fn data_dir(cluster: &TestCluster, seed: usize) -> PathBuf {
-    cluster.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
-}
 
 /// Returns the cluster ID as `status` prints it.
 fn cluster_id(cluster: &TestCluster, seed: usize) -> String {
@@ -59,9 +54,9 @@ fn forced_recovery_keeps_members() {
         cluster.kill(seed);
     }
     // One disk is lost for good. The other reappears later.
-    std::fs::remove_dir_all(data_dir(&cluster, 1)).unwrap();
+    std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     let found_again = cluster.path().join("found-again");
-    std::fs::rename(data_dir(&cluster, 2), &found_again).unwrap();
+    std::fs::rename(cluster.data_dir(2), &found_again).unwrap();
     assert_eq!(cluster.stop(0), Some(0));
     let mark = cluster.mark();
     cluster.cluster.layout.seed_args = ["--force-new-cluster", &former].map(str::to_owned).to_vec();
@@ -91,7 +86,7 @@ fn forced_recovery_keeps_members() {
     let socket = cluster.socket(0);
     wait_until("the seed to become a voter", || status_contains(socket, "2 of 2 voters"));
     // The directory that reappeared belongs to the former cluster, so it is rejected and changes nothing.
-    std::fs::rename(&found_again, data_dir(&cluster, 2)).unwrap();
+    std::fs::rename(&found_again, cluster.data_dir(2)).unwrap();
     cluster.start(2);
     wait_until("the rejection", || {
         let printed = std::fs::read_to_string(stderr_path(&cluster.cluster.nodes[2].record)).unwrap();
@@ -120,11 +115,11 @@ fn force_new_cluster_is_guarded_and_idempotent() {
     let printed = force_and_expect_exit(&mut cluster, 0, &former);
     assert!(printed.contains("still has a quorum, so no recovery is needed"), "{printed}");
     let aside = cluster.path().join("aside");
-    std::fs::rename(data_dir(&cluster, 0), &aside).unwrap();
+    std::fs::rename(cluster.data_dir(0), &aside).unwrap();
     let printed = force_and_expect_exit(&mut cluster, 0, &former);
     assert!(printed.contains("has no cluster data to recover"), "{printed}");
-    std::fs::remove_dir_all(data_dir(&cluster, 0)).unwrap();
-    std::fs::rename(&aside, data_dir(&cluster, 0)).unwrap();
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    std::fs::rename(&aside, cluster.data_dir(0)).unwrap();
     // The rejected attempts have changed nothing.
     cluster.start(0);
     let socket = cluster.socket(0);

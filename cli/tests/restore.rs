@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use coterie_local_cluster::directory::seed_list_path;
 
+use crate::common::http::{get, http_address, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
-use crate::directories::{copy_dir, data_dir};
-use crate::http::client::{get, http_address, json, member_count};
+use crate::directories::copy_dir;
 
 #[test]
 fn peers_and_readers_follow_restored_seeds() {
@@ -30,7 +30,7 @@ fn peers_and_readers_follow_restored_seeds() {
     let seeds = cluster.seeds();
     seeds.iter().for_each(|seed| cluster.kill(*seed));
     for seed in &seeds {
-        copy_dir(&data_dir(&cluster, *seed), &files.path().join(seed.to_string()));
+        copy_dir(&cluster.data_dir(*seed), &files.path().join(seed.to_string()));
         cluster.start(*seed);
     }
     // Commit enough epochs that the restored seeds do not reach the same epoch again during this test.
@@ -65,7 +65,7 @@ fn peers_and_readers_follow_restored_seeds() {
     let mark = cluster.mark();
     seeds.iter().for_each(|seed| cluster.kill(*seed));
     for seed in &seeds {
-        copy_dir(&files.path().join(seed.to_string()), &data_dir(&cluster, *seed));
+        copy_dir(&files.path().join(seed.to_string()), &cluster.data_dir(*seed));
         cluster.start(*seed);
     }
     cluster.wait_for("the reset", mark, &[old, victim, young], |_, event| event.event == "EPOCHS_RESET");

@@ -12,10 +12,10 @@ use coterie_common::net::observer::Observer;
 use coterie_common::{Address, Epoch, Message, RunId, Wire};
 use serde_json::{Value, json};
 
+use crate::common::http::{get, http_address, json};
 use crate::common::{
     ClusterLogs, LONG_TIMEOUTS, POLL_INTERVAL, TestCluster, became_true, command, wait_until,
 };
-use crate::http::client::{get, http_address, json};
 use crate::json_neighbour::JsonPeer;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -299,17 +299,22 @@ fn stop_is_bounded_without_a_quorum() {
     assert!(stubborn.is_group_dead() && stubborn.read("stderr").contains("did not exit within 100ms"));
 }
 
+/// The seed rejects the peer, because another peer answers at its address. The seed starts only when the shell has set
+/// its trap. `join_timeout_exits_with_failure` shows on simulated time that `--join-timeout` causes the same exit.
 #[test]
 fn failed_join_stops_the_command() {
-    let cluster = TestCluster::prepare(1, 0, &[], &[]);
-    let fail_to_join = |limit| {
-        let mut peer = Peer::start(&cluster, &["--join-timeout", limit], "trap 'echo got TERM; exit' TERM");
-        peer.assert_exits_with(1);
-        peer
-    };
-    // On a busy machine, the limit can pass before the shell has set its trap.
-    let has_run = |peer: &Peer| peer.read("stdout").lines().any(|line| line.starts_with("run "));
-    let peer = ["2s", "6s", "18s"].into_iter().map(fail_to_join).find(has_run).expect("the command ran");
+    let mut cluster = TestCluster::prepare(1, 1, &[], &["--messages", "0"]);
+    cluster.start(1);
+    cluster.wait_for_all("LISTENING", &[1]);
+    let mut peer = command();
+    peer.args(["peer", &cluster.address(1).to_string(), "--listen", &free_address(&cluster).to_string()]);
+    peer.arg("--config").arg(seed_list_path(cluster.path()));
+    peer.args(["--", "sh", "-c", &format!("trap 'echo got TERM; exit' TERM\n{SERVE}")]);
+    let mut peer = Peer::spawn(peer, tempfile::tempdir().unwrap());
+    peer.processes();
+    cluster.start(0);
+    peer.assert_exits_with(1);
+    assert!(peer.read("stderr").contains("rejected: address_in_use"), "{}", peer.read("stderr"));
     assert!(peer.is_group_dead() && peer.read("stdout").contains("got TERM"));
 }
 

@@ -54,6 +54,10 @@ pub mod version;
 pub mod view;
 pub mod warnings;
 
+// Linking this crate resets the state that the unit tests inherit.
+#[cfg(test)]
+use coterie_test_support as _;
+
 /// The earlier name of [`timeouts`].
 #[deprecated = "use `timeouts`"]
 pub mod patience {

@@ -8,9 +8,9 @@ use coterie_common::clock::sleep_thread;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::{Authenticator, Prober};
 use coterie_common::{Address, Effort, Finding, ProbeOrder, RunId, Wire};
+use coterie_test_support::DEADLINE;
 use tokio::net::TcpSocket;
 
-const DEADLINE: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_millis(300);
 
 fn order(address: Address) -> ProbeOrder {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{DeathEvent, ViewEvent};
+use coterie_test_support::with_deadline;
 use futures_util::FutureExt;
 
-use crate::member::{id, wait_for_change, with_deadline};
+use crate::member::{id, wait_for_change};
 
 const WRITERS: usize = 6;
 

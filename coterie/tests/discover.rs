@@ -6,6 +6,7 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{Error, Instance, LocalMember, ViewEvent};
 use coterie_common::net::ports;
+use coterie_test_support::with_deadline;
 use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,7 +17,7 @@ use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
 use tower::util::BoxService;
 use tower::{BoxError, ServiceExt, service_fn};
 
-use crate::member::{id, wait_for_change, with_deadline};
+use crate::member::{id, wait_for_change};
 use crate::outages::start_seed;
 
 /// A balancer whose response is the name of the backend that it chose.

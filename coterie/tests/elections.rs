@@ -9,10 +9,11 @@ use coterie::testing::TestCluster;
 use coterie::{Error, Leader, Leadership, LocalMember, LossReason};
 use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, ELECTIONS_MAX};
+use coterie_test_support::{DEADLINE, with_deadline};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::member::{id, with_deadline};
+use crate::member::id;
 use crate::seeds::Seeds;
 
 const JOBS: &str = "jobs";
@@ -349,7 +350,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut future = pin!(future);
-    let deadline = time_including_suspend() + crate::member::DEADLINE;
+    let deadline = time_including_suspend() + DEADLINE;
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return output;

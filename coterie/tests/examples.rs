@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie_common::clock::Clock;
+use coterie_test_support::DEADLINE;
+use coterie_test_support::http::{get, http_request, send};
 use rustix::process::{Pid, Signal, kill_process};
-
-const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A timer that expires after `DEADLINE`.
 struct Deadline(Clock);
@@ -109,27 +109,10 @@ fn send_lines(address: &str, lines: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(lines.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
-    read(stream)
-}
-
-/// Sends an HTTP request and returns the response. The write half stays open, because the server drops a half-closed
-/// connection without answering.
-fn request(address: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
-    read(stream)
-}
-
-/// Reads until the other end closes the connection.
-fn read(mut stream: TcpStream) -> String {
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer
-}
-
-fn get(address: &str, path: &str) -> String {
-    request(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"))
 }
 
 /// The README shows the three lines that distinguish `words.rs` from `words_alone.rs`.
@@ -272,7 +255,7 @@ async fn service_example_answers_as_member() {
     let cluster = ExampleCluster::new().await;
     let service = cluster.run("service", &[]);
     let address = service.wait_for_output("listening on ");
-    assert!(get(&address, "/").contains("hello from a cluster of 1 at epoch "));
+    assert!(get(address.parse().unwrap(), "/").2.contains("hello from a cluster of 1 at epoch "));
 }
 
 #[tokio::test]
@@ -299,19 +282,11 @@ async fn whiteboard_example_shares_strokes() {
     let cluster = ExampleCluster::new().await;
     let one = cluster.run("whiteboard", &[]);
     let other = cluster.run("whiteboard", &[]);
-    let one = one.wait_for_output("open http://");
-    let other = other.wait_for_output("open http://");
-    assert!(get(&one, "/").contains("<canvas"));
-    let mut strokes = TcpStream::connect(&other).unwrap();
-    strokes.set_read_timeout(Some(DEADLINE)).unwrap();
-    write!(strokes, "GET /strokes HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+    let [one, other] = [&one, &other].map(|it| it.wait_for_output("open http://").parse().unwrap());
+    assert!(get(one, "/").2.contains("<canvas"));
+    let strokes = send(other, "GET /strokes HTTP/1.1", "");
     let stroke = "[1.0,2.0,3.0,4.0]";
-    let drawn = format!(
-        "POST /draw HTTP/1.1\r\nHost: {one}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{stroke}",
-        stroke.len()
-    );
-    assert!(request(&one, &drawn).starts_with("HTTP/1.1 200"));
+    assert_eq!(http_request(one, "POST /draw HTTP/1.1\r\nContent-Type: application/json", stroke).0, 200);
     let mut lines = BufReader::new(strokes).lines().map_while(Result::ok);
     assert!(lines.any(|line| line == format!("data: {stroke}")), "the stroke never reached the other page");
 }

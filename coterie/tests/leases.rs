@@ -10,8 +10,9 @@ use coterie_common::net::key_file::{generate_key, read_key};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, ports};
 use coterie_common::{RejectReason, Token};
+use coterie_test_support::{DEADLINE, with_deadline};
 
-use crate::member::{DEADLINE, wait_for_change, with_deadline};
+use crate::member::wait_for_change;
 
 const LEASE: Duration = Duration::from_secs(2);
 

@@ -1,18 +1,11 @@
 //! The library's member API, on real sockets.
 
-use std::future::Future;
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
 use coterie_common::net::ports;
-use tokio::time::timeout;
-
-pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
-
-pub(crate) async fn with_deadline<T>(description: &str, work: impl Future<Output = T>) -> T {
-    timeout(DEADLINE, work).await.unwrap_or_else(|_| panic!("{description}: not within {DEADLINE:?}"))
-}
+use coterie_test_support::with_deadline;
 
 /// Polls `condition` until it holds. Panics after `DEADLINE`.
 async fn wait_until(description: &str, condition: impl Fn() -> bool) {

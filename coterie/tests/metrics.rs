@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Error, Metrics};
-
-use crate::member::with_deadline;
+use coterie_test_support::with_deadline;
 
 /// Returns the counts of joins, leaves and deaths.
 fn changes(metrics: &Metrics) -> [Option<f64>; 3] {

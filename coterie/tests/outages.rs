@@ -6,8 +6,9 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{DeathEvent, Epoch, Error, LocalSeed, ViewEvent};
 use coterie_common::net::ports;
+use coterie_test_support::with_deadline;
 
-use crate::member::{id, wait_for_change, with_deadline};
+use crate::member::{id, wait_for_change};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_tags_and_leave_return_without_a_quorum() {

@@ -1,14 +1,11 @@
 //! A library member in a secure cluster, on real sockets.
 
-use std::time::Duration;
-
 use coterie::Error;
 use coterie_common::Token;
 use coterie_common::clock::wall;
 use coterie_common::net::key_file::{generate_key, read_key};
 use coterie_common::net::ports::free;
-
-const DEADLINE: Duration = Duration::from_secs(30);
+use coterie_test_support::DEADLINE;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_joins_secure_cluster_with_token() {

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use coterie::{LocalMember, LocalSeed};
 use coterie_common::net::ports;
+use coterie_test_support::with_deadline;
 use futures_util::future::join_all;
-
-use crate::member::with_deadline;
 
 /// Three seeds that a test can stop and start again on their data directories.
 pub(crate) struct Seeds {

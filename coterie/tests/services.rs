@@ -5,9 +5,10 @@ use std::sync::Arc;
 use coterie::testing::TestCluster;
 use coterie::{Catalog, Error, LocalMember};
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
+use coterie_test_support::with_deadline;
 use futures_util::FutureExt;
 
-use crate::member::{id, with_deadline};
+use crate::member::id;
 
 async fn join(cluster: &TestCluster) -> LocalMember {
     with_deadline("joining", cluster.join().into_future()).await.unwrap()

@@ -8,10 +8,11 @@ use coterie::{Candidacy, Error, LocalMember, LossReason, Shard, ShardOwners, Sha
 use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
 use coterie_peer::tokio_shell::WATCHED_TOPICS_MAX;
+use coterie_test_support::with_deadline;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::member::{id, wait_for_change, with_deadline};
+use crate::member::{id, wait_for_change};
 use crate::seeds::Seeds;
 
 const JOBS: &str = "jobs";

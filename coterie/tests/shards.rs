@@ -9,8 +9,9 @@ use coterie::{
     Address, Epoch, Error, Incarnation, LocalMember, Member, MemberId, RunId, ShardEvent, ShardEvents,
     Shards, View, Wire,
 };
+use coterie_test_support::with_deadline;
 
-use crate::member::{id, wait_for_change, with_deadline};
+use crate::member::{id, wait_for_change};
 
 fn member(address: &str, incarnation: u64, tags: &[(&str, &str)]) -> Arc<Member> {
     let id = MemberId { address: address.parse().unwrap(), incarnation: Incarnation(incarnation) };

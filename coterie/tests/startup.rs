@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use coterie::Error;
 use coterie::testing::TestCluster;
+use coterie_test_support::with_deadline;
 use tokio::net::TcpSocket;
-
-use crate::member::with_deadline;
 
 /// Returns a socket that holds a port and does not listen, as an outgoing connection does, and its address.
 fn held_port() -> (TcpSocket, String) {

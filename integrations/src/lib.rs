@@ -22,6 +22,10 @@ mod runtime;
 mod ui;
 mod versions;
 
+// Linking this crate resets the state that the unit tests inherit.
+#[cfg(test)]
+use coterie_test_support as _;
+
 pub use confirmed::query_confirmation_times;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;

@@ -1,7 +1,6 @@
 //! The standalone `peer` program accepts the released arguments of `coterie peer`.
 
-#[path = "../../released/manifest.rs"]
-mod manifest;
+use coterie_test_support::manifest;
 
 #[test]
 fn released_arguments_are_accepted() {

@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
@@ -17,12 +16,8 @@ use coterie_seed::core::Registry;
 use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{self, Store};
 use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_test_support::{DEADLINE, POLL_INTERVAL, eventually};
 use tokio::runtime::{Builder, Runtime};
-
-const DEADLINE: Duration = Duration::from_secs(30);
-
-/// The interval at which a test polls the condition that it waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type SeedTask = tokio::task::JoinHandle<Result<(), Failure>>;
 
@@ -125,25 +120,9 @@ impl Seeds {
     }
 
     async fn restart(&mut self, index: usize) {
-        let clock = Clock::start();
-        loop {
-            let socket = tcp::bind(self.addresses[index].socket());
-            let Ok(socket) = socket else {
-                // The listener of the previous run is not closed yet.
-                assert!(clock.now() < Instant::START + DEADLINE, "{socket:?}");
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            };
-            // The tasks of the previous run release the store once they notice the kill.
-            match self.run(socket, index) {
-                Ok(running) => {
-                    self.running[index] = Some(running);
-                    return;
-                }
-                Err(error) => assert!(clock.now() < Instant::START + DEADLINE, "{error:?}"),
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        // The tasks of the previous run release the port and the store once they notice the kill.
+        let run = async || self.run(tcp::bind(self.addresses[index].socket())?, index);
+        self.running[index] = Some(eventually("the seed to start", run).await);
     }
 
     async fn registry(&self, index: usize) -> (Registry, Option<SeedId>) {
@@ -158,20 +137,15 @@ impl Seeds {
         description: &str,
         done: impl Fn(&Registry, Option<SeedId>) -> bool,
     ) -> (Registry, Option<SeedId>) {
-        let clock = Clock::start();
-        loop {
-            let (registry, leader) = self.registry(index).await;
-            if done(&registry, leader) {
-                return (registry, leader);
-            }
-            let applied = registry.applied();
-            let members = registry.members().len();
-            assert!(
-                clock.now() < Instant::START + DEADLINE,
-                "waited for {description} at seed {index}: applied {applied}, {members} members, leader {leader:?}"
-            );
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let inspect = async || match self.registry(index).await {
+            (registry, leader) if done(&registry, leader) => Ok((registry, leader)),
+            (registry, leader) => Err(format!(
+                "applied {}, {} members, leader {leader:?}",
+                registry.applied(),
+                registry.members().len()
+            )),
+        };
+        eventually(&format!("{description} at seed {index}"), inspect).await
     }
 
     /// Registers a member through a seed, and retries until it is admitted. Returns the incarnation.
@@ -191,11 +165,7 @@ impl Seeds {
     async fn copy(&mut self, index: usize) -> PathBuf {
         self.kill(index);
         // The killed seed may still be writing. The store opens once the seed has released it.
-        let clock = Clock::start();
-        while let Err(error) = Store::open(&self.data(index)) {
-            assert!(clock.now() < Instant::START + DEADLINE, "{error}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        eventually("the store", async || Store::open(&self.data(index)).map(drop)).await;
         let copy = self.directory.path().join("copy");
         std::fs::create_dir_all(&copy).unwrap();
         std::fs::copy(self.data(index).join("log.redb"), copy.join("log.redb")).unwrap();
@@ -233,25 +203,19 @@ fn never_started() -> (Seeds, Options) {
     (seeds, alone)
 }
 
+async fn wait_for_bootstrap(seed: &Handle) {
+    eventually("the bootstrap", async || seed.inspect().await.unwrap().0.cluster().ok_or("no cluster")).await;
+}
+
 /// A seed must not keep the ID that it took from its first seed list, because it would then wait for itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seed_list_can_change_before_bootstrap() {
     let (mut seeds, alone) = never_started();
     seeds.restart(1).await;
     seeds.kill(1);
-    let clock = Clock::start();
-    let (handle, _) = loop {
-        let started = tcp::bind(alone.address.socket()).map_err(|error| error.to_string());
-        match started.and_then(|socket| start(socket, alone.clone()).map_err(|error| format!("{error:?}"))) {
-            Ok(running) => break running,
-            Err(error) => assert!(clock.now() < Instant::START + DEADLINE, "{error}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
-    while handle.inspect().await.unwrap().0.cluster().is_none() {
-        assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let run = async || start(tcp::bind(alone.address.socket())?, alone.clone());
+    let (handle, _) = eventually("the seed to start", run).await;
+    wait_for_bootstrap(&handle).await;
 }
 
 /// The log records another directory ID for the seed. The seed could never vote, so it must exit with the reason.
@@ -259,11 +223,7 @@ async fn seed_list_can_change_before_bootstrap() {
 async fn seed_with_wrong_directory_id_exits() {
     let (_seeds, alone) = never_started();
     let (handle, running) = start(tcp::bind(alone.address.socket()).unwrap(), alone.clone()).unwrap();
-    let clock = Clock::start();
-    while handle.inspect().await.unwrap().0.cluster().is_none() {
-        assert!(clock.now() < Instant::START + DEADLINE, "the cluster does not bootstrap");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    wait_for_bootstrap(&handle).await;
     handle.stop().await;
     running.await.unwrap().unwrap();
     {
@@ -309,54 +269,6 @@ async fn leader_with_stalled_core_is_replaced() {
     seeds.register(other, 1, 1).await;
     drop(release);
     seeds.wait(leader, "the missed entries", |registry, _| registry.members().len() == 1).await;
-}
-
-/// Blocks the thread of the leader's core for 100 ms at a time, during five election timeouts. If the leader changes,
-/// returns the longest time that one poll of the followers took.
-async fn keep_leader_busy() -> Result<(), Duration> {
-    let seeds = Seeds::start(5_000);
-    let agreement = async {
-        loop {
-            let leader = seeds.leader(0).await;
-            let (_, id) = seeds.registry(leader).await;
-            if id.is_some() && [seeds.leader(1).await, seeds.leader(2).await] == [leader; 2] {
-                return (leader, id);
-            }
-        }
-    };
-    let (leader, leader_id) = tokio::time::timeout(DEADLINE, agreement).await.expect("one leader");
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let runtime = &seeds.running[leader].as_ref().unwrap().runtime;
-    runtime.spawn(async move {
-        while released.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
-            tokio::task::yield_now().await;
-        }
-    });
-    let clock = Clock::start();
-    let (mut polled_at, mut longest_poll) = (Instant::START, Duration::ZERO);
-    while polled_at < Instant::START + raft::Options::default().election.1 * 5 {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let leaders = [seeds.registry(followers[0]).await.1, seeds.registry(followers[1]).await.1];
-        longest_poll = longest_poll.max(clock.now().since(polled_at));
-        polled_at = clock.now();
-        if leaders != [leader_id; 2] {
-            return Err(longest_poll);
-        }
-    }
-    drop(release);
-    seeds.register(followers[0], 1, 1).await;
-    if seeds.registry(leader).await.1 == leader_id { Ok(()) } else { Err(clock.now().since(polled_at)) }
-}
-
-/// Raft runs on its own thread. An election counts against that only if the machine did not stall meanwhile.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_busy_core_keeps_leading() {
-    let clock = Clock::start();
-    while let Err(stall) = keep_leader_busy().await {
-        assert!(stall >= raft::Options::default().heartbeat / 2, "the leader changed without a stall");
-        assert!(clock.now() < Instant::START + DEADLINE, "the leader changed in every attempt");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

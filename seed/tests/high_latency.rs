@@ -12,6 +12,7 @@ use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Instant, RunId, Timeouts, Version};
 use coterie_seed::raft;
 use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_test_support::DEADLINE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -19,8 +20,6 @@ use tokio::time::{sleep, sleep_until};
 
 /// The one-way network delay. It is well above the scheduling delays of a busy machine, which could cause elections.
 const ONE_WAY: Duration = Duration::from_millis(120);
-
-const DEADLINE: Duration = Duration::from_secs(30);
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

@@ -1,7 +1,6 @@
 //! The standalone `seed` program accepts the released arguments of `coterie seed`.
 
-#[path = "../../released/manifest.rs"]
-mod manifest;
+use coterie_test_support::manifest;
 
 #[test]
 fn released_arguments_are_accepted() {

@@ -2,22 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::registry_owner::spawn_registry_owner;
-use bytes::Bytes;
 use coterie_common::clock::sleep_thread;
-use coterie_common::message::{OwnAction, OwnRequest, SeedId};
-use coterie_common::{Address, Incarnation, MemberId, SecretKey};
-use coterie_seed::core::Entry;
-use coterie_seed::core::entry::Body;
-use coterie_seed::raft::network::Transport;
+use coterie_common::message::SeedId;
 use coterie_seed::raft::{Consensus, Notice, Options, Owner, Store};
 use redb::backends::InMemoryBackend;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
+
+use crate::local_raft::{Connected, LocalCarrier, any_entry};
+use crate::registry_owner::spawn_registry_owner;
 
 /// The time limit for an election. An election takes a few seconds, and as long again after each split vote.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -53,29 +50,6 @@ impl redb::StorageBackend for SlowDisk {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.0.write(offset, data)
     }
-}
-
-/// The Raft nodes that are connected.
-type Connected = Arc<Mutex<BTreeMap<SeedId, Consensus>>>;
-
-/// Delivers one node's Raft calls without delay, while both ends are connected.
-struct LocalCarrier(SeedId, Connected);
-
-impl Transport for LocalCarrier {
-    fn call(&self, to: SeedId, request: Bytes) -> oneshot::Receiver<Bytes> {
-        let (reply, answer) = oneshot::channel();
-        let connected = self.1.lock().unwrap();
-        if let (Some(other), true) = (connected.get(&to).cloned(), connected.contains_key(&self.0)) {
-            tokio::spawn(async move { reply.send(other.handle_request(request).await) });
-        }
-        answer
-    }
-}
-
-/// Returns an arbitrary entry.
-fn any_entry() -> Entry {
-    let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
-    Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))))
 }
 
 /// Consumes Raft's notices at once, because a leader whose core does not consume them transfers leadership. Returns the
@@ -120,7 +94,7 @@ async fn slow_disks_elect_and_keep_leader() {
     for seed in &seeds {
         let store = Store::open_on(SlowDisk(InMemoryBackend::new(), Arc::clone(&sync_ms))).unwrap();
         let (notices, noticed) = mpsc::channel(64);
-        let cable = Arc::new(LocalCarrier(*seed, Arc::clone(&connected)));
+        let cable = Arc::new(LocalCarrier(Some(*seed), Arc::clone(&connected)));
         let (owner, applied) = spawn_registry_owner(&store);
         let owner = Owner { requests: owner, notices };
         let log = Consensus::start(*seed, &Options::default(), store, owner, cable, Some(seeds.clone()))

@@ -4,12 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
-#[path = "../observed.rs"]
-mod observed;
-#[path = "../run_benchmark.rs"]
-mod run_benchmark;
-
-use run_benchmark::{json_results, number, text_results};
+use coterie_test_support::benchmark::{json_results, number, text_results};
 
 #[test]
 fn starved_crowd_removes_only_the_killed_peer() {

@@ -7,8 +7,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::output::stderr;
+use crate::common::benchmark::{json_results, number, text_results};
 use crate::common::{command, run};
-use crate::run_benchmark::{json_results, number, text_results};
 
 /// The floor is the time that a detection would take on this machine if Coterie's code took none.
 #[test]

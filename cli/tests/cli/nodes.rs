@@ -391,8 +391,7 @@ fn peer_leaves_when_terminal_closes() {
     unlockpt(&keyboard).unwrap();
     let terminal = ptsname(&keyboard, Vec::new()).unwrap().into_string().unwrap();
     let mut peer = std::process::Command::new("setsid")
-        // Restore the default action, because this test may run under nohup, which ignores SIGHUP.
-        .args(["--ctty", "env", "--default-signal=HUP"])
+        .arg("--ctty")
         .arg(crate::common::program())
         .args(["peer", &address.to_string(), "--messages", "0", "--config"])
         .arg(cluster.path().join("config.csv"))

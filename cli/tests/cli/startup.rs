@@ -18,8 +18,8 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
+use crate::common::http::get;
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique_ip, wait_until};
-use crate::http::client::get;
 
 /// Holds a port at one address, which keeps it free at the addresses that only this test uses.
 struct Port(TcpListener);
@@ -206,14 +206,7 @@ fn background_peer_joins_and_reads_its_terminal_in_the_foreground() {
     let (mut keyboard, terminal) = open_terminal();
     let mut shell = Command::new("setsid");
     // When the test drops the keyboard, SIGHUP ends the shell and the peer.
-    shell.args([
-        "--ctty",
-        "env",
-        "--default-signal=HUP",
-        "bash",
-        "-c",
-        "set -m; \"$0\" \"$@\" & read -r; fg",
-    ]);
+    shell.args(["--ctty", "bash", "-c", "set -m; \"$0\" \"$@\" & read -r; fg"]);
     shell.arg(program()).args(["peer", &address, "--messages", "0", "--log-file", "none"]);
     shell
         .current_dir(cluster.path())

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::secure::key_of;
+use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
-use crate::http::client::{get, http_address, http_request};
 
 /// Runs `coterie` in `directory`. Returns whether it succeeded, and its output.
 fn coterie(directory: &Path, args: &[&str]) -> (bool, String) {

@@ -6,5 +6,4 @@ mod peers;
 mod quorum;
 mod secure;
 mod seeds;
-mod starved;
 mod tokens;

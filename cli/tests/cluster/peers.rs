@@ -1,10 +1,8 @@
 //! Peer failures, departures and broadcasts.
 
-use std::net::{IpAddr, Ipv6Addr};
-
 use coterie_common::clock::sleep_thread;
 
-use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+use crate::common::{ClusterLogs, TestCluster, wait_until};
 
 #[test]
 fn killed_peer_is_confirmed_at_one_epoch() {
@@ -192,28 +190,4 @@ fn every_overlay_carries_messages() {
             e.event.starts_with("GOSSIP") && e.get("content") == overlay
         });
     }
-}
-
-#[test]
-fn a_cluster_runs_on_ipv6() {
-    let ip = IpAddr::V6(Ipv6Addr::LOCALHOST);
-    if std::net::TcpListener::bind((ip, 0)).is_err() {
-        return println!("this host has no IPv6 loopback");
-    }
-    let mut cluster = TestCluster::prepare_at(ip, 3, 4, &[], &["--messages", "0"]);
-    cluster.start_all();
-    let peers = cluster.peers();
-    let victim = cluster.peers()[3];
-    let dead = cluster.address(victim);
-    assert!(dead.to_string().starts_with("[::1]:"), "{dead}");
-    let mark = cluster.mark();
-    cluster.write_stdin(peers[0], "over IPv6");
-    cluster.wait_for("the message", mark, &peers[1..], |_, e| {
-        e.event == "GOSSIP" && e.get("content") == "over IPv6"
-    });
-    cluster.kill(victim);
-    cluster.wait_for_death(mark, dead, &(0..6).collect::<Vec<_>>());
-    let seed = cluster.address(0).to_string();
-    let members = run(&["members", "--seed", &seed]);
-    assert!(String::from_utf8_lossy(&members.stdout).contains(&cluster.address(peers[0]).to_string()));
 }

@@ -7,8 +7,8 @@ use coterie_local_cluster::NodeProcess;
 use serde_json::{Value, json};
 
 use super::fixture::{DRAINED, Expected, Fixture, Protocol, WEB, fits, start_peer};
+use crate::common::http::{self as client, http_request};
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS};
-use crate::http::client::{self, http_request};
 
 /// Repeats `broadcast` until every member has `text`. A broadcast can miss a member whose first link is not up yet.
 fn wait_for_delivery(fixture: &Fixture, text: &str, broadcast: impl Fn()) {

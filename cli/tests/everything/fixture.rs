@@ -21,8 +21,8 @@ use coterie_local_cluster::{Layout, NodeProcess};
 use serde_json::{Value, json};
 
 use super::older_member::OlderMember;
+use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, became_true, command, program, unique_ip};
-use crate::http::client::{get, http_address, http_request};
 
 /// The indexes of the seeds and of the two running peers.
 pub(super) const SEEDS: [usize; 3] = [0, 1, 2];

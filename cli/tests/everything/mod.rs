@@ -17,7 +17,7 @@ use coterie_cli::command::Cli;
 use coterie_common::Instant;
 use coterie_common::clock::Clock;
 
-use crate::http::client::json;
+use crate::common::http::json;
 use fixture::Credentials;
 pub(crate) use fixture::Fixture;
 #[allow(unused_imports, reason = "only the program with Python members uses them")]

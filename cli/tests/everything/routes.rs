@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{DRAINED, Expected, Fixture, Protocol, WEB, fits, latest_build};
 use super::reports::is_evidence;
-use crate::http::client::get;
+use crate::common::http::get;
 
 /// Replaces the parameter at the end of a route.
 fn with(route: &str, value: impl Display) -> String {

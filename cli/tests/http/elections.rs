@@ -6,8 +6,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use super::check_metrics;
-use super::client::{cluster, get, http_address, http_request, json, member_count};
+use crate::common::http::{cluster, get, http_address, http_request, json, member_count};
 use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, command, run, wait_until};
 
 /// Starts one seed and one peer that does not campaign. Returns them with their HTTP addresses.
@@ -76,12 +75,10 @@ fn long_polls_and_metrics_follow_an_election() {
     let wait_for_leading = |cluster: &TestCluster, peer, value: u8| {
         let series = format!(r#"coterie_election_leading{{election="jobs"}} {value}"#);
         wait_until(&series, || election_series(http_address(cluster, peer)) == [series.as_str()]);
-        check_metrics(&get(http_address(cluster, peer), "/metrics").2);
     };
     wait_for_leading(&cluster, first, 1);
     wait_for_leading(&cluster, second, 0);
     assert_eq!(election_series(nodes[0]), seed_series(&cluster, first));
-    check_metrics(&get(nodes[0], "/metrics").2);
 
     // Another election ends a poll of all leaders, but not a poll of this one.
     let head = get(nodes[1], "/v1/elections/jobs").1;

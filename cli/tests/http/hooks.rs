@@ -1,72 +1,14 @@
-//! The shipped HAProxy template, and how a node reports a failing hook.
+//! When hooks run, and how a node reports a failing hook.
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::net::TcpStream;
 
-use coterie_common::net::ports;
-
-use super::client::{get, http_address, member_count};
-use crate::common::{TestCluster, became_true, status, wait_until};
+use crate::common::http::{get, http_address};
+use crate::common::{TestCluster, status, wait_until};
 
 fn add_peer(cluster: &mut TestCluster, tags: &[&str]) -> usize {
     cluster.cluster.layout.peer_args =
         tags.iter().flat_map(|tag| ["--tag", tag]).map(str::to_owned).collect();
     cluster.add_peer()
-}
-
-#[test]
-fn haproxy_template_serves_only_web_members() {
-    let files = tempfile::tempdir().unwrap();
-    let template = files.path().join("haproxy.j2");
-    let config = files.path().join("haproxy.cfg");
-    let front = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].socket();
-    std::fs::write(
-        &template,
-        include_str!("../../../deploy/haproxy.j2").replace("bind :8080", &format!("bind {front}")),
-    )
-    .unwrap();
-    let option = format!("{}:{}", template.display(), config.display());
-    let mut cluster = TestCluster::prepare(1, 1, &["--http", "0", "--template", &option], &[]);
-    cluster.start_all();
-    let backend = TcpListener::bind((cluster.ip, 0)).unwrap();
-    let port = backend.local_addr().unwrap().port();
-    let web = add_peer(&mut cluster, &["role=web", &format!("port={port}")]);
-    for tags in [
-        &["role=web"][..],
-        &["role=web", "port=80 backup"],
-        &["role=web", "port=99999"],
-        &["role=web", "port="],
-    ] {
-        add_peer(&mut cluster, tags);
-    }
-    let last = add_peer(&mut cluster, &["role=web", "port=1"]);
-    let at = http_address(&cluster, 0);
-    wait_until("all members", || member_count(at) == 7);
-    let servers = || std::fs::read_to_string(&config).unwrap_or_default().matches("    server ").count();
-    wait_until("both servers", || servers() == 2);
-    cluster.kill(last);
-    wait_until("the dead server to go", || servers() == 1);
-    let text = std::fs::read_to_string(&config).unwrap();
-    assert!(text.ends_with(&format!("{}:{port}\n", cluster.address(web).ip())), "{text}");
-
-    let Ok(mut haproxy) = Command::new("haproxy").arg("-f").arg(&config).stderr(Stdio::null()).spawn() else {
-        return eprintln!("haproxy is not installed; `.ci/run` installs it");
-    };
-    std::thread::spawn(move || {
-        let mut client = backend.accept().unwrap().0;
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") {
-            let mut byte = [0];
-            client.read_exact(&mut byte).unwrap();
-            head.extend(byte);
-        }
-        client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nweb").unwrap();
-    });
-    let body = became_true(|| TcpStream::connect(front).is_ok()).then(|| get(front, "/").2);
-    haproxy.kill().unwrap();
-    haproxy.wait().unwrap();
-    assert_eq!(body.as_deref(), Some("web"), "{text}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use coterie_integrations::Metric;
 
-use super::client::{cluster, get, http_address, member_count};
+use crate::common::http::{cluster, get, http_address, member_count};
 use crate::common::{ClusterLogs, wait_for_success, wait_until};
 
 const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");

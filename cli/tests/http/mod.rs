@@ -1,7 +1,6 @@
 //! Tests of the HTTP API and the hooks.
 
-pub(crate) mod client;
-mod dashboard;
+mod backend;
 mod elections;
 mod hooks;
 mod listeners;
@@ -12,10 +11,9 @@ mod services;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::{Command, Stdio};
 
+use crate::common::http::{cluster, get, http_address, http_request, json, member_count, send};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_until};
-use client::{cluster, get, http_address, http_request, json, member_count, send};
 use serde_json::Value;
 
 #[test]
@@ -127,29 +125,6 @@ fn every_node_serves_death_evidence() {
     for seed in seeds {
         let is_silent = seed["status"].is_null() && seed["error"].is_string();
         assert_eq!(is_silent, seed["seed"] == gone.as_str(), "{seed}");
-    }
-}
-
-/// schemathesis checks the responses to valid and invalid requests against the served document. `.ci/run` installs it.
-#[test]
-fn responses_match_openapi_document() {
-    let cluster = cluster(1, 2);
-    let options = tempfile::NamedTempFile::new().unwrap();
-    // Shorten the long poll, which could otherwise wait for a minute.
-    std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n").unwrap();
-    for at in [http_address(&cluster, 0), http_address(&cluster, 1)] {
-        wait_until("both members", || member_count(at) == 2);
-        assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");
-        let mut tool = Command::new("schemathesis");
-        // The event stream never ends, and a node stops answering after it leaves.
-        tool.args(["--config-file", options.path().to_str().unwrap(), "run"]);
-        tool.args(["--exclude-path", "/v1/events", "--exclude-path", "/v1/leave"]);
-        tool.args(["--max-examples", "20", "--phases", "examples,coverage,fuzzing", "--seed", "1"]);
-        let output = tool.arg(format!("http://{at}/openapi.json")).output();
-        let Ok(output) = output else {
-            return eprintln!("schemathesis is not installed; `.ci/run` installs it");
-        };
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
 }
 
@@ -303,18 +278,8 @@ fn documented_http_requests_succeed() {
     }
 }
 
-/// Validates metrics with `promtool` if it is installed; `.ci/run` installs it.
-fn check_metrics(text: &str) {
-    let mut tool = Command::new("promtool");
-    let tool = tool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let Ok(mut tool) = tool else { return eprintln!("promtool is not installed; `.ci/run` installs it") };
-    tool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    let output = tool.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
 #[test]
-fn metrics_are_valid_and_slow_requests_time_out() {
+fn metrics_are_served_and_slow_requests_time_out() {
     let cluster = cluster(1, 1);
     for (node, own) in [(0, "coterie_seeds_available 1\n"), (1, "coterie_links 0\n")] {
         let at = http_address(&cluster, node);
@@ -323,7 +288,6 @@ fn metrics_are_valid_and_slow_requests_time_out() {
         let (_, head, text) = get(at, "/metrics");
         assert!(head.contains("text/plain; version=0.0.4"), "{head}");
         assert!(text.contains("# TYPE coterie_ready gauge\n"), "{text}");
-        check_metrics(&text);
         let (_, head, text) =
             http_request(at, "GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text", "");
         assert!(head.contains("application/openmetrics-text") && text.ends_with("# EOF\n"), "{head}{text}");

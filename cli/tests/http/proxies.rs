@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use super::client::{cluster, get, http_address, http_request, json, member_count, send};
+use crate::common::http::{cluster, get, http_address, http_request, json, member_count, send};
 use crate::common::{TestCluster, wait_until};
 
 #[test]

@@ -1,8 +1,6 @@
 //! Filters, errors and machine-readable descriptions of the read routes.
 
-use std::process::Command;
-
-use super::client::{cluster, get, http_address, http_request, json, member_count};
+use crate::common::http::{cluster, get, http_address, http_request, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
 
 #[test]
@@ -140,7 +138,7 @@ fn openmetrics_histograms_have_an_infinite_bucket() {
 }
 
 #[test]
-fn openapi_document_is_valid() {
+fn openapi_document_describes_every_response() {
     let cluster = cluster(1, 0);
     let document = json(http_address(&cluster, 0), "/openapi.json");
     let operations =
@@ -148,10 +146,4 @@ fn openapi_document_is_valid() {
     for response in operations.flat_map(|operation| operation["responses"].as_object().unwrap().values()) {
         assert!(response["description"].is_string(), "{response}");
     }
-    let file = cluster.path().join("openapi.json");
-    std::fs::write(&file, document.to_string()).unwrap();
-    let Ok(output) = Command::new("openapi-spec-validator").arg(&file).output() else {
-        return eprintln!("openapi-spec-validator is not installed; `.ci/run` installs it");
-    };
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }

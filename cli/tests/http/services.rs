@@ -1,51 +1,13 @@
-//! Services in the HTTP API, in a real Prometheus and in a real HAProxy. Library members advertise them.
+//! Services in the HTTP API. Library members advertise them.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::io::{BufRead, BufReader, Read};
+use std::net::SocketAddr;
 
-use coterie::LocalMember;
-use coterie_common::net::ports;
 use serde_json::{Value, json};
-use tokio::runtime::Builder;
 
-use super::client::{cluster, get, http_address, http_request, json, member_count, send};
-use super::dashboard::Prometheus;
-use crate::common::{DEADLINE, TestCluster, became_true, wait_until};
-
-fn block_on<T>(call: impl IntoFuture<Output = Result<T, coterie::Error>>) -> T {
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(DEADLINE, call).await }).unwrap().unwrap()
-}
-
-/// A member with the service `web`, which answers every request with a metric whose value is its port.
-struct Backend {
-    member: LocalMember,
-    at: SocketAddr,
-}
-
-impl Backend {
-    fn start(cluster: &TestCluster, tags: &[(&str, &str)]) -> Self {
-        let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
-        let at = listener.local_addr().unwrap();
-        std::thread::spawn(move || {
-            for mut client in listener.incoming().map_while(Result::ok) {
-                BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
-                let body = metric(at);
-                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nConnection: close";
-                let _ = write!(client, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-            }
-        });
-        let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.socket(0).to_string()]);
-        let member = block_on(tags.iter().fold(join, |join, (key, value)| join.tag(*key, *value)));
-        block_on(member.advertise("web", at.port()));
-        Backend { member, at }
-    }
-}
-
-fn metric(backend: SocketAddr) -> String {
-    format!("backend_port {}\n", backend.port())
-}
+use super::backend::{Backend, block_on};
+use crate::common::http::{cluster, get, http_address, http_request, json, member_count, send};
+use crate::common::{TestCluster, wait_until};
 
 /// Waits until `/v1/services/web` with `query` lists exactly `backends`.
 fn wait_for_web(at: SocketAddr, query: &str, backends: &[&Backend]) {
@@ -211,81 +173,6 @@ fn services_are_unavailable_without_a_view_or_an_upgrade() {
             });
         }
     }
-}
-
-/// Prometheus runs with the configuration in the manual.
-#[test]
-fn prometheus_discovers_scrapes_and_drops_an_instance() {
-    let (cluster, [_, peer]) = seed_and_peer();
-    let kept = Backend::start(&cluster, &[("name", "kept")]);
-    let dying = Backend::start(&cluster, &[("name", "dying"), ("app.example/größe 1", "\"x\"\n")]);
-    let manual = include_str!("../../../docs/integrate/balancing.md");
-    let config = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
-    let config = config.replace("localhost:8080", &peer.to_string()).replace(": 5s", ": 1s");
-    let Some(prometheus) = Prometheus::with_config(&format!("global:\n  scrape_interval: 1s\n{config}"))
-    else {
-        return eprintln!("prometheus is not installed; `.ci/run` installs it");
-    };
-    for (name, backend) in [("kept", &kept), ("dying", &dying)] {
-        let query = format!("backend_port{{service='web',name='{name}'}} == {}", backend.at.port());
-        wait_until(&query, || prometheus.has_result(&query));
-    }
-    let labels = || -> Vec<Value> {
-        let targets = prometheus.query("/api/v1/targets")["data"]["activeTargets"].clone();
-        targets.as_array().unwrap().iter().map(|target| target["discoveredLabels"].clone()).collect()
-    };
-    assert!(
-        labels().iter().any(|it| it["__meta_coterie_tag_app_example_gr__e_1"] == "\"x\"\n"),
-        "{:?}",
-        labels()
-    );
-    block_on(kept.member.set_healthy("web", false));
-    // The backend's port keeps answering, so only discovery can remove the target.
-    drop(dying);
-    wait_until(
-        "only the unhealthy instance to remain a target",
-        || matches!(&labels()[..], [it] if it["__address__"] == kept.at.to_string() && it["__meta_coterie_healthy"] == "false"),
-    );
-}
-
-#[test]
-fn haproxy_template_serves_only_available_instances() {
-    let files = tempfile::tempdir().unwrap();
-    let template = files.path().join("haproxy.j2");
-    let config = files.path().join("haproxy.cfg");
-    let front = ports::free([127, 0, 0, 1].into(), 1).unwrap()[0].socket();
-    let source = include_str!("../../../deploy/haproxy-services.j2");
-    std::fs::write(&template, source.replace("bind :8080", &format!("bind {front}"))).unwrap();
-    let option = format!("{}:{}", template.display(), config.display());
-    let cluster = TestCluster::form(1, 1, &["--template", &option]);
-    let wait_for_servers = |count| {
-        wait_until(&format!("{count} servers"), || {
-            std::fs::read_to_string(&config).is_ok_and(|text| text.matches("    server ").count() == count)
-        });
-    };
-    wait_for_servers(0);
-    let [one, two, sick, draining] = [(); 4].map(|()| Backend::start(&cluster, &[]));
-    wait_for_servers(4);
-    block_on(sick.member.set_healthy("web", false));
-    block_on(draining.member.set_draining(true));
-    wait_for_servers(2);
-
-    let Ok(mut haproxy) = Command::new("haproxy").arg("-f").arg(&config).stderr(Stdio::null()).spawn() else {
-        return eprintln!("haproxy is not installed; `.ci/run` installs it");
-    };
-    let bodies =
-        became_true(|| TcpStream::connect(front).is_ok()).then(|| [(); 4].map(|()| get(front, "/").2));
-    haproxy.kill().unwrap();
-    haproxy.wait().unwrap();
-    let mut bodies = bodies.expect("HAProxy listens");
-    let mut expected = [&one, &two, &one, &two].map(|backend| metric(backend.at));
-    bodies.sort();
-    expected.sort();
-    assert_eq!(bodies, expected);
-
-    drop((one, two, sick, draining));
-    wait_for_servers(0);
-    assert!(Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&config).status().unwrap().success());
 }
 
 /// The paused peer finds several changes in its socket, and applies all of them before its hooks see the first.

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::json_peer::JsonPeer;
 use super::shared::{native_cluster, wait_for_gossip, wait_for_members};
 use super::wire::{address_in, connect, read_message, round_trip, text, write_frame};
-use crate::common::ClusterLogs;
 use crate::common::status;
+use crate::common::{ClusterLogs, NO_LINK_PINGS, TestCluster};
 
 #[test]
 fn requests_need_no_handshake() {
@@ -90,7 +90,7 @@ fn requests_need_no_handshake() {
 
 #[test]
 fn connect_only_probes_cause_no_warning() {
-    let mut cluster = native_cluster(1, 2);
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 2, &NO_LINK_PINGS);
     let program = JsonPeer::joined(&cluster);
     for peer in cluster.peers() {
         program.dial(cluster.socket(peer));

@@ -5,8 +5,8 @@ use std::fs::File;
 use rustix::process::Signal;
 
 use super::{Wrapper, form, operate};
+use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, run, wait_until};
-use crate::http::client::{get, http_address, http_request};
 use crate::wrapped::WORKER;
 
 #[test]

@@ -8,8 +8,8 @@ use clap::Parser;
 use coterie_cli::command::Cli;
 use coterie_common::net::arguments::parse_from;
 
+use crate::common::manifest;
 use crate::common::{command, run};
-use crate::observed::manifest;
 
 /// A full parse also catches a flag that has become required or conflicts with another.
 #[test]

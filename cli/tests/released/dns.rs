@@ -2,8 +2,8 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
+use crate::common::manifest;
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true};
-use crate::observed::manifest;
 
 /// Returns the response code and the number of answers for a query.
 fn query(server: SocketAddr, name: &str, record_type: &str) -> (u8, u8) {

@@ -10,9 +10,9 @@ use coterie_common::net::observer::Observer;
 use serde_json::Value;
 
 use super::http::kill_with_jury;
+use crate::common::Observed;
+use crate::common::http::{http_address, json, member_count, send};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_until};
-use crate::http::client::{http_address, json, member_count, send};
-use crate::observed::Observed;
 
 const TEMPLATE: &str = "{{ epoch > 0 }};{% for m in members %}\
     {{ m.address }} {{ m.ip }} {{ m.port }} {{ m.incarnation > 0 }} {{ m.tags.name }};{% endfor %}";

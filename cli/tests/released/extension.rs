@@ -8,7 +8,7 @@ use coterie_common::{Address, Message};
 use serde_json::Value;
 
 use super::stores::includes;
-use crate::observed::manifest;
+use crate::common::manifest;
 
 fn message(payload: &[u8]) -> Message {
     decode(payload).unwrap().message.expect("a known type")

@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 use super::http::request;
+use crate::common::Observed;
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
-use crate::http::client::{get, http_address};
-use crate::observed::Observed;
 
 const TEMPLATE: &str = "{% for m in members %}member {{ m.draining }} {{ m.raw_tags.name }} \
     {{ m.services.web.port }} {{ m.services.web.healthy }}\n{% endfor %}\

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
+use crate::common::Observed;
+use crate::common::http::{get, http_address, http_request, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
-use crate::http::client::{get, http_address, http_request, json, member_count};
-use crate::observed::Observed;
 
 /// Sends the request, records the response under the name `route`, and returns its status.
 pub(super) fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {

@@ -14,9 +14,9 @@ use coterie_local_cluster::NodeProcess;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::common::http::{http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, command, status, unique_ip, wait_for_success, wait_until};
-use crate::http::client::{http_address, http_request};
-use crate::observed::{Observed, manifest};
+use crate::common::{Observed, manifest};
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))

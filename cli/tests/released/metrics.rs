@@ -4,9 +4,9 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use super::http::kill_with_jury;
+use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, became_true, wait_until};
-use crate::http::client::{get, http_address, http_request};
-use crate::observed::{Observed, manifest};
+use crate::common::{Observed, manifest};
 
 #[test]
 fn released_metrics_are_exported() {

@@ -13,8 +13,8 @@ use coterie_local_cluster::NodeProcess;
 use redb::{Database, Key, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::Value;
 
+use crate::common::http::{get, json};
 use crate::common::{command, unique_ip, wait_until};
-use crate::http::client::{get, json};
 
 const STORED_IP: &str = "127.77.38.1";
 const STORED_PORTS: [u16; 3] = [15011, 15012, 15013];

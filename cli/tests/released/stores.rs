@@ -14,9 +14,9 @@ use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::common::http::{get, json};
+use crate::common::manifest;
 use crate::common::{DEADLINE, command, unique_ip, wait_until};
-use crate::http::client::{get, json};
-use crate::observed::manifest;
 
 /// An unpacked archive.
 struct Stored {

@@ -5,8 +5,8 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
+use crate::common::manifest;
 use crate::common::program;
-use crate::observed::manifest;
 
 /// Each command, the program that it runs, that program's crate, and the arguments that precede the user's.
 const TOOLS: [(&str, &str, &str, &str); 2] =

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::http::wait_for_link;
 use crate::cli::up::{records, spawn, stop_up};
+use crate::common::Observed;
+use crate::common::http::{get, http_request, json};
 use crate::common::{wait_for_success, wait_until};
-use crate::http::client::{get, http_request, json};
-use crate::observed::Observed;
 
 #[test]
 fn released_command_output_is_produced() {

@@ -5,12 +5,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-#[allow(dead_code, reason = "these tests use only some of the helpers")]
-#[path = "../http/client.rs"]
-mod client;
-#[path = "../common/mod.rs"]
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Output;
@@ -20,10 +14,11 @@ use std::sync::{Arc, Mutex};
 use coterie::{LocalMember, Tags, View};
 use coterie_common::Version;
 use coterie_local_cluster::Layout;
+use coterie_test_support as common;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::client::{get, http_address};
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique_ip, wait_until};
 
 /// A seed takes a snapshot every 5,000 entries and keeps at most 1,256 entries before it. A seed that misses this many

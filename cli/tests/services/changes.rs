@@ -4,8 +4,8 @@ use coterie_common::limits::TAG_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::{add_peer, assert_fails, instance, operate, seeds, stdout, wait_for_health};
+use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, run, wait_until};
-use crate::http::client::{get, http_address, http_request};
 
 /// Returns the first member that the seeds have committed.
 fn member(cluster: &TestCluster) -> Value {

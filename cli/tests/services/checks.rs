@@ -4,8 +4,8 @@ use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 
 use super::backend::Backend;
 use super::{add_peer, assert_fails, instance, seeds, stdout, wait_for_health};
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
-use crate::http::client::{get, http_address};
 
 /// Checks often. The timeout is long, so that a busy machine fails no check.
 const OFTEN: [&str; 4] = ["--health-interval", "20ms", "--health-timeout", "20s"];
@@ -142,25 +142,4 @@ fn bad_definition_is_a_one_line_usage_error() {
     let variables = [("COTERIE_SERVICE", "a:1, b:2"), ("COTERIE_HEALTH_CHECK", "a=cmd:echo 1,2, b=ping")];
     let output = command().args(peer).envs(variables).output().unwrap();
     assert_fails(&output, 2, "--health-check \"b=ping\": expected tcp");
-}
-
-/// The server is a node's own HTTPS API, with a self-signed certificate for another name.
-#[test]
-fn https_check_accepts_any_certificate_and_reads_the_status() {
-    let files = tempfile::tempdir().unwrap();
-    let [certificate, key] = ["tls.crt", "tls.key"].map(|name| files.path().join(name).display().to_string());
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout";
-    let mut openssl = std::process::Command::new("openssl");
-    let output = openssl.args(request.split(' ')).args([&key, "-out", &certificate]).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let mut cluster = seeds(1, &["--http", "0", "--http-cert", &certificate, "--http-key", &key]);
-    let (server, plain) = (http_address(&cluster, 0), Backend::start(cluster.ip, 200));
-    let checks = format!("up=https://{server}/health,absent=https://{server}/absent,plain=https:/up");
-    let services = format!("up:9,absent:9,plain:{}", plain.address.port());
-    let peer = add_peer(&mut cluster, &["--service", &services, "--health-check", &checks]);
-    wait_for_health(&cluster, "up", true);
-    wait_for_reason(&mut cluster, peer, "CHECK_FAILED", "answered 404");
-    cluster.wait_for("the plain server's failure", 0, &[peer], |_, e| {
-        e.event == "CHECK_FAILED" && e.get("service") == "plain"
-    });
 }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{add_peer, operate, seeds, stdout};
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
-use crate::http::client::{get, http_address};
 
 /// Waits until the first seed's metrics have these counts for `web`, and checks the commands.
 fn assert_shown(cluster: &TestCluster, available: usize, total: usize, text: &str) {

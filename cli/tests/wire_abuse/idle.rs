@@ -17,7 +17,7 @@ use super::shared::{
 };
 use super::sockets::{connect, json_frame, ping, read_message, wait_for_close};
 use crate::common::ClusterLogs;
-use crate::common::{is_open, wait_until};
+use crate::common::{NO_LINK_PINGS, TestCluster, is_open, wait_until};
 
 #[test]
 fn incomplete_frames_time_out_without_blocking() {
@@ -170,9 +170,16 @@ fn connection_limit_evicts_only_overflow() {
 
 #[test]
 fn empty_connection_logs_nothing() {
-    let mut cluster = native_cluster(1, 2);
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 2, &NO_LINK_PINGS);
+    cluster.wait_for_all("NEIGHBOURS", &cluster.peers());
     wait_for_links(&mut cluster);
-    let before = (cluster.stderr(), counter(cluster.socket(0), "connections_broken_off"));
+    let observe = |cluster: &TestCluster| {
+        // A busy machine can cause this warning, whatever the nodes receive.
+        let stderr = cluster.stderr();
+        let lines = stderr.lines().filter(|line| !line.contains("the disk is slow")).map(str::to_owned);
+        (lines.collect::<Vec<_>>(), counter(cluster.socket(0), "connections_broken_off"))
+    };
+    let before = observe(&cluster);
     let descriptors_before: Vec<usize> = (0..3).map(|node| descriptor_count(&cluster, node)).collect();
     let mark = cluster.mark();
     for node in 0..3 {
@@ -186,7 +193,7 @@ fn empty_connection_logs_nothing() {
     for (node, before) in descriptors_before.iter().enumerate() {
         wait_until("the descriptors to be released", || descriptor_count(&cluster, node) <= before + 5);
     }
-    assert_eq!((cluster.stderr(), counter(cluster.socket(0), "connections_broken_off")), before);
+    assert_eq!(observe(&cluster), before);
     let newcomer = assert_serves(&mut cluster, "after empty connections");
     let name = newcomer.me.to_string();
     let others = |e: &&LogEvent| {

@@ -4,19 +4,13 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-#[path = "../common/mod.rs"]
-mod common;
 #[path = "../everything/mod.rs"]
 mod everything;
-#[path = "../http"]
-mod http {
-    #[allow(dead_code, reason = "this test uses only some of the helpers")]
-    pub(crate) mod client;
-}
 
 use std::path::Path;
 use std::process::Command;
 
+use coterie_test_support as common;
 use everything::{Expected, Fixture, Protocol};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -28,9 +28,7 @@
 //! `s0 auto-versions`, a seed states the peer's own versions on each new session, before its cluster ID.
 
 mod input;
-mod script;
 mod show;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,6 +42,7 @@ use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunI
 use coterie_peer::core::{
     CampaignId, Config, ConnectionId, DialFailure, Effect, Input, OverlayKind, Peer, SeedSlot,
 };
+use coterie_test_support::golden::{script, words};
 
 use script::Player as _;
 use words::*;

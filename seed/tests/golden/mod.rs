@@ -44,11 +44,7 @@
 //! Native sessions and connected seeds send a keepalive every second, until `mute 1` or `mute s1`. The trace omits it.
 
 mod input;
-#[path = "../../../peer/tests/golden/script.rs"]
-mod script;
 mod show;
-#[path = "../../../peer/tests/golden/words.rs"]
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,6 +63,7 @@ use coterie_common::{
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
+use coterie_test_support::golden::{script, words};
 
 use input::seed_change;
 use script::Player as _;

@@ -60,8 +60,7 @@ async fn capture(pipe: Option<impl AsyncRead + Unpin>, output: &mut Vec<u8>) {
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
-
-    const DEADLINE: Duration = Duration::from_secs(30);
+    use coterie_test_support::DEADLINE;
 
     #[tokio::test]
     async fn failure_has_the_status_and_the_output() {

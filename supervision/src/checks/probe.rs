@@ -95,12 +95,11 @@ async fn read_line(response: &mut (impl AsyncBufRead + Unpin)) -> Result<String,
 
 #[cfg(test)]
 mod tests {
+    use coterie_test_support::DEADLINE;
     use tokio::net::TcpListener;
 
     use super::*;
     use crate::checks::excerpt::EXCERPT_CHARACTERS_MAX;
-
-    const DEADLINE: Duration = Duration::from_secs(30);
 
     #[tokio::test]
     async fn only_a_final_2xx_status_passes() {

@@ -1,7 +1,6 @@
 //! The `lab` program accepts its released arguments.
 
-#[path = "../../../released/manifest.rs"]
-mod manifest;
+use coterie_test_support::manifest;
 
 #[test]
 fn released_arguments_are_accepted() {

@@ -1,9 +1,7 @@
 //! The `simulate` program accepts its released arguments.
 
 use coterie_simulator::plan::injected_bug::InjectedBug;
-
-#[path = "../../../released/manifest.rs"]
-mod manifest;
+use coterie_test_support::manifest;
 
 #[test]
 fn released_arguments_are_accepted() {

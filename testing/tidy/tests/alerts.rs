@@ -1,8 +1,6 @@
 //! Checks the Prometheus alert rules against their tests, the metrics and the manual.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::process::Command;
 
 use coterie_integrations::{Metric, common_metric_catalog};
 
@@ -19,20 +17,6 @@ fn rules() -> Vec<(String, String)> {
     let rules: Vec<_> = rules.map(|(name, rest)| (name.to_owned(), rest.to_owned())).collect();
     assert!(!rules.is_empty());
     rules
-}
-
-#[test]
-fn alert_rules_pass_promtool() {
-    for args in [["check", "rules", RULES], ["test", "rules", RULE_TESTS]] {
-        let output = match Command::new("promtool").args(args).current_dir(root()).output() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return eprintln!("promtool is not installed; `.ci/run` installs it");
-            }
-            output => output.unwrap(),
-        };
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{text}");
-    }
 }
 
 #[test]

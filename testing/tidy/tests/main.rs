@@ -15,3 +15,6 @@ mod references;
 mod release_number;
 mod sources;
 mod test_programs;
+
+// Linking this crate resets the state that the test program inherits.
+use coterie_test_support as _;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// The crates that the tidy checks cover.
-pub(crate) const CRATES: [&str; 12] = [
+pub(crate) const CRATES: [&str; 13] = [
     "common",
     "integrations",
     "supervision",
@@ -14,6 +14,7 @@ pub(crate) const CRATES: [&str; 12] = [
     "bench",
     "testing/lab",
     "testing/simulator",
+    "testing/support",
     "testing/turmoil",
     "testing/tidy",
 ];

@@ -11,16 +11,18 @@ use super::documents::tests_in;
 use super::sources::{CRATES, read, relative_path, root, scripts, sources_of};
 
 /// Test directories that `cargo test --workspace` does not run.
-const SLOW_TESTS: [&str; 5] = [
+const SLOW_TESTS: [&str; 6] = [
     "cli/tests/benchmarks",
+    "cli/tests/with_tools",
     "testing/lab/tests/hosts",
     "testing/lab/tests/nemesis",
     "testing/simulator/tests/long",
     "testing/turmoil",
 ];
 
-/// Features that cannot be tested without root, a browser or Python.
-const NEED_MORE_THAN_RUST: [&str; 8] = [
+/// Features that cannot be tested without root, a browser, Python or Prometheus.
+const NEED_MORE_THAN_RUST: [&str; 9] = [
+    "Grafana dashboard",
     "Container",
     "Hung disks",
     "Soak test with real packet loss and delay",

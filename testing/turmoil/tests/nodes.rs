@@ -5,10 +5,9 @@
 #![cfg(coterie_simulated)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-#[path = "../../../released/manifest.rs"]
-mod manifest;
-
 use std::process::{Command, Output};
+
+use coterie_test_support::manifest;
 
 fn simulate(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulate-nodes"));

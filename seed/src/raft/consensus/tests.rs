@@ -1,9 +1,8 @@
+use coterie_test_support::DEADLINE;
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::core::entry::Body;
-
-const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A network on which no other seed answers.
 struct Unreachable;

@@ -2,14 +2,12 @@
 //!
 //! Run `cargo test --profile optimized -p coterie-lab --features hosts --test hosts`. Containers need a Docker engine
 //! and `COTERIE_IMAGE`, the name of an image built from the Dockerfile. Namespaces need root. A test whose requirement
-//! is missing prints one line and passes.
+//! is missing fails, unless `COTERIE_TEST_SKIP_MISSING` is set.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod addresses;
 mod changes;
-#[path = "../../../../cli/tests/common/mod.rs"]
-mod common;
 mod compose;
 mod disks;
 mod hosts;
@@ -22,10 +20,14 @@ mod soak;
 use std::io::Write;
 
 use coterie_lab::{HostKind, Lab, engine_answers, may_make_disks, may_make_namespaces};
+use coterie_test_support as common;
 use hosts::Hosts;
 
-/// Reports a skipped test. It writes to stderr directly, because the harness captures the output of passing tests.
+/// Fails unless the developer allows skipping. It writes to stderr directly, because the harness captures the output of
+/// passing tests.
 fn report_skipped(reason: &str) {
+    let may_skip = std::env::var_os("COTERIE_TEST_SKIP_MISSING").is_some();
+    assert!(may_skip, "cannot test {reason}; set COTERIE_TEST_SKIP_MISSING=1 to skip such tests");
     let _ = writeln!(std::io::stderr(), "not run: {reason}");
 }
 

@@ -13,15 +13,12 @@
 mod checker;
 mod checker_tests;
 mod clients;
-#[path = "../../../../cli/tests/common/mod.rs"]
-mod common;
 mod elections;
 mod faults;
 mod history;
 mod key;
 mod mixed;
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,6 +31,7 @@ use coterie_common::clock::{Clock, entropy};
 use coterie_common::message::Roster;
 use coterie_common::{Instant, Role, RunId};
 use coterie_lab::{HostKind, HostLayout, Lab, enter, may_make_namespaces};
+use coterie_test_support as common;
 use tokio::task::LocalSet;
 
 use clients::{ReadKind, Shared, keep_reading, read, run_peers};
@@ -68,11 +66,7 @@ fn five_seeds_stay_linearizable() {
 }
 
 fn stays_linearizable(seeds: usize) {
-    if !may_make_namespaces() {
-        // Write to stderr directly, because the harness captures the output of passing tests.
-        let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
-        return;
-    }
+    assert!(may_make_namespaces(), "network namespaces require root");
     let (time, number) = duration_and_number();
     let mut trial = Trial::new(seeds);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| trial.run(number, time)));

@@ -9,7 +9,6 @@ mod record;
 mod record_tests;
 mod store;
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use coterie_common::Role;
@@ -39,11 +38,7 @@ fn leaders_never_overlap_with_leases() {
 
 /// Runs a cluster whose seeds have `options` under faults, and applies `check` to what it recorded.
 fn run_trial(options: &[&str], check: impl Fn(&Record) -> Result<(), String>) {
-    if !may_make_namespaces() {
-        // Write to stderr directly, because the harness captures the output of passing tests.
-        let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
-        return;
-    }
+    assert!(may_make_namespaces(), "network namespaces require root");
     let (seconds, number) = duration_and_number();
     let seed_args = options.iter().map(|option| (*option).to_owned()).collect();
     let layout =

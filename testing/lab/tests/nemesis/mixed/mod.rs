@@ -16,7 +16,6 @@ mod operator;
 mod record;
 mod record_tests;
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use coterie_lab::{enter, may_make_namespaces};
@@ -43,11 +42,7 @@ fn features_stay_safe_and_live_without_leases() {
 
 /// Runs a cluster under faults. Applies the common checks and `check` to what it recorded.
 fn run_trial(lease: Option<&'static str>, check: fn(&Record) -> Result<(), String>) {
-    if !may_make_namespaces() {
-        // Write to stderr directly, because the harness captures the output of passing tests.
-        let _ = writeln!(std::io::stderr(), "not run: network namespaces require root");
-        return;
-    }
+    assert!(may_make_namespaces(), "network namespaces require root");
     let (seconds, number) = duration_and_number();
     let mut lab = cluster::create_lab();
     let trial = || {

@@ -9,7 +9,7 @@
 //!
 //! `died=6002#3@7` is a change at epoch 7. `jobs=6002#3.1@8` says that campaign 1 of that member leads the election
 //! `jobs` with token 8.
-#![allow(dead_code, reason = "the peer and seed scripts use different parts of the syntax")]
+#![allow(missing_docs, reason = "most functions only parse or show the type that they name")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,51 +23,51 @@ use coterie_common::{
     RunId, SecretKey, Service, ServiceUpdate, Tags, Version, VersionRange, Wire,
 };
 
-pub(crate) const HOST: &str = "127.0.0.1:";
+pub const HOST: &str = "127.0.0.1:";
 
 /// The words of a command. Some have the form `key=value`.
 #[derive(Clone, Copy)]
-pub(crate) struct Words<'a>(pub(crate) &'a [&'a str]);
+pub struct Words<'a>(pub &'a [&'a str]);
 
 impl<'a> Words<'a> {
-    pub(crate) fn at(self, index: usize) -> &'a str {
+    pub fn at(self, index: usize) -> &'a str {
         self.0.get(index).copied().unwrap_or_else(|| panic!("a word is missing after {:?}", self.0.join(" ")))
     }
 
-    pub(crate) fn from(self, index: usize) -> Words<'a> {
+    pub fn from(self, index: usize) -> Words<'a> {
         Words(self.0.get(index..).unwrap_or_default())
     }
 
-    pub(crate) fn text(self) -> String {
+    pub fn text(self) -> String {
         self.0.join(" ")
     }
 
-    pub(crate) fn has(self, word: &str) -> bool {
+    pub fn has(self, word: &str) -> bool {
         self.0.contains(&word)
     }
 
-    pub(crate) fn key(self, key: &str) -> Option<&'a str> {
+    pub fn key(self, key: &str) -> Option<&'a str> {
         self.0.iter().find_map(|w| w.strip_prefix(key)?.strip_prefix('='))
     }
 
-    pub(crate) fn list(self, key: &str) -> Vec<&'a str> {
+    pub fn list(self, key: &str) -> Vec<&'a str> {
         list(self.key(key).unwrap_or_default())
     }
 
-    pub(crate) fn number(self, key: &str) -> Option<u64> {
+    pub fn number(self, key: &str) -> Option<u64> {
         self.key(key).map(number)
     }
 }
 
-pub(crate) fn list(text: &str) -> Vec<&str> {
+pub fn list(text: &str) -> Vec<&str> {
     text.split(',').filter(|t| !t.is_empty()).collect()
 }
 
-pub(crate) fn number(text: &str) -> u64 {
+pub fn number(text: &str) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not a number"))
 }
 
-pub(crate) fn duration(text: &str) -> Duration {
+pub fn duration(text: &str) -> Duration {
     match text.strip_suffix("ms") {
         Some(ms) => Duration::from_millis(number(ms)),
         None => {
@@ -80,23 +80,23 @@ pub(crate) fn duration(text: &str) -> Duration {
     }
 }
 
-pub(crate) fn address(text: &str) -> Address {
+pub fn address(text: &str) -> Address {
     let whole = if text.contains(':') { text.to_owned() } else { format!("{HOST}{text}") };
     whole.parse().unwrap_or_else(|_| panic!("{text:?} is not an address"))
 }
 
-pub(crate) fn id(text: &str) -> MemberId {
+pub fn id(text: &str) -> MemberId {
     let (at, incarnation) = text.split_once('#').unwrap_or_else(|| panic!("{text:?} is not a member"));
     MemberId { address: address(at), incarnation: Incarnation(number(incarnation)) }
 }
 
 /// Returns a member's secret key, which scripts derive from its incarnation.
-pub(crate) fn key(text: &str) -> SecretKey {
+pub fn key(text: &str) -> SecretKey {
     let incarnation = u8::try_from(id(text).incarnation.0);
     SecretKey::derive([incarnation.unwrap_or_else(|_| panic!("the incarnation of {text:?} exceeds 255")); 16])
 }
 
-pub(crate) fn member(text: &str) -> Arc<Member> {
+pub fn member(text: &str) -> Arc<Member> {
     let (text, tags) = match text.split_once('+') {
         Some((text, tag)) => (text, tag.split_once(':').map(|(k, v)| (k.to_owned(), v.to_owned()))),
         None => (text, None),
@@ -118,7 +118,7 @@ pub(crate) fn member(text: &str) -> Arc<Member> {
     Arc::new(Member { id, life: run_id, wire, tags: Tags::from_iter(tags), updated: Epoch(id.incarnation.0) })
 }
 
-pub(crate) fn show_member(member: &Member) -> String {
+pub fn show_member(member: &Member) -> String {
     let run_id = match member.wire {
         Wire::Json => "j".to_owned(),
         Wire::Native if member.life.0 == member.id.incarnation.0 => String::new(),
@@ -128,14 +128,14 @@ pub(crate) fn show_member(member: &Member) -> String {
 }
 
 /// Parses a joiner: `6001 run_id=7 tag=k:v`, or `6001 json`.
-pub(crate) fn candidate(words: Words<'_>) -> Candidate {
+pub fn candidate(words: Words<'_>) -> Candidate {
     let wire = if words.has("json") { Wire::Json } else { Wire::Native };
     let tags = words.key("tag").and_then(|t| t.split_once(':')).map(|(k, v)| (k.to_owned(), v.to_owned()));
     let plain = Candidate::new(address(words.at(0)), RunId(words.number("run_id").unwrap_or(0)));
     Candidate { wire, tags: Tags::from_iter(tags), ..plain }
 }
 
-pub(crate) fn show_wire(wire: Wire) -> &'static str {
+pub fn show_wire(wire: Wire) -> &'static str {
     match wire {
         Wire::Native => "native",
         Wire::Json => "json",
@@ -143,7 +143,7 @@ pub(crate) fn show_wire(wire: Wire) -> &'static str {
 }
 
 /// Parses a change: `joined=6004#6`, `replaced=6002#3>6002#8`, `left=6002#3@7` or `died=6002#3@7`.
-pub(crate) fn change(text: &str) -> Change {
+pub fn change(text: &str) -> Change {
     let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a change"));
     let ended = |rest: &str| {
         let (member_text, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
@@ -169,7 +169,7 @@ pub(crate) fn change(text: &str) -> Change {
     Change { epoch, event }
 }
 
-pub(crate) fn show_change(change: &Change) -> String {
+pub fn show_change(change: &Change) -> String {
     match &change.event {
         Event::Joined(member) => format!("joined={}", show_member(member)),
         Event::Replaced { old, new } => format!("replaced={old}>{}", show_member(new)),
@@ -180,18 +180,18 @@ pub(crate) fn show_change(change: &Change) -> String {
 }
 
 /// Parses tags: `zone:b,rack:7`.
-pub(crate) fn tags(text: &str) -> Tags {
+pub fn tags(text: &str) -> Tags {
     let tags = list(text).into_iter().filter_map(|tag| tag.split_once(':'));
     tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// Parses a tag update: `6002#3 after=3 zone:b`.
-pub(crate) fn update(words: Words<'_>) -> TagUpdate {
+pub fn update(words: Words<'_>) -> TagUpdate {
     let after = Epoch(words.number("after").unwrap_or(0));
     TagUpdate { member: id(words.at(0)), after, tags: tags(words.at(2)) }
 }
 
-pub(crate) fn show_own_request(request: &OwnAction) -> String {
+pub fn show_own_request(request: &OwnAction) -> String {
     match request {
         OwnAction::Record(update) => format!("record {} {:?}", update.sequence, update.record),
         OwnAction::Leave(member) => format!("leave {member}"),
@@ -204,7 +204,7 @@ pub(crate) fn show_own_request(request: &OwnAction) -> String {
 }
 
 /// Parses services: `web:80,api:81:unhealthy`, or `none`, and then optionally `draining`.
-pub(crate) fn advertisement(words: Words<'_>) -> Advertisement {
+pub fn advertisement(words: Words<'_>) -> Advertisement {
     let service = |text: &str| {
         let mut parts = text.split(':');
         let name = parts.next()?.to_owned();
@@ -218,19 +218,19 @@ pub(crate) fn advertisement(words: Words<'_>) -> Advertisement {
 }
 
 /// Parses an update of services: `6002#3 sequence=2 web:80 draining`.
-pub(crate) fn service_update(words: Words<'_>) -> ServiceUpdate {
+pub fn service_update(words: Words<'_>) -> ServiceUpdate {
     let sequence = words.number("sequence").unwrap_or_else(|| panic!("the update needs sequence=N"));
     ServiceUpdate { member: id(words.at(0)), sequence, advertisement: advertisement(words.from(2)) }
 }
 
 /// Parses a catalog's epoch and its updates: `9 & 6002#3 sequence=2 web:80 & 6003#4 sequence=1 none`.
-pub(crate) fn catalog_update(words: Words<'_>) -> CatalogUpdate {
+pub fn catalog_update(words: Words<'_>) -> CatalogUpdate {
     let members =
         words.0.split(|word| *word == "&").skip(1).map(|part| Arc::new(service_update(Words(part))));
     CatalogUpdate { epoch: Epoch(number(words.at(0))), members: members.collect() }
 }
 
-pub(crate) fn show_catalog_update(update: &CatalogUpdate) -> String {
+pub fn show_catalog_update(update: &CatalogUpdate) -> String {
     let members = update
         .members
         .iter()
@@ -239,7 +239,7 @@ pub(crate) fn show_catalog_update(update: &CatalogUpdate) -> String {
 }
 
 /// Parses a member's campaigns by number: `6002#3 sequence=2 1:jobs 2:backup`. `1..4:jobs` stands for four campaigns.
-pub(crate) fn campaigns(words: Words<'_>) -> CampaignUpdate {
+pub fn campaigns(words: Words<'_>) -> CampaignUpdate {
     let expand = |text: &&str| {
         let (numbers, name) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a campaign"));
         let (first, last) = numbers.split_once("..").unwrap_or((numbers, numbers));
@@ -258,7 +258,7 @@ fn show_campaigns(update: &CampaignUpdate) -> String {
 }
 
 /// Parses an epoch and its leaders: `9 jobs=6002#3.1@8 backup=6001#5.2@9`.
-pub(crate) fn leaders(words: Words<'_>) -> Leaders {
+pub fn leaders(words: Words<'_>) -> Leaders {
     let leader = |text: &&str| {
         let (name, rest) = text.split_once('=')?;
         let parts = rest.split_once('@').and_then(|(rest, token)| Some((rest.rsplit_once('.')?, token)));
@@ -271,19 +271,19 @@ pub(crate) fn leaders(words: Words<'_>) -> Leaders {
     Leaders { epoch: Epoch(number(words.at(0))), elections: words.0.iter().filter_map(leader).collect() }
 }
 
-pub(crate) fn show_leaders(leaders: &Leaders) -> String {
+pub fn show_leaders(leaders: &Leaders) -> String {
     let elections = leaders.elections.iter();
     let elections = elections.map(|(name, it)| format!(" {name}={}.{}@{}", it.member, it.number, it.token));
     format!("leaders {}{}", leaders.epoch, elections.collect::<String>())
 }
 
-pub(crate) fn show_update(update: &TagUpdate) -> String {
+pub fn show_update(update: &TagUpdate) -> String {
     let tags: Vec<String> = update.tags.iter().map(|(key, value)| format!("{key}:{value}")).collect();
     format!("update {} after={} {}", update.member, update.after, tags.join(","))
 }
 
 /// Parses a tombstone. It is written like a change, but a replacement names no successor: `replaced=6002#3@8`.
-pub(crate) fn ended(text: &str) -> Ended {
+pub fn ended(text: &str) -> Ended {
     let (kind, rest) = text.split_once('=').unwrap_or_else(|| panic!("{text:?} is not a tombstone"));
     let (member_text, epoch) = rest.split_once('@').unwrap_or_else(|| panic!("{text:?} lacks its epoch"));
     let how = match kind {
@@ -295,7 +295,7 @@ pub(crate) fn ended(text: &str) -> Ended {
     Ended { id: id(member_text), epoch: Epoch(number(epoch)), how }
 }
 
-pub(crate) fn show_ended(ended: &Ended) -> String {
+pub fn show_ended(ended: &Ended) -> String {
     let how = match ended.how {
         Ending::Left => "left",
         Ending::Died(_) => "died",
@@ -304,7 +304,7 @@ pub(crate) fn show_ended(ended: &Ended) -> String {
     format!("{how}={}@{}", ended.id, ended.epoch)
 }
 
-pub(crate) fn show_roster(roster: &Roster) -> String {
+pub fn show_roster(roster: &Roster) -> String {
     let show = |(member, degree): &(Arc<Member>, u32)| match degree {
         0 => show_member(member),
         degree => format!("{}:{degree}", show_member(member)),
@@ -313,7 +313,7 @@ pub(crate) fn show_roster(roster: &Roster) -> String {
     format!("epoch={} members={}", roster.epoch, members.join(","))
 }
 
-pub(crate) fn parse_rejection(words: Words<'_>) -> Rejection {
+pub fn parse_rejection(words: Words<'_>) -> Rejection {
     let all = [
         RejectReason::BadRequest,
         RejectReason::AddressInUse,
@@ -339,7 +339,7 @@ pub(crate) fn parse_rejection(words: Words<'_>) -> Rejection {
     )
 }
 
-pub(crate) fn finding(text: &str) -> Finding {
+pub fn finding(text: &str) -> Finding {
     match text {
         "alive" => Finding::Alive,
         "refused" => Finding::Refused,
@@ -351,7 +351,7 @@ pub(crate) fn finding(text: &str) -> Finding {
     }
 }
 
-pub(crate) fn host(words: Words<'_>) -> HostEvidence {
+pub fn host(words: Words<'_>) -> HostEvidence {
     match words.key("host") {
         None => HostEvidence::Unknown,
         Some("answers") => HostEvidence::Answers,
@@ -359,7 +359,7 @@ pub(crate) fn host(words: Words<'_>) -> HostEvidence {
     }
 }
 
-pub(crate) fn cause(text: &str) -> Cause {
+pub fn cause(text: &str) -> Cause {
     let all = [
         Cause::ConnectionLost,
         Cause::PingsMissed,
@@ -376,7 +376,7 @@ pub(crate) fn cause(text: &str) -> Cause {
 }
 
 /// Parses a cluster ID. Scripts use `abab` for their own cluster, `cdcd` for another, and `none`.
-pub(crate) fn cluster(text: &str) -> Option<ClusterId> {
+pub fn cluster(text: &str) -> Option<ClusterId> {
     match text {
         "none" => None,
         _ => {
@@ -386,11 +386,11 @@ pub(crate) fn cluster(text: &str) -> Option<ClusterId> {
     }
 }
 
-pub(crate) fn show_cluster(cluster: Option<ClusterId>) -> String {
+pub fn show_cluster(cluster: Option<ClusterId>) -> String {
     cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string())
 }
 
-pub(crate) fn close_reason(text: &str) -> CloseReason {
+pub fn close_reason(text: &str) -> CloseReason {
     match text.split_once('=') {
         Some(("ended", epoch)) => CloseReason::Ended(Epoch(number(epoch))),
         Some(_) | None => match text {
@@ -405,18 +405,18 @@ pub(crate) fn close_reason(text: &str) -> CloseReason {
     }
 }
 
-pub(crate) fn version(text: &str) -> Version {
+pub fn version(text: &str) -> Version {
     Version(text.parse().unwrap_or_else(|_| panic!("{text:?} is not a version")))
 }
 
 /// Parses a node's statement of its versions: `1-2`, or `1`.
-pub(crate) fn build(text: &str) -> Build {
+pub fn build(text: &str) -> Build {
     let (min, max) = text.split_once('-').unwrap_or((text, text));
     Build { versions: VersionRange { min: version(min), max: version(max) }, release: "0.0.0".to_owned() }
 }
 
 /// Parses a report: `6002#4 connection_lost votes=6001#3:dead,6003#5:alive undecided`.
-pub(crate) fn report(words: Words<'_>) -> DeathReport {
+pub fn report(words: Words<'_>) -> DeathReport {
     let vote = |text: &str| {
         let (juror, vote) = text.split_once(':').unwrap_or_else(|| panic!("{text:?} is not a vote"));
         JurorVote { juror: id(juror), dead: vote == "dead", at: STARTED }
@@ -432,7 +432,7 @@ pub(crate) fn report(words: Words<'_>) -> DeathReport {
     }
 }
 
-pub(crate) fn show_report(report: &DeathReport) -> String {
+pub fn show_report(report: &DeathReport) -> String {
     let vote = |v: &JurorVote| format!("{}:{}", v.juror, if v.dead { "dead" } else { "alive" });
     let votes: Vec<String> = report.votes.iter().map(vote).collect();
     let undecided = if report.undecided { " undecided" } else { "" };
@@ -440,15 +440,14 @@ pub(crate) fn show_report(report: &DeathReport) -> String {
 }
 
 /// The wall-clock time at which every script starts, in whole seconds.
-pub(crate) const STARTED: coterie_common::Timestamp =
-    coterie_common::Timestamp::from_micros(1_700_000_000_000_000);
+pub const STARTED: coterie_common::Timestamp = coterie_common::Timestamp::from_micros(1_700_000_000_000_000);
 
 /// Strips the host from addresses, except in the text of a dead report, whose format is a contract.
-pub(crate) fn strip_host(text: &str) -> String {
+pub fn strip_host(text: &str) -> String {
     text.replace("Dead Node:127.0.0.1:", "Dead Node:\u{0}:").replace(HOST, "").replace('\u{0}', "127.0.0.1")
 }
 
 /// Formats a time as milliseconds since the start of the script.
-pub(crate) fn show_time(now: coterie_common::Instant) -> String {
+pub fn show_time(now: coterie_common::Instant) -> String {
     format!("{}ms", now.as_nanos() / 1_000_000)
 }

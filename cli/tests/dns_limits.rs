@@ -1,14 +1,12 @@
-//! Bad input, the limits on connections, and who may query.
+//! Bad input to `--dns`, its limits on connections, and who may query. `cli/tests/with_tools/dns` checks the answers.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 
 use coterie_integrations::dns::{service_ports, service_query};
 
-use super::dig::dns_address;
-use super::start_seeds;
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, is_open, run, unique_ip, wait_until};
-use crate::http::client::{get, http_address};
 
 const FORMERR: u8 = 1;
 const REFUSED: u8 = 5;
@@ -47,8 +45,8 @@ fn tcp_exchange(mut stream: &TcpStream) -> Option<Vec<u8>> {
 
 #[test]
 fn bad_dns_packets_disturb_nothing() {
-    let cluster = start_seeds(1, "--dns 0 --http 0");
-    let (at, query) = (dns_address(&cluster, 0), service_query("web"));
+    let cluster = TestCluster::form_seeds(1, "--dns 0 --http 0");
+    let (at, query) = (cluster.server_address(0, "dns"), service_query("web"));
     let kept = connect(at);
     wait_until("a view", || service_ports(&tcp_exchange(&kept).unwrap()).is_some());
     // The first three packets get no response.
@@ -69,8 +67,8 @@ fn bad_dns_packets_disturb_nothing() {
 
 #[test]
 fn dns_connections_are_limited_and_time_out() {
-    let cluster = start_seeds(1, "--dns 0");
-    let at = dns_address(&cluster, 0);
+    let cluster = TestCluster::form_seeds(1, "--dns 0");
+    let at = cluster.server_address(0, "dns");
     let idle: Vec<_> = (0..64).map(|_| connect(at)).collect();
     assert!(tcp_exchange(&connect(at)).is_some());
     wait_until("the oldest connection to close", || !is_open(&idle[0]));
@@ -83,7 +81,7 @@ fn dns_connections_are_limited_and_time_out() {
 fn secure_cluster_serves_dns_only_to_loopback_or_allowed_networks() {
     let mut cluster = TestCluster::form_secure_with(1, 0, &["--dns", "0"]);
     let query = service_query("web");
-    let at = dns_address(&cluster, 0);
+    let at = cluster.server_address(0, "dns");
     wait_until("a view", || service_ports(&udp_exchange("127.0.0.1", at, &[&query])).is_some());
 
     let options =
@@ -99,7 +97,7 @@ fn secure_cluster_serves_dns_only_to_loopback_or_allowed_networks() {
     let mark = cluster.mark();
     cluster.start(0);
     cluster.wait_for("the seed to listen", mark, &[0], |_, event| event.event == "LISTENING");
-    let at = SocketAddr::from(([127, 0, 0, 1], dns_address(&cluster, 0).port()));
+    let at = SocketAddr::from(([127, 0, 0, 1], cluster.server_address(0, "dns").port()));
     wait_until("a view", || service_ports(&udp_exchange(&allowed, at, &[&query])).is_some());
     assert_eq!(response_code(&udp_exchange("127.0.0.1", at, &[&query])), REFUSED);
     assert_eq!(tcp_exchange(&connect(at)), None);

@@ -5,18 +5,18 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::observed::Observed;
+use crate::{Observed, program};
 
 /// Runs a benchmark, which must succeed, and returns its output.
-pub(crate) fn text_results(args: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_coterie")).arg("bench").args(args).output().unwrap();
+pub fn text_results(args: &[&str]) -> String {
+    let output = Command::new(program()).arg("bench").args(args).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     text
 }
 
 /// Runs a benchmark with `--json`, checks that it prints its released keys, and returns the results.
-pub(crate) fn json_results(args: &[&str]) -> Vec<Value> {
+pub fn json_results(args: &[&str]) -> Vec<Value> {
     let text = text_results(&[args, &["--json"]].concat());
     let document: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
     assert!(document["complete"] == true && document["benchmark"].is_string(), "{text}");
@@ -31,7 +31,7 @@ pub(crate) fn json_results(args: &[&str]) -> Vec<Value> {
 }
 
 /// Returns the value of `key` in the result named `name`.
-pub(crate) fn number(results: &[Value], name: &str, key: &str) -> f64 {
+pub fn number(results: &[Value], name: &str, key: &str) -> f64 {
     let value = results.iter().find(|result| result["name"] == name).and_then(|result| result[key].as_f64());
     value.unwrap_or_else(|| panic!("no {key} of {name:?} in {results:?}"))
 }

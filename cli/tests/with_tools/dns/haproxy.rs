@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use coterie_common::Instant;
@@ -13,10 +13,11 @@ use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::ports;
 use coterie_local_cluster::NodeProcess;
 
-use super::dig::{dig, dns_address, is_installed};
-use super::{add_peer, start_seeds};
-use crate::backup::{lose_seeds, restore, save};
+use super::add_peer;
+use super::dig::dig;
+use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::{DEADLINE, TestCluster, wait_for_success, wait_until};
+use crate::tool;
 
 /// Starts a web server that answers with `name`, and returns its port.
 fn serve(ip: IpAddr, name: &'static str) -> u16 {
@@ -45,21 +46,17 @@ fn fetch(front: &Path) -> Option<String> {
 
 /// The web servers never stop, so only DNS can make HAProxy stop using one.
 fn follows_the_instances(change_config: impl Fn(String) -> String) {
-    if !is_installed("haproxy") {
-        return;
-    }
-    let mut cluster = start_seeds(1, "--dns 0");
+    let mut cluster = TestCluster::form_seeds(1, "--dns 0");
     let ip = cluster.ip;
     let [one, two] =
         ["one", "two"].map(|name| add_peer(&mut cluster, &format!("--service web:{}", serve(ip, name))));
     let files = tempfile::tempdir().unwrap();
     let (front, config) = (files.path().join("front"), files.path().join("haproxy.cfg"));
-    let text = change_config(include_str!("../../../deploy/haproxy-dns.cfg").to_owned())
-        .replace("127.0.0.1:8600", &dns_address(&cluster, 0).to_string())
+    let text = change_config(include_str!("../../../../deploy/haproxy-dns.cfg").to_owned())
+        .replace("127.0.0.1:8600", &cluster.server_address(0, "dns").to_string())
         .replace("127.0.0.1:8000", front.to_str().unwrap());
     std::fs::write(&config, text).unwrap();
-    let _haproxy =
-        NodeProcess::spawn(Command::new("haproxy").arg("-f").arg(&config).stderr(Stdio::null())).unwrap();
+    let _haproxy = NodeProcess::spawn(tool("haproxy").arg("-f").arg(&config).stderr(Stdio::null())).unwrap();
     let wait_for_pages = |expected: &[&str]| {
         let expected: BTreeSet<_> = expected.iter().map(|page| Some((*page).to_owned())).collect();
         wait_until(&format!("{expected:?}"), || {
@@ -117,7 +114,7 @@ impl Proxy {
             let config = self.source.with_extension("loaded");
             std::fs::write(&config, text.replace(bind, &format!("    bind {}", self.front.display())))
                 .unwrap();
-            let mut haproxy = Command::new("haproxy");
+            let mut haproxy = tool("haproxy");
             self.process =
                 Some(NodeProcess::spawn(haproxy.arg("-f").arg(config).stderr(Stdio::null())).unwrap());
             wait_until("HAProxy to listen", || UnixStream::connect(&self.front).is_ok());
@@ -136,9 +133,6 @@ impl Proxy {
 fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
     let outage =
         Duration::from_secs(std::env::var("COTERIE_OUTAGE_SECONDS").map_or(1, |it| it.parse().unwrap()));
-    if !is_installed("haproxy") || !is_installed("dig") {
-        return;
-    }
     let mut cluster = TestCluster::prepare(3, 0, &[], &[]);
     // A restarted seed must keep its DNS port.
     let dns: Vec<_> = ports::free(cluster.ip, 3).unwrap().into_iter().map(coterie::Address::socket).collect();
@@ -163,9 +157,9 @@ fn haproxy_fails_no_request_while_seeds_are_down_or_restored() {
         ),
     );
     let local =
-        include_str!("../../../deploy/haproxy-dns.cfg").replace("127.0.0.1:8600", &dns[0].to_string());
+        include_str!("../../../../deploy/haproxy-dns.cfg").replace("127.0.0.1:8600", &dns[0].to_string());
     std::fs::write(&sources[0], local).unwrap();
-    let docker = (0..3).fold(include_str!("../../../docker/haproxy.cfg").to_owned(), |text, seed| {
+    let docker = (0..3).fold(include_str!("../../../../docker/haproxy.cfg").to_owned(), |text, seed| {
         text.replace(&format!("${{COTERIE_NET}}.1{}:8600", seed + 1), &dns[seed].to_string())
     });
     std::fs::write(&sources[1], docker).unwrap();

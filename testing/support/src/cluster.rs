@@ -1,68 +1,22 @@
 //! A cluster of real processes for one test. Each cluster has its own address in 127/8.
 
-#![allow(dead_code, unreachable_pub, reason = "each test program uses only some of these helpers")]
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
-
-mod logs;
-
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread};
-use coterie_common::{Address, Instant, Role};
+use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
-pub use logs::ClusterLogs;
+use crate::{ClusterLogs, DEADLINE, program};
 
-/// The timeout of every wait. It is far longer than any wait on an idle machine, so only a failing test reaches it.
-pub const DEADLINE: Duration = Duration::from_secs(30);
-
-pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Node options for tests that load a node, or assert that no node is suspected. With the default timeouts such a test
+/// Node options for tests that load a node, or assert that no node is removed. With the default timeouts such a test
 /// would assert that an unoptimized node on a busy machine answers within a second.
 pub const LONG_TIMEOUTS: [&str; 2] = ["--failure-timeout", "4s"];
 
-/// Returns the path of the program under test: `coterie`, or `lab` in that crate's tests. `lab` has every subcommand of
-/// `coterie`. `COTERIE_TESTED_PROGRAM` names another one, such as that of a release.
-pub fn program() -> PathBuf {
-    if let Some(program) = std::env::var_os("COTERIE_TESTED_PROGRAM") {
-        return program.into();
-    }
-    let program = option_env!("CARGO_BIN_EXE_coterie").or(option_env!("CARGO_BIN_EXE_lab"));
-    PathBuf::from(program.expect("cargo sets the program's path for integration tests"))
-}
-
-/// Returns a command for the program. The process is killed when the test thread that spawned it exits.
-pub fn command() -> Command {
-    let mut command = Command::new(program());
-    command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
-    command
-}
-
-/// Runs the program with `args` until it exits.
-pub fn run(args: &[&str]) -> Output {
-    command().args(args).stdin(std::process::Stdio::null()).output().expect("the program runs")
-}
-
-/// Runs the program until it exits with 0, and returns that run's output. For commands that give a node less than a
-/// second to answer, such as `--check` and `reach`.
-pub fn wait_for_success(args: &[&str]) -> Output {
-    let mut output = None;
-    wait_until(&format!("{args:?} to succeed"), || output.insert(run(args)).status.success());
-    output.expect("the program ran at least once")
-}
-
-/// Returns the output of `coterie status` for a seed.
-pub fn status(seed: SocketAddr) -> String {
-    let output = run(&["status", "--seed", &seed.to_string()]);
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).expect("text")
-}
+/// Peer options for tests that assert that no peer is suspected. A link's ping timeouts do not grow with
+/// [`LONG_TIMEOUTS`], so a busy machine could cause a suspicion. Without pings, only a broken link causes one.
+pub const NO_LINK_PINGS: [&str; 2] = ["--ping-interval", "1h"];
 
 /// Returns an address in 127/8 that no other test uses, in this process or in another one.
 pub fn unique_ip() -> IpAddr {
@@ -75,35 +29,13 @@ pub fn unique_ip() -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, high, middle, low))
 }
 
-/// Polls `condition` until it holds or the deadline passes, and returns whether it held.
-pub fn became_true(mut condition: impl FnMut() -> bool) -> bool {
-    let clock = Clock::start();
-    while !condition() {
-        if clock.now() >= Instant::START + DEADLINE {
-            return false;
-        }
-        sleep_thread(POLL_INTERVAL);
-    }
-    true
-}
-
-/// Polls `done` until it returns true. Panics with `description` after `DEADLINE`.
-pub fn wait_until(description: &str, done: impl FnMut() -> bool) {
-    assert!(became_true(done), "waited {DEADLINE:?} for {description}");
-}
-
-/// Returns whether the stream is open and has no data to read.
-pub fn is_open(stream: &std::net::TcpStream) -> bool {
-    stream.set_nonblocking(true).unwrap();
-    let peeked = stream.peek(&mut [0]);
-    stream.set_nonblocking(false).unwrap();
-    peeked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
-}
-
 /// A cluster, its directory, and the log events read so far.
 pub struct TestCluster {
+    /// The nodes and their files.
     pub cluster: Cluster,
+    /// The log events read so far, each with the index of its node.
     pub seen: Vec<(usize, LogEvent)>,
+    /// The address of all nodes.
     pub ip: IpAddr,
     _files: tempfile::TempDir,
 }
@@ -122,7 +54,6 @@ impl TestCluster {
         seed_args: &[&str],
         peer_args: &[&str],
     ) -> Self {
-        coterie_common::net::process::raise_descriptor_limit();
         let files = tempfile::tempdir().expect("a temporary directory");
         let owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
         let layout = Layout {
@@ -177,6 +108,13 @@ impl TestCluster {
         cluster
     }
 
+    /// Starts a cluster without peers. Spaces separate the `options`.
+    pub fn form_seeds(count: usize, options: &str) -> Self {
+        let mut cluster = Self::prepare(count, 0, &options.split(' ').collect::<Vec<_>>(), &[]);
+        cluster.start_all();
+        cluster
+    }
+
     /// Starts a cluster with [`LONG_TIMEOUTS`] and without demo messages.
     pub fn form_with_long_timeouts(seeds: usize, peers: usize, peer_args: &[&str]) -> Self {
         let peer_args = [&["--messages", "0"], &LONG_TIMEOUTS[..], peer_args].concat();
@@ -210,36 +148,49 @@ impl TestCluster {
         self.cluster.find(&name).expect("the leader is a node of this cluster")
     }
 
+    /// Returns the cluster's directory.
     pub fn path(&self) -> &Path {
         self.cluster.directory.path()
     }
 
+    /// Returns the indexes of the seeds.
     pub fn seeds(&self) -> Vec<usize> {
         self.cluster.indexes_of(Role::Seed)
     }
 
+    /// Returns the indexes of the peers.
     pub fn peers(&self) -> Vec<usize> {
         self.cluster.indexes_of(Role::Peer)
     }
 
+    /// Returns a node's address.
     pub fn address(&self, index: usize) -> Address {
         self.cluster.nodes[index].record.address
     }
 
+    /// Returns a node's address as a socket address.
     pub fn socket(&self, index: usize) -> SocketAddr {
         self.address(index).socket()
     }
 
+    /// Returns a seed's data directory.
+    pub fn data_dir(&self, seed: usize) -> PathBuf {
+        self.cluster.nodes[seed].record.data.clone().expect("a seed has a directory")
+    }
+
+    /// Sends SIGKILL, and waits until the node has exited.
     pub fn kill(&mut self, index: usize) {
         let mut process = self.cluster.nodes[index].process.take().expect("the node is running");
         process.kill();
         process.wait_or_kill(DEADLINE);
     }
 
+    /// Sends SIGSTOP.
     pub fn pause(&mut self, index: usize) {
         self.cluster.nodes[index].process.as_mut().expect("the node is running").pause();
     }
 
+    /// Sends SIGCONT.
     pub fn resume(&mut self, index: usize) {
         self.cluster.nodes[index].process.as_mut().expect("the node is running").resume();
     }
@@ -251,8 +202,24 @@ impl TestCluster {
         process.wait_or_kill(DEADLINE)
     }
 
+    /// Starts a node, unless it is running.
     pub fn start(&mut self, index: usize) {
         self.cluster.start(index).expect("the process starts");
+    }
+
+    /// Restarts the first seed with `options`, and waits until it listens.
+    pub fn restart_seed(&mut self, options: &[&str]) {
+        self.stop(0);
+        self.cluster.layout.seed_args = options.iter().map(|option| (*option).to_owned()).collect();
+        let mark = self.mark();
+        self.start(0);
+        self.wait_for("the seed to listen", mark, &[0], |_, event| event.event == "LISTENING");
+    }
+
+    /// Returns the address of a node's `server`, which is `http` or `dns`, from its latest `LISTENING` event.
+    pub fn server_address(&self, index: usize, server: &str) -> SocketAddr {
+        let log = self.whole_log(index);
+        log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get(server).parse().unwrap()
     }
 
     /// Starts one more peer with the layout's present arguments, and waits until it has joined.
@@ -263,6 +230,7 @@ impl TestCluster {
         peer
     }
 
+    /// Writes a line to a peer's console.
     pub fn write_stdin(&mut self, index: usize, line: &str) {
         self.cluster.nodes[index]
             .process

@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 const NOTHING: &str = "(nothing)";
 
 /// A core under test that runs the commands of one script.
-pub(crate) trait Player {
+pub trait Player {
     /// Runs a command and returns one line per effect.
     fn play(&mut self, command: &str) -> Vec<String>;
 }
 
 /// Runs every script below `scripts` and returns their number. Panics with a diff of each script whose output differs.
-pub(crate) fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl Fn() -> P) -> usize {
+pub fn play_all<P: Player>(scripts: &str, package: &str, new_player: impl Fn() -> P) -> usize {
     let update = std::env::var_os("UPDATE_GOLDEN").is_some();
     let files = files(Path::new(scripts));
     let mut failures = String::new();

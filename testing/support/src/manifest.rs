@@ -1,16 +1,14 @@
-//! Reads the lists in `released`. The tests of several crates include this file by its path.
-
-#![allow(dead_code, reason = "each test program uses its own part of this file")]
+//! Reads the lists in `released`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The releases whose lists apply together. Each lists what it added to the one before.
-pub(crate) const RELEASES: [&str; 2] = ["ca2e877", "5f91e979"];
+pub const RELEASES: [&str; 2] = ["ca2e877", "5f91e979"];
 
 /// Returns the path of a file in `released`.
-pub(crate) fn path(file: &str) -> PathBuf {
+pub fn path(file: &str) -> PathBuf {
     let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join("released"));
     let directory = candidates.find(|directory| directory.join("SHA256SUMS").exists());
     directory.unwrap_or_else(|| panic!("the directory `released` is missing")).join(file)
@@ -19,7 +17,7 @@ pub(crate) fn path(file: &str) -> PathBuf {
 /// Returns the lines of a list, without comments.
 ///
 /// A name such as `log.txt` stands for that list of every release, and `ca2e877/log.txt` for one release's.
-pub(crate) fn lines(file: &str) -> Vec<String> {
+pub fn lines(file: &str) -> Vec<String> {
     let mut paths = vec![path(file)];
     if !file.contains('/') {
         paths = RELEASES.iter().map(|release| path(release).join(file)).filter(|it| it.exists()).collect();
@@ -33,7 +31,7 @@ pub(crate) fn lines(file: &str) -> Vec<String> {
 ///
 /// # Panics
 /// If there is no such entry, because a check of an empty list would always pass.
-pub(crate) fn entries(file: &str, prefix: &str) -> Vec<String> {
+pub fn entries(file: &str, prefix: &str) -> Vec<String> {
     let mut entries: Vec<String> = lines(file).iter().flat_map(|line| expand(line)).collect();
     entries.retain(|entry| entry.starts_with(prefix));
     assert!(!entries.is_empty(), "{file} has no entry that starts with {prefix:?}");
@@ -47,7 +45,7 @@ fn expand(line: &str) -> Vec<String> {
 }
 
 /// Checks that `observed` contains every entry of the list that starts with `prefix`. It may contain more.
-pub(crate) fn assert_produced(file: &str, prefix: &str, observed: &BTreeSet<String>) {
+pub fn assert_produced(file: &str, prefix: &str, observed: &BTreeSet<String>) {
     let missing: Vec<String> =
         entries(file, prefix).into_iter().filter(|entry| !observed.contains(entry)).collect();
     let observed: Vec<&str> = observed.iter().map(String::as_str).collect();
@@ -60,14 +58,14 @@ pub(crate) fn assert_produced(file: &str, prefix: &str, observed: &BTreeSet<Stri
 }
 
 /// Checks that `program` accepts every released command line that starts with the words `name`.
-pub(crate) fn assert_accepts_released_arguments(program: &str, name: &str) {
+pub fn assert_accepts_released_arguments(program: &str, name: &str) {
     for line in entries("commands.txt", &format!("{name} ")) {
         assert_accepts(program, &words(&line[name.len()..]));
     }
 }
 
 /// Checks that `program` accepts `arguments`, without running the command.
-pub(crate) fn assert_accepts(program: &str, arguments: &[String]) {
+pub fn assert_accepts(program: &str, arguments: &[String]) {
     // The parser rejects an unknown flag or a bad value before it reaches `--help`.
     let options = arguments.iter().take_while(|argument| *argument != "--");
     let output = Command::new(program).args(options).arg("--help").output();
@@ -76,7 +74,7 @@ pub(crate) fn assert_accepts(program: &str, arguments: &[String]) {
 }
 
 /// Returns the argument lists that b7a2f8a accepted after `coterie` and `command`.
-pub(crate) fn b7a2f8a_arguments(command: &str) -> Vec<Vec<String>> {
+pub fn b7a2f8a_arguments(command: &str) -> Vec<Vec<String>> {
     let prefix = format!("coterie {command}");
     entries("b7a2f8a/commands.txt", &prefix).iter().map(|line| words(&line[prefix.len()..])).collect()
 }

@@ -1,28 +1,28 @@
 //! Collects what the running product produces, in the notation of the compatibility lists in `released/`.
 
-#[path = "../../released/manifest.rs"]
-pub(crate) mod manifest;
-
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::manifest;
+
 /// A set of entries to compare with a released list.
 #[derive(Debug, Default)]
-pub(crate) struct Observed(BTreeSet<String>);
+pub struct Observed(BTreeSet<String>);
 
 impl Observed {
-    pub(crate) fn add(&mut self, entry: String) {
+    /// Adds one entry.
+    pub fn add(&mut self, entry: String) {
         self.0.insert(entry);
     }
 
-    #[allow(dead_code, reason = "the benchmarks' program does not use it")]
-    pub(crate) fn contains(&self, entry: &str) -> bool {
+    /// Returns whether the entry was added.
+    pub fn contains(&self, entry: &str) -> bool {
         self.0.contains(entry)
     }
 
     /// Adds one entry per value in the document, such as `SOURCE .members[].address string`.
-    pub(crate) fn add_json(&mut self, source: &str, document: &Value) {
+    pub fn add_json(&mut self, source: &str, document: &Value) {
         self.add_value(source, "", document);
     }
 
@@ -51,7 +51,7 @@ impl Observed {
     }
 
     /// Checks that every entry of the released list that starts with `prefix` was observed.
-    pub(crate) fn assert_covers(&self, file: &str, prefix: &str) {
+    pub fn assert_covers(&self, file: &str, prefix: &str) {
         manifest::assert_produced(file, prefix, &self.0);
     }
 }

@@ -2,30 +2,21 @@
 
 mod dig;
 mod haproxy;
-mod limits;
 mod states;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 
 use coterie_common::Role;
-use coterie_common::net::tcp;
 
+use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
-use crate::http::client::{get, http_address};
-use dig::{assert_dig, dig, dns_address, is_installed, wait_for_answers};
+use dig::{assert_dig, dig, wait_for_answers};
 
 /// Starts a peer that has `options` and serves DNS, and waits until it has joined.
 fn add_peer(cluster: &mut TestCluster, options: &str) -> usize {
     let options = format!("--messages 0 --dns 0 {options}");
     cluster.cluster.layout.peer_args = options.split_whitespace().map(str::to_owned).collect();
     cluster.add_peer()
-}
-
-/// Starts seeds that have `options`.
-fn start_seeds(count: usize, options: &str) -> TestCluster {
-    let mut cluster = TestCluster::prepare(count, 0, &options.split(' ').collect::<Vec<_>>(), &[]);
-    cluster.start_all();
-    cluster
 }
 
 fn target(ip: IpAddr) -> String {
@@ -39,15 +30,12 @@ fn srv(cluster: &TestCluster, ports: &[u16]) -> Vec<String> {
 
 #[test]
 fn seeds_and_peers_answer_and_follow_a_death() {
-    if !is_installed("dig") {
-        return;
-    }
-    let mut cluster = start_seeds(1, "--dns 0 --http 0");
+    let mut cluster = TestCluster::form_seeds(1, "--dns 0 --http 0");
     let first = add_peer(&mut cluster, "--service web:81 --tag name=First --campaign Jobs");
     let ip = cluster.ip.to_string();
-    wait_for_answers(dns_address(&cluster, 0), "jobs.leader.coterie", std::slice::from_ref(&ip));
+    wait_for_answers(cluster.server_address(0, "dns"), "jobs.leader.coterie", std::slice::from_ref(&ip));
     let second = add_peer(&mut cluster, "--service web:82 --campaign Jobs");
-    let servers = [0, second].map(|node| dns_address(&cluster, node));
+    let servers = [0, second].map(|node| cluster.server_address(node, "dns"));
     let [first_port, second_port] = [first, second].map(|peer| cluster.address(peer).port());
     for at in servers {
         wait_for_answers(at, "_web._tcp.service.coterie SRV", &srv(&cluster, &[81, 82]));
@@ -83,13 +71,10 @@ fn seeds_and_peers_answer_and_follow_a_death() {
 #[test]
 fn ipv6_instance_has_an_aaaa_record_under_another_domain() {
     let ip = IpAddr::V6(Ipv6Addr::LOCALHOST);
-    if !is_installed("dig") || !tcp::is_local(ip) {
-        return;
-    }
     let seed_options = ["--dns", "[::1]:0", "--dns-domain", "Prod.Internal."];
     let mut cluster = TestCluster::prepare_at(ip, 1, 1, &seed_options, &["--service", "web:80"]);
     cluster.start_all();
-    let at = dns_address(&cluster, 0);
+    let at = cluster.server_address(0, "dns");
     wait_for_answers(at, "web.service.prod.internal AAAA", &["::1".to_owned()]);
     assert_dig(at, "web.service.prod.internal SRV", &["0001.addr.prod.internal. 0 IN AAAA ::1"]);
     assert_dig(at, "web.service.coterie", &["REFUSED"]);
@@ -97,12 +82,9 @@ fn ipv6_instance_has_an_aaaa_record_under_another_domain() {
 
 #[test]
 fn last_view_is_served_without_a_quorum() {
-    if !is_installed("dig") {
-        return;
-    }
-    let mut cluster = start_seeds(3, "--dns 0");
+    let mut cluster = TestCluster::form_seeds(3, "--dns 0");
     let peer = add_peer(&mut cluster, "--service web:80 --tag name=one --campaign jobs");
-    let servers = [0, peer].map(|node| dns_address(&cluster, node));
+    let servers = [0, peer].map(|node| cluster.server_address(node, "dns"));
     let names = ["web.service.coterie", "one.member.coterie", "jobs.leader.coterie"];
     let ip = cluster.ip.to_string();
     for name in names {
@@ -123,15 +105,12 @@ fn last_view_is_served_without_a_quorum() {
 
 #[test]
 fn node_without_a_view_answers_servfail() {
-    if !is_installed("dig") {
-        return;
-    }
     let mut cluster = TestCluster::prepare(3, 0, &["--dns", "0"], &["--dns", "0"]);
     let peer = cluster.cluster.add(Role::Peer).unwrap();
     cluster.start(0);
     cluster.start(peer);
     cluster.wait_for_all("LISTENING", &[0, peer]);
-    let servers = [0, peer].map(|node| dns_address(&cluster, node));
+    let servers = [0, peer].map(|node| cluster.server_address(node, "dns"));
     for name in ["web.service.coterie", "one.member.coterie", "+tcp jobs.leader.coterie"] {
         servers.iter().for_each(|at| assert_dig(*at, name, &["SERVFAIL"]));
     }
@@ -143,9 +122,6 @@ fn node_without_a_view_answers_servfail() {
 
 #[test]
 fn node_that_waits_to_start_answers_servfail() {
-    if !is_installed("dig") {
-        return;
-    }
     let files = tempfile::tempdir().unwrap();
     let stderr = files.path().join("stderr");
     // An outbound connection holds the peer's port, so the peer waits for it.
@@ -183,16 +159,13 @@ fn node_that_waits_to_start_answers_servfail() {
 
 #[test]
 fn truncated_answer_is_completed_over_tcp() {
-    if !is_installed("dig") {
-        return;
-    }
     // The long domain makes three SRV records exceed 512 bytes.
     let domain = format!("{0}.{0}", "d".repeat(63));
-    let mut cluster = start_seeds(1, &format!("--dns 0 --dns-domain {domain}"));
+    let mut cluster = TestCluster::form_seeds(1, &format!("--dns 0 --dns-domain {domain}"));
     for port in 81..=83 {
         add_peer(&mut cluster, &format!("--service web:{port}"));
     }
-    let (at, query) = (dns_address(&cluster, 0), format!("web.service.{domain} SRV"));
+    let (at, query) = (cluster.server_address(0, "dns"), format!("web.service.{domain} SRV"));
     wait_until("three instances", || dig(at, &query).contains("ANSWER: 3,"));
     assert_dig(at, &format!("+ignore +bufsize=1232 {query}"), &["flags: qr aa rd;", "ANSWER: 3,", "(UDP)"]);
     assert_dig(at, &format!("+ignore +noedns {query}"), &["flags: qr aa tc rd;", "ANSWER: 2,"]);

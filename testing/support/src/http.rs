@@ -5,10 +5,13 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use crate::common::{DEADLINE, TestCluster};
+use crate::DEADLINE;
+#[cfg(feature = "cluster")]
+use crate::TestCluster;
 
 /// Starts a cluster in which every node serves HTTP.
-pub(crate) fn cluster(seeds: usize, peers: usize) -> TestCluster {
+#[cfg(feature = "cluster")]
+pub fn cluster(seeds: usize, peers: usize) -> TestCluster {
     let arguments = ["--http", "0"];
     let peer_arguments = ["--http", "0", "--messages", "0"];
     let mut cluster = TestCluster::prepare(seeds, peers, &arguments, &peer_arguments);
@@ -17,12 +20,13 @@ pub(crate) fn cluster(seeds: usize, peers: usize) -> TestCluster {
 }
 
 /// Returns a node's HTTP address, from its latest `LISTENING` event.
-pub(crate) fn http_address(cluster: &TestCluster, node: usize) -> SocketAddr {
-    let log = cluster.whole_log(node);
-    log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get("http").parse().unwrap()
+#[cfg(feature = "cluster")]
+pub fn http_address(cluster: &TestCluster, node: usize) -> SocketAddr {
+    cluster.server_address(node, "http")
 }
 
-pub(crate) fn send(to: SocketAddr, head: &str, body: &str) -> TcpStream {
+/// Sends a request, and returns the open connection. `head` is the request line and any further headers.
+pub fn send(to: SocketAddr, head: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(to).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let length = body.len();
@@ -31,25 +35,27 @@ pub(crate) fn send(to: SocketAddr, head: &str, body: &str) -> TcpStream {
 }
 
 /// Sends a request. Returns the status, the lowercased head and the body of the response.
-pub(crate) fn http_request(to: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
+pub fn http_request(to: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
     let mut answer = String::new();
     send(to, &format!("{head}\r\nConnection: close"), body).read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), head.to_lowercase(), body.to_owned())
 }
 
-pub(crate) fn get(to: SocketAddr, path: &str) -> (u16, String, String) {
+/// Sends a GET request, like [`http_request`].
+pub fn get(to: SocketAddr, path: &str) -> (u16, String, String) {
     http_request(to, &format!("GET {path} HTTP/1.1"), "")
 }
 
-pub(crate) fn json(to: SocketAddr, path: &str) -> Value {
+/// Sends a GET request that must succeed, and parses the body.
+pub fn json(to: SocketAddr, path: &str) -> Value {
     let (status, _, body) = get(to, path);
     assert_eq!(status, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
 }
 
 /// Returns the number of members in a node's view, or 0 if the node has no view yet.
-pub(crate) fn member_count(at: SocketAddr) -> usize {
+pub fn member_count(at: SocketAddr) -> usize {
     match get(at, "/v1/members") {
         (503, _, reason) if reason.contains("has no view of the members") => 0,
         _ => json(at, "/v1/members").as_array().unwrap().len(),

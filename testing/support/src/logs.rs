@@ -6,7 +6,7 @@ use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::{Address, Instant};
 use coterie_local_cluster::LogEvent;
 
-use super::{DEADLINE, POLL_INTERVAL};
+use crate::{DEADLINE, POLL_INTERVAL};
 
 /// A cluster whose logs a test reads. Events accumulate in one list, and a *mark* is a position in that list.
 pub trait ClusterLogs {
@@ -95,6 +95,7 @@ pub trait ClusterLogs {
             .and_then(|(_, e)| e.number("members"))
     }
 
+    /// Returns the last 80 events since `mark`, for the message of a failed test.
     fn format_events(&self, mark: usize) -> String {
         let lines: Vec<&str> = self.seen()[mark..].iter().map(|(_, e)| e.line.as_str()).collect();
         lines[lines.len().saturating_sub(80)..].join("\n")

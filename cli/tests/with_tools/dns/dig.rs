@@ -1,29 +1,14 @@
-//! Queries a node with `dig`, which `.ci/run` installs.
+//! Queries a node with `dig`.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
-use crate::common::{TestCluster, became_true};
-
-/// Returns a node's DNS address, from its latest `LISTENING` event.
-pub(super) fn dns_address(cluster: &TestCluster, node: usize) -> SocketAddr {
-    let log = cluster.whole_log(node);
-    log.iter().rev().find(|event| event.event == "LISTENING").unwrap().get("dns").parse().unwrap()
-}
-
-/// Returns whether `program` is installed. If it is not, says so.
-pub(super) fn is_installed(program: &str) -> bool {
-    let is_installed = Command::new(program).arg("-v").output().is_ok();
-    if !is_installed {
-        eprintln!("{program} is not installed; `.ci/run` installs it");
-    }
-    is_installed
-}
+use crate::common::became_true;
+use crate::tool;
 
 /// Returns the output of `dig` for the words of `query`, with tabs and runs of spaces replaced by one space.
 pub(super) fn dig(server: SocketAddr, query: &str) -> String {
     let (ip, port) = (format!("@{}", server.ip()), server.port().to_string());
-    let output = Command::new("dig").args(["-r", &ip, "-p", &port]).args(query.split(' ')).output().unwrap();
+    let output = tool("dig").args(["-r", &ip, "-p", &port]).args(query.split(' ')).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(!text.contains("malformed") && !text.contains("extra bytes"), "{text}");
     text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()

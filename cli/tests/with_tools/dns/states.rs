@@ -13,10 +13,10 @@ use coterie_common::{Instant, Role};
 use tokio::runtime::Runtime;
 
 use super::add_peer;
-use super::dig::{dig, dns_address, is_installed};
-use crate::backup::{lose_seeds, restore, save};
+use super::dig::dig;
+use crate::common::backup::{lose_seeds, restore, save};
+use crate::common::http::{get, http_address, json};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true, run, wait_for_success, wait_until};
-use crate::http::client::{get, http_address, json};
 
 const SURVIVOR_PORT: u16 = 61;
 const GHOST_PORT: u16 = 62;
@@ -43,7 +43,7 @@ const LAST: Row = [Shown::Last; 2];
 /// Returns the row of the manual's table for a state and a kind of node.
 fn row(state: &str, node: &str) -> Row {
     let start = format!("| {state} | {node} | ");
-    let manual = include_str!("../../../docs/concepts/outages.md");
+    let manual = include_str!("../../../../docs/concepts/outages.md");
     let mut cells = manual.lines().find_map(|line| line.strip_prefix(&start)).expect(&start).split(" | ");
     [(); 2].map(|()| match cells.next().unwrap().split([' ', '.', ',']).next().unwrap() {
         "Current" => Shown::Current,
@@ -142,7 +142,7 @@ impl Fixture {
 
     /// Reads every output of `node`.
     fn outputs(&self, node: usize) -> Vec<Output> {
-        let (dns, http) = (dns_address(&self.cluster, node), http_address(&self.cluster, node));
+        let (dns, http) = (self.cluster.server_address(node, "dns"), http_address(&self.cluster, node));
         let query = |query: &str| Some(dig(dns, query)).filter(|text| !text.contains("SERVFAIL"));
         let route = |path| match get(http, path) {
             (200, _, body) => Some(body),
@@ -223,9 +223,6 @@ impl Fixture {
 
 #[test]
 fn outputs_match_the_manual_from_a_lost_quorum_to_a_recovery() {
-    if !is_installed("dig") {
-        return;
-    }
     let mut fixture = Fixture::start(3, "", true);
     let Fixture { reader, ghost, .. } = fixture;
     let id = json(http_address(&fixture.cluster, 0), "/v1/seeds")["cluster"].as_str().unwrap().to_owned();
@@ -260,9 +257,6 @@ fn outputs_match_the_manual_from_a_lost_quorum_to_a_recovery() {
 
 #[test]
 fn peer_with_a_lapsed_lease_does_not_name_itself_as_the_leader() {
-    if !is_installed("dig") {
-        return;
-    }
     let mut fixture = Fixture::start(1, "--lease 3s", true);
     let runtime = Runtime::new().unwrap();
     let join =
@@ -272,7 +266,7 @@ fn peer_with_a_lapsed_lease_does_not_name_itself_as_the_leader() {
     assert_eq!(member.election("library").leader().map(|leader| leader.id), Some(leadership.id()));
     let leader = add_peer(&mut fixture.cluster, "--http 0 --campaign own");
     fixture.cluster.wait_for_all("LEADING", &[leader]);
-    let (dns, http) = (dns_address(&fixture.cluster, leader), http_address(&fixture.cluster, leader));
+    let (dns, http) = (fixture.cluster.server_address(leader, "dns"), http_address(&fixture.cluster, leader));
 
     fixture.cluster.kill(0);
     wait_until("the lease to lapse", || get(http, "/v1/elections/own").0 == 503);
@@ -363,23 +357,19 @@ fn check_restore(mut fixture: Fixture, backup: &Path) {
 
 #[test]
 fn outputs_match_the_manual_after_a_restore() {
-    if is_installed("dig") {
-        let fixture = Fixture::start(1, "--lease 2s", true);
-        let backup = save(&fixture.cluster);
-        check_restore(fixture, &backup);
-    }
+    let fixture = Fixture::start(1, "--lease 2s", true);
+    let backup = save(&fixture.cluster);
+    check_restore(fixture, &backup);
 }
 
 #[test]
 fn outputs_match_the_manual_after_a_restore_at_version_1() {
-    if is_installed("dig") {
-        let mut fixture = Fixture::start(1, "--max-cluster-version 1", false);
-        // Only a seed that supports version 2 saves a backup.
-        let options = std::mem::take(&mut fixture.seed_options);
-        fixture.cluster.kill(0);
-        fixture.start_node(0);
-        let backup = save(&fixture.cluster);
-        fixture.seed_options = options;
-        check_restore(fixture, &backup);
-    }
+    let mut fixture = Fixture::start(1, "--max-cluster-version 1", false);
+    // Only a seed that supports version 2 saves a backup.
+    let options = std::mem::take(&mut fixture.seed_options);
+    fixture.cluster.kill(0);
+    fixture.start_node(0);
+    let backup = save(&fixture.cluster);
+    fixture.seed_options = options;
+    check_restore(fixture, &backup);
 }

@@ -1,0 +1,34 @@
+//! Checks the served OpenAPI document with two independent tools.
+
+use crate::common::http::{cluster, http_address, json, member_count};
+use crate::common::wait_until;
+use crate::tool;
+
+#[test]
+fn openapi_document_is_valid() {
+    let cluster = cluster(1, 0);
+    let file = cluster.path().join("openapi.json");
+    std::fs::write(&file, json(http_address(&cluster, 0), "/openapi.json").to_string()).unwrap();
+    let output = tool("openapi-spec-validator").arg(&file).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+/// schemathesis checks the responses to valid and invalid requests against the served document.
+#[test]
+fn responses_match_openapi_document() {
+    let cluster = cluster(1, 2);
+    let options = tempfile::NamedTempFile::new().unwrap();
+    // Shorten the long poll, which could otherwise wait for a minute.
+    std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n").unwrap();
+    for at in [http_address(&cluster, 0), http_address(&cluster, 1)] {
+        wait_until("both members", || member_count(at) == 2);
+        assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");
+        let mut command = tool("schemathesis");
+        // The event stream never ends, and a node stops answering after it leaves.
+        command.args(["--config-file", options.path().to_str().unwrap(), "run"]);
+        command.args(["--exclude-path", "/v1/events", "--exclude-path", "/v1/leave"]);
+        command.args(["--max-examples", "20", "--phases", "examples,coverage,fuzzing", "--seed", "1"]);
+        let output = command.arg(format!("http://{at}/openapi.json")).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    }
+}
