@@ -372,6 +372,9 @@ pub const SUBSCRIPTIONS_MAX: usize = 256;
 /// The maximum number of whole topics that a seed sends on one session per second. Further subscriptions wait.
 pub const WHOLE_TOPICS_PER_SECOND: u32 = 64;
 
+/// The maximum number of whole topics that a seed sends to all non-members together per second (an estimate).
+pub const NON_MEMBER_TOPICS_PER_SECOND: u32 = 256;
+
 /// The time after which a requested release of a shard counts as hanging, and causes a health warning.
 pub const RELEASE_WARNING_AFTER: Duration = Duration::from_secs(30);
 

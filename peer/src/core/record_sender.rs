@@ -41,6 +41,11 @@ impl RecordSender {
         self.sequence + 1
     }
 
+    /// Returns whether the update with `sequence` has the record's latest state.
+    pub(crate) fn is_current(&self, sequence: u64) -> bool {
+        sequence == self.sequence && !self.is_changed
+    }
+
     /// Records that the update with `sequence` is committed. Returns `false` if this peer has sent no such update.
     pub(crate) fn confirm(&mut self, sequence: u64) -> bool {
         self.in_flight.take_if(|_| sequence == self.sequence);

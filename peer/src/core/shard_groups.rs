@@ -130,6 +130,21 @@ impl ShardGroups {
         self.finish_ending(cx, sequence);
     }
 
+    /// Handles the rejection of the update with `sequence`. That of an earlier update may precede an upgrade.
+    ///
+    /// The sender continues, because another seed may have committed a copy that a later update must replace.
+    pub(crate) fn handle_rejected(
+        &mut self,
+        cx: &mut Context,
+        topics: &mut Topics,
+        sequence: u64,
+        rejection: &Rejection,
+    ) {
+        if self.sender.is_current(sequence) {
+            self.handle_unsupported(cx, topics, rejection);
+        }
+    }
+
     /// Rejects the candidacies that the seeds have never accepted, because the cluster does not support them.
     pub(crate) fn handle_unsupported(
         &mut self,

@@ -85,7 +85,7 @@ impl Topics {
         }
     }
 
-    /// Discards all copies, because the seeds have another history. The next poll subscribes again.
+    /// Discards all copies, because the seeds may have another history. The next poll subscribes again.
     pub(crate) fn forget_history(&mut self) {
         for subscription in self.0.values_mut() {
             subscription.current = None;

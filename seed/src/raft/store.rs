@@ -322,9 +322,10 @@ fn size(entry: &LogEntry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(e) => match &e.body {
             Body::Deaths(_)
-            | Body::Own(OwnRequest { action: OwnAction::Campaigns(_) | OwnAction::Services(_), .. }) => {
-                to_bytes(e).len()
-            }
+            | Body::Own(OwnRequest {
+                action: OwnAction::Campaigns(_) | OwnAction::Services(_) | OwnAction::Record(_),
+                ..
+            }) => to_bytes(e).len(),
             Body::Join { candidate: Candidate { tags, .. }, .. }
             | Body::Own(OwnRequest { action: OwnAction::Update(TagUpdate { tags, .. }), .. }) => {
                 256 + tag_bytes(tags)
@@ -337,7 +338,7 @@ fn size(entry: &LogEntry) -> usize {
             | Body::Revoke(_)
             | Body::Lease(_)
             | Body::Upgrade(_)
-            | Body::Own(_) => 256,
+            | Body::Own(OwnRequest { action: OwnAction::Leave(_), .. }) => 256,
             Body::Secure(keys) => 64 * keys.len(),
             Body::Lapse { votes, .. } => 256 * votes.len(),
         },

@@ -101,9 +101,13 @@ async fn broadcast(auth: &Authenticator, local: &str, content: Bytes) -> Result<
     };
     let mut own = Observer::open(auth, local).await?;
     let Err(reason) = own.request(request.clone(), is_answer).await? else { return Ok(Ok(())) };
-    let status = own.status().await?;
-    for (seed, _) in status.seeds.iter().filter(|(seed, _)| status.members > 0 && *seed != status.seed) {
+    let status = own.status().await.ok();
+    let Some(status) = status.filter(|it| it.members > 0 && it.stale_for.is_none()) else {
+        return Ok(Err(reason));
+    };
+    for (seed, _) in status.seeds.iter().filter(|(seed, _)| *seed != status.seed) {
         if let Ok(mut other) = Observer::open(auth, seed).await
+            && other.status().await.is_ok_and(|theirs| theirs.cluster == status.cluster)
             && other.request(request.clone(), is_answer).await?.is_ok()
         {
             return Ok(Ok(()));

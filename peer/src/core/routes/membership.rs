@@ -33,6 +33,8 @@ impl Peer {
                 self.check_admission(seed, incarnation, &roster);
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 self.token.handle_admission();
+                // An admission needs no history check, so nothing else would find a topic from before a restore.
+                self.topics.forget_history();
                 let took_view = roster.epoch >= self.membership.view().epoch;
                 self.seeds.handle_admission(self.cx.now, seed, took_view);
                 self.seeds.record_quorum(&self.cx, cluster, seed);

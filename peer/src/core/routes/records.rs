@@ -35,7 +35,7 @@ impl Peer {
                 self.shard_groups.handle_committed(cx, topics, sequence, refused)
             }
             (RecordKind::ShardGroups, Err(rejection)) => {
-                self.shard_groups.handle_unsupported(cx, topics, &rejection)
+                self.shard_groups.handle_rejected(cx, topics, sequence, &rejection)
             }
         }
     }

@@ -513,6 +513,7 @@ impl Registry {
     pub fn is_obsolete(&self, request: &OwnRequest) -> bool {
         self.member(request.member()).is_none_or(|known| request.is_stale(known))
             || matches!(&request.action, OwnAction::Services(update) if self.has_applied_services(update))
+            || matches!(&request.action, OwnAction::Record(update) if self.records.has_applied(update))
     }
 
     /// Returns whether `id` is a member, or may have been admitted by an entry that is not applied here yet.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::record::{Record, RecordKind, RecordUpdate, Refusals, Topic, TopicChanges};
 use coterie_common::{Ending, Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
 
@@ -52,7 +52,7 @@ pub(super) trait RecordStore {
     /// Returns the bytes of the snapshot's section.
     fn encode(&self) -> Vec<u8>;
 
-    /// Replaces the state with that of a snapshot's section.
+    /// Replaces the state with that of a snapshot's section. It has no size limit, so a seed reads whatever it has written.
     fn decode(&mut self, bytes: &[u8]) -> Result<(), String>;
 }
 
@@ -177,9 +177,9 @@ impl Records {
         for (name, bytes) in sections {
             let result = match RecordKind::ALL.into_iter().find(|kind| kind.name() == name) {
                 Some(kind) => records.store_mut(kind).decode(bytes),
-                None if name == SEQUENCES => {
-                    from_bytes(bytes).map(|all| records.sequences = all).map_err(|error| error.to_string())
-                }
+                None if name == SEQUENCES => from_trusted_bytes(bytes)
+                    .map(|all| records.sequences = all)
+                    .map_err(|error| error.to_string()),
                 None => Err("it needs a newer release".to_owned()),
             };
             result.map_err(|cause| format!("cannot read the snapshot's section {name:?}: {cause}"))?;

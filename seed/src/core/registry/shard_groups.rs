@@ -4,7 +4,7 @@ mod group;
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
@@ -80,11 +80,11 @@ impl ShardGroups {
         Ok(())
     }
 
-    /// Creates a group. The groups without candidates give way to it if it has the name of one, or needs their room.
+    /// Creates a group. The groups without candidates are removed if it has the name of one, or needs their capacity.
     fn create(&mut self, index: u64, name: &str, shards: u32) -> Result<(), Rejection> {
-        check_room(self.groups.values().filter(|group| group.candidates() > 0), shards)?;
+        check_capacity(self.groups.values().filter(|group| group.candidates() > 0), shards)?;
         self.remove_groups(index, |other, _| other == name);
-        if check_room(self.groups.values(), shards).is_err() {
+        if check_capacity(self.groups.values(), shards).is_err() {
             self.remove_groups(index, |_, group| group.candidates() == 0);
         }
         self.groups.insert(name.to_owned(), Group::new(index, shards));
@@ -117,7 +117,7 @@ impl ShardGroups {
 }
 
 /// Checks that a new group of `shards` fits beside the `others`.
-fn check_room<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> Result<(), Rejection> {
+fn check_capacity<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> Result<(), Rejection> {
     let (groups, total) = others.fold((0, shards), |(groups, total), it| (groups + 1, total + it.shards()));
     let detail = if groups >= SHARD_GROUPS_MAX {
         format!("the cluster already has the maximum of {SHARD_GROUPS_MAX} shard groups")
@@ -217,7 +217,7 @@ impl RecordStore for ShardGroups {
     }
 
     fn decode(&mut self, bytes: &[u8]) -> Result<(), String> {
-        from_bytes(bytes).map(|groups| *self = groups).map_err(|error| error.to_string())
+        from_trusted_bytes(bytes).map(|groups| *self = groups).map_err(|error| error.to_string())
     }
 }
 

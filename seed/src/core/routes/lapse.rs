@@ -25,7 +25,8 @@ impl Seed {
             && !self.has_granted(member)
     }
 
-    /// Asks the seeds to vote on each leader of an election, and each candidate in a shard group, that has long had no grant from this seed.
+    /// Asks the seeds to vote on each member that has long had no grant from this seed, and that leads an election or is a
+    /// candidate in a shard group.
     ///
     /// A member that reaches this seed but no majority needs no ballot, because it can withdraw by itself. A member
     /// that waits in a queue blocks no election until it is first.

@@ -1,9 +1,9 @@
 //! Dispatch of inputs to the core's modules. This is the only module that changes several of them.
 //!
-//! `session`, `records` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set` handle
-//! Raft. `lease` grants leases, `lapse` ends the campaigns of members without one, and `revocation` removes members for
-//! an operator. `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic work.
-//! This file forwards requests to the leader and returns their answers.
+//! `session`, `records` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set`
+//! handle Raft. `lease` grants leases, `lapse` ends the campaigns of members without one, and `revocation` removes members
+//! for an operator. `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic
+//! work. This file forwards requests to the leader and returns their answers.
 
 mod backup;
 mod ballot;

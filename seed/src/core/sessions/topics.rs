@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::{SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
+use coterie_common::limits::{NON_MEMBER_TOPICS_PER_SECOND, SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
 use coterie_common::message::SessionMessage;
 use coterie_common::record::{Topic, TopicUpdate};
 use coterie_common::{Epoch, Message};
 
 use super::Sessions;
+use super::rate::RateLimiter;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
@@ -23,6 +24,8 @@ pub(super) struct Subscriptions {
     started: BTreeMap<Topic, (Epoch, BTreeSet<SessionId>)>,
     /// The subscriptions that wait for the whole state.
     waiting: BTreeSet<(SessionId, Topic)>,
+    /// The rate limit that all non-members share, because each request may use a new session.
+    non_members: RateLimiter,
 }
 
 impl Subscriptions {
@@ -69,11 +72,13 @@ impl Sessions {
 
     /// Sends the whole state to the waiting subscribers that are within their rate limits. Call `push_topics` first.
     pub(crate) fn start_subscriptions(&mut self, cx: &mut Context, registry: &Registry) {
-        let Subscriptions { started, waiting } = &mut self.subscriptions;
+        let Subscriptions { started, waiting, non_members } = &mut self.subscriptions;
         let is_due = |(id, _): &(SessionId, Topic)| {
-            self.all
-                .get_mut(id)
-                .is_some_and(|it| it.rates.topics.try_acquire(cx.now, WHOLE_TOPICS_PER_SECOND))
+            self.all.get_mut(id).is_some_and(|session| {
+                session.rates.topics.try_acquire(cx.now, WHOLE_TOPICS_PER_SECOND)
+                    && (session.member.is_some()
+                        || non_members.try_acquire(cx.now, NON_MEMBER_TOPICS_PER_SECOND))
+            })
         };
         for (to, topic) in waiting.extract_if(.., is_due).collect::<Vec<_>>() {
             let message = push(cx, registry, &topic, None);
