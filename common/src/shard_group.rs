@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::election::check_name;
 use crate::limits::{
-    CANDIDACIES_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, GROUP_SHARDS_MAX, RELEASES_PER_UPDATE_MAX,
+    CANDIDACIES_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, GROUP_SHARDS_MAX, RELEASE_WARNING_AFTER,
+    RELEASES_PER_UPDATE_MAX,
 };
 use crate::{Epoch, MemberId, RejectReason, Rejection};
 
@@ -162,6 +163,28 @@ pub struct GroupSummary {
     pub candidates: Vec<CandidateSummary>,
 }
 
+impl GroupSummary {
+    /// Returns the number of shards whose release the seeds have requested.
+    pub fn releasing(&self) -> u32 {
+        self.candidates.iter().map(|candidate| candidate.releasing).sum()
+    }
+
+    /// Returns the age of the oldest request for a release, or zero if there is none.
+    pub fn releasing_for(&self) -> Duration {
+        self.candidates.iter().map(|candidate| candidate.releasing_for).max().unwrap_or_default()
+    }
+
+    /// Returns the candidate with the oldest hanging release, if a release hangs.
+    pub fn hanging(&self) -> Option<&CandidateSummary> {
+        self.candidates.iter().filter(|it| it.is_hanging()).max_by_key(|it| it.releasing_for)
+    }
+
+    /// Returns the number of shards that the candidacies of `member` own.
+    pub fn owned_by(&self, member: MemberId) -> u32 {
+        self.candidates.iter().filter(|it| it.id.member == member).map(|it| it.owned).sum()
+    }
+}
+
 /// The state of one candidacy, for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateSummary {
@@ -175,6 +198,13 @@ pub struct CandidateSummary {
     pub releasing_for: Duration,
     /// Whether it is handing all its shards over.
     pub is_withdrawing: bool,
+}
+
+impl CandidateSummary {
+    /// Returns whether a requested release has waited for at least [`RELEASE_WARNING_AFTER`].
+    pub fn is_hanging(&self) -> bool {
+        self.releasing_for >= RELEASE_WARNING_AFTER
+    }
 }
 
 #[cfg(test)]

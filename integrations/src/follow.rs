@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::known::KnownMembers;
 
 /// The pause before a session is reopened. A seed rejects sessions until it has known a leader.
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps `known` equal to the view of `seed`, and `leaders` and `catalog` equal to its own. Never returns.
 pub async fn follow_seed(

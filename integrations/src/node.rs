@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
+use coterie_common::record::{Topic, TopicState};
 use coterie_common::{Catalog, KnownLeaders, Rejection};
 use tokio::sync::watch;
 
@@ -16,6 +17,9 @@ use crate::known::KnownMembers;
 
 /// A boxed future with a node's answer.
 pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The state of a topic, the reason why the node cannot follow it, or `None` until the node knows either.
+pub type KnownTopic = Option<Result<Arc<TopicState>, Rejection>>;
 
 /// The operations that a seed or peer provides to the integrations.
 pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
@@ -28,6 +32,13 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     /// Returns a receiver of the catalog, which is `None` until the node has a complete view. While
     /// [`follow`](Self::follow) runs, the catalog is updated no later than the view.
     fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>>;
+
+    /// Follows `topic` until the receiver and its clones are dropped. A call must not open a session of its own.
+    ///
+    /// The default is a closed channel, for a node that has no topics.
+    fn watch_topic(&self, _topic: Topic) -> watch::Receiver<KnownTopic> {
+        watch::channel(None).1
+    }
 
     /// Returns the address at which this host reaches the node now, if the node can change its address.
     fn local_address(&self) -> Option<SocketAddr> {

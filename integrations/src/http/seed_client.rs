@@ -1,4 +1,4 @@
-//! Queries the seeds for data that only they have: history, evidence and status.
+//! Queries the seeds for data that only they have: history, evidence, status and the candidates of shard groups.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
 use coterie_common::net::departures::Departures;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{MemberId, Past};
+use coterie_common::shard_group::GroupSummary;
+use coterie_common::{MemberId, Past, Version};
 
 use crate::http::problem::Problem;
 use crate::node::NodeApi;
@@ -116,6 +117,28 @@ impl SeedClient<'_> {
             }
         }
         Err(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
+    }
+
+    /// Fetches the shard groups and the cluster version. A seed that is out of sync counts only if no other answers.
+    pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Version), Problem> {
+        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
+        let mut stale = None;
+        for seed in self.node.seeds().await {
+            let read = async {
+                let mut session = Observer::open(self.auth, &seed).await?;
+                let status = session.status().await?;
+                if status.cluster.is_none() {
+                    return Err(session.failure("has not joined a cluster yet"));
+                }
+                Ok((status.stale_for, (session.shard_groups().await?, session.cluster_version())))
+            };
+            match read.await {
+                Ok((None, answer)) => return Ok(answer),
+                Ok((Some(_), answer)) => stale = stale.or(Some(answer)),
+                Err(failure) => last_error = failure.to_string(),
+            }
+        }
+        stale.ok_or(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
     }
 
     /// Fetches the status of the first seed that answers.

@@ -21,7 +21,7 @@ use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
     agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state, prometheus,
-    proxies, seeds, services, versions,
+    proxies, seeds, services, shard_groups, shard_owners, versions,
 };
 use crate::ui;
 
@@ -53,6 +53,9 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(prometheus::targets))
         .routes(routes!(elections::elections))
         .routes(routes!(elections::election))
+        .routes(routes!(shard_groups::shard_groups))
+        .routes(routes!(shard_groups::shard_group))
+        .routes(routes!(shard_owners::shard_owners))
         .routes(routes!(deaths::deaths))
         .routes(routes!(deaths::death))
         .routes(routes!(deaths::ended))

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
 use crate::http::problem::Problem;
+use crate::http::recent_topics::RecentTopics;
 use crate::http::seed_client::SeedClient;
 use crate::known::KnownMembers;
 use crate::node::NodeApi;
@@ -54,6 +55,7 @@ pub(crate) struct HttpState {
     pub(crate) known: Arc<watch::Sender<KnownMembers>>,
     /// The cluster and the version that a seed last reported.
     pub(crate) cluster_version: watch::Sender<Option<(ClusterId, Version)>>,
+    pub(crate) recent_topics: RecentTopics,
     /// The permits for event streams and long polls.
     readers: Arc<Semaphore>,
 }
@@ -69,6 +71,7 @@ impl HttpState {
             node,
             known,
             cluster_version: watch::Sender::default(),
+            recent_topics: RecentTopics::default(),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
         }
     }

@@ -1,18 +1,20 @@
 //! The peer's implementation of the interface that the HTTP server and the hooks use.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::record::Topic;
 use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
-use coterie_integrations::{Integrations, KnownMembers, Metric, NodeFuture, RunningHooks};
+use coterie_integrations::{Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, RunningHooks};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
 use super::metrics::{metrics, service_metrics};
-use super::node::{Handle, PeerEvent};
+use super::node::{Handle, PeerEvent, Topics};
 
 /// Starts `integrations` for a running peer.
 pub fn start_integrations(
@@ -68,6 +70,17 @@ impl coterie_integrations::NodeApi for PeerApi {
         self.0.services().catalog()
     }
 
+    fn watch_topic(&self, topic: Topic) -> watch::Receiver<KnownTopic> {
+        let (topics, (known, receiver)) = (self.0.topics().clone(), watch::channel(None));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = known.closed() => {}
+                Err(rejection) = forward_topic(&topics, topic, &known) => drop(known.send(Some(Err(rejection)))),
+            }
+        });
+        receiver
+    }
+
     fn local_address(&self) -> Option<SocketAddr> {
         Some(self.0.local_address())
     }
@@ -115,5 +128,17 @@ impl coterie_integrations::NodeApi for PeerApi {
     fn leave(&self) -> NodeFuture<()> {
         let handle = self.0.clone();
         Box::pin(async move { handle.stop().await })
+    }
+}
+
+/// Copies each state of `topic` to `known`. The subscription uses the sessions that the peer already has.
+async fn forward_topic(
+    topics: &Topics,
+    topic: Topic,
+    known: &watch::Sender<KnownTopic>,
+) -> Result<Infallible, Rejection> {
+    let mut subscription = topics.watch(topic).await?;
+    loop {
+        known.send_replace(Some(Ok(subscription.next().await?)));
     }
 }

@@ -32,6 +32,13 @@ fn leading_gauge(campaigns: &BTreeMap<String, bool>) -> Metric {
     Metric::gauge_family("election_leading", help, series)
 }
 
+/// Returns the gauge of the shards that the peer holds. It has at most `CANDIDACIES_PER_MEMBER_MAX` series.
+fn held_shards_gauge(groups: &BTreeMap<String, usize>) -> Metric {
+    let help = "For each shard `group` in which this peer is a candidate: the number of shards that it holds";
+    let series = groups.iter().map(|(name, held)| (vec![("group", name.clone())], *held as u64));
+    Metric::gauge_family("shard_group_shards_held", help, series)
+}
+
 /// Returns the gauges for this peer's own services, with at most `SERVICES_PER_MEMBER_MAX` series in a family.
 pub(super) fn service_metrics(own: &Advertisement) -> [Metric; 2] {
     let help = "For each `service` that this peer advertises: 1 if it is healthy, otherwise 0";
@@ -65,7 +72,8 @@ pub(super) fn metrics(status: &PeerStatus) -> Vec<Metric> {
     let histograms = HISTOGRAMS
         .map(|name| Metric::histogram(name, status.histograms.get(name).cloned().unwrap_or_default()));
     let build = Metric::build_info(Build::own(Version::LATEST));
-    counters.chain(gauges).chain(histograms).chain([build, leading_gauge(&status.campaigns)]).collect()
+    let others = [build, leading_gauge(&status.campaigns), held_shards_gauge(&status.held_shards)];
+    counters.chain(gauges).chain(histograms).chain(others).collect()
 }
 
 /// Returns the metrics that a peer can export beside the common ones, with zero values.
@@ -77,7 +85,7 @@ pub fn metric_catalog() -> Vec<Metric> {
     counters
         .chain(gauges)
         .chain(histograms)
-        .chain([leading_gauge(&BTreeMap::new())])
+        .chain([leading_gauge(&BTreeMap::new()), held_shards_gauge(&BTreeMap::new())])
         .chain(service_metrics(&Advertisement::default()))
         .collect()
 }

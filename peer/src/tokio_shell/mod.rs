@@ -35,6 +35,7 @@ pub(crate) use node::{SUBSCRIBER_LAG_MAX, StepObserver, start_observed};
 #[cfg(feature = "cli")]
 pub use {
     api::start_integrations,
+    candidate::ShardGroupArg,
     options::{MemberArgs, PeerArgs, PreparedPeer, main, parse_election},
     tags::parse_tag,
 };

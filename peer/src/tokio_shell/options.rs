@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use coterie_common::clock::Clock;
 use coterie_common::election::{InvalidName, check_name};
-use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, TAG_BYTES_MAX};
+use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX, TAG_BYTES_MAX};
 use coterie_common::net::Failure;
 use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
@@ -24,7 +24,7 @@ use coterie_supervision::child::{exit_with, reap_orphans, run_helper};
 use tokio::task::JoinHandle;
 
 use super::api::start_integrations;
-use super::candidate::keep_campaigning;
+use super::candidate::{ShardGroupArg, keep_campaigning, keep_holding_shards};
 use super::node::{Handle, Options, start_since};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
@@ -62,6 +62,14 @@ pub struct PeerArgs {
     #[arg(long, value_name = "NAME", env = "COTERIE_CAMPAIGN", value_parser = parse_election, value_delimiter = ',')]
     #[arg(help_heading = "Membership")]
     campaign: Vec<String>,
+
+    /// Be a candidate in this shard group, and release each shard as soon as the seeds request it; repeatable or
+    /// comma-separated [example: jobs:12]
+    ///
+    /// The peer does no work on its shards, and does not pass them to a COMMAND.
+    #[arg(long, value_name = "NAME:COUNT", env = "COTERIE_SHARD_GROUP", value_delimiter = ',')]
+    #[arg(help_heading = "Membership")]
+    shard_group: Vec<ShardGroupArg>,
 
     #[command(flatten)]
     services: ServiceArgs,
@@ -170,6 +178,7 @@ impl PeerArgs {
             reap_orphans();
         }
         let elections = self.elections()?;
+        let shard_groups = self.shard_groups()?;
         let plan = self.services.plan()?;
         let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
         let (place, list) = self.node.place(Role::Peer)?;
@@ -204,6 +213,9 @@ impl PeerArgs {
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
+        for group in shard_groups {
+            tokio::spawn(keep_holding_shards(handle.candidacies().clone(), group));
+        }
         let status = match wrapper {
             Some(wrapper) => wrapper.run(&handle, running, || checks.stop()).await?,
             None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0)?,
@@ -213,6 +225,24 @@ impl PeerArgs {
             hooks.finish().await;
         }
         Ok(status)
+    }
+
+    /// Returns the distinct groups of `--shard-group`.
+    fn shard_groups(&self) -> Result<BTreeSet<ShardGroupArg>, Failure> {
+        let groups: BTreeSet<ShardGroupArg> = self.shard_group.iter().cloned().collect();
+        if let Some((one, next)) =
+            groups.iter().zip(groups.iter().skip(1)).find(|(one, next)| one.name == next.name)
+        {
+            return Err(Failure::usage(format!(
+                "--shard-group: {one} and {next} differ in their numbers of shards; choose one"
+            )));
+        }
+        match groups.len() {
+            0..=CANDIDACIES_PER_MEMBER_MAX => Ok(groups),
+            count => Err(Failure::usage(format!(
+                "--shard-group: {count} groups are given; the limit is {CANDIDACIES_PER_MEMBER_MAX}"
+            ))),
+        }
     }
 
     /// Returns the distinct elections of `--campaign`.

@@ -7,11 +7,14 @@ use bytes::Bytes;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::record::Topic;
 use coterie_common::{Build, Catalog, KnownLeaders, Version};
-use coterie_integrations::{KnownMembers, Metric, NodeFuture, follow_seed};
+use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTopics, follow_seed};
 use tokio::sync::watch;
 
-use super::metrics::{election_leader_gauge, leader_active_gauge, metrics, service_gauges};
+use super::metrics::{
+    election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
+};
 use super::node::Handle;
 
 /// The `via` label of a broadcast that was submitted through this API.
@@ -30,6 +33,8 @@ pub(super) struct SeedApi {
     pub(super) leaders: watch::Sender<KnownLeaders>,
     /// The catalog, which `follow` keeps up to date.
     pub(super) catalog: watch::Sender<Option<Arc<Catalog>>>,
+    /// The subscriptions of the HTTP server.
+    pub(super) topics: SeedTopics,
 }
 
 impl coterie_integrations::NodeApi for SeedApi {
@@ -46,6 +51,10 @@ impl coterie_integrations::NodeApi for SeedApi {
         self.leaders.subscribe()
     }
 
+    fn watch_topic(&self, topic: Topic) -> watch::Receiver<KnownTopic> {
+        self.topics.watch(&self.auth, self.local, topic)
+    }
+
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
         let auth = self.auth.clone();
         let local = self.local.to_string();
@@ -60,6 +69,9 @@ impl coterie_integrations::NodeApi for SeedApi {
             metrics.push(leader_active_gauge(&leaders, &session.outages().leaders_without_grant));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
+            if let Ok(groups) = session.shard_groups().await {
+                metrics.extend(shard_group_gauges(&groups));
+            }
             Ok::<_, Failure>(metrics)
         };
         Box::pin(async move { queried.await.unwrap_or_default().into_iter().chain(local_metrics).collect() })

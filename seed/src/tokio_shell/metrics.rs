@@ -2,6 +2,7 @@
 
 use coterie_common::message::SeedStatus;
 use coterie_common::metric::{Metric, Metrics};
+use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Version};
 
 use crate::core::{Counter, Seed};
@@ -68,6 +69,34 @@ pub(super) fn service_gauges(catalog: &Catalog, lost: &[String]) -> [Metric; 4] 
     ]
 }
 
+/// Returns the gauges of the shard groups. Each has at most `SHARD_GROUPS_MAX` series.
+pub(super) fn shard_group_gauges(groups: &[GroupSummary]) -> [Metric; 5] {
+    let family = |name, help, read: fn(&GroupSummary) -> u64| {
+        Metric::gauge_family(name, help, groups.iter().map(|it| (vec![("group", it.name.clone())], read(it))))
+    };
+    [
+        family("shard_group_shards", "Number of shards of the shard group in the label `group`", |it| {
+            it.shards.into()
+        }),
+        family("shard_group_shards_unowned", "Number of shards of the `group` that have no owner", |it| {
+            it.unowned.into()
+        }),
+        family(
+            "shard_group_shards_releasing",
+            "Number of shards of the `group` whose release the seeds have requested",
+            |it| it.releasing().into(),
+        ),
+        family(
+            "shard_group_oldest_release_seconds",
+            "Age of the oldest open request to release a shard of the `group`, or 0 if there is none",
+            |it| it.releasing_for().as_secs(),
+        ),
+        family("shard_group_candidates", "Number of candidates in the `group`", |it| {
+            it.candidates.len() as u64
+        }),
+    ]
+}
+
 /// Returns the gauge that shows, for each election, whether this seed lets its leader act.
 pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -> Metric {
     let help = "0 if the leader of the election in the label `election` needs a lease and holds no grant from this \
@@ -127,10 +156,12 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     }
     let services =
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
+    let groups = core.serves_view().then(|| shard_group_gauges(&core.shard_groups())).into_iter().flatten();
     metrics(&status, core.registry().version())
         .into_iter()
         .chain(others)
         .chain(services)
+        .chain(groups)
         .chain(node)
         .collect()
 }
@@ -157,6 +188,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(histograms)
         .chain(others)
         .chain(service_gauges(&Catalog::default(), &[]))
+        .chain(shard_group_gauges(&[]))
         .collect()
 }
 

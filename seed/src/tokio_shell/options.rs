@@ -20,7 +20,7 @@ use coterie_common::net::task::until_stopped;
 use coterie_common::net::{Authenticator, Identity, check, tcp};
 use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
-use coterie_integrations::IntegrationArgs;
+use coterie_integrations::{IntegrationArgs, SeedTopics};
 
 use super::api::SeedApi;
 use super::config::{ChangesFrom, Options, ProbeMode};
@@ -247,8 +247,15 @@ impl SeedArgs {
         let (handle, running) = spawn_node(store, listeners, options)?;
         let leaders = tokio::sync::watch::Sender::default();
         let catalog = tokio::sync::watch::Sender::default();
-        let api =
-            SeedApi { handle: handle.clone(), local, auth: auth.clone(), max_version, leaders, catalog };
+        let api = SeedApi {
+            handle: handle.clone(),
+            local,
+            auth: auth.clone(),
+            max_version,
+            leaders,
+            catalog,
+            topics: SeedTopics::default(),
+        };
         let hooks = integrations.start(Role::Seed, local, auth, Arc::new(api))?;
         until_stopped(running, stopped, async || handle.stop().await).await?;
         hooks.finish().await;

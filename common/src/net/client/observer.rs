@@ -10,6 +10,7 @@ use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
+use crate::shard_group::GroupSummary;
 use crate::{Address, Build, Message, Version, Wire};
 
 /// The timeout for connecting to a seed, and for each answer.
@@ -176,6 +177,20 @@ impl Observer {
         };
         self.outages = Outages::default();
         self.request(SessionMessage::StatusRequest, is_status).await
+    }
+
+    /// Requests the summary of each shard group. Call it after [`status`](Self::status).
+    ///
+    /// A cluster below version 5 has no groups. Its seed gets no request, because it may be unable to decode one.
+    pub async fn shard_groups(&mut self) -> Result<Vec<GroupSummary>, Failure> {
+        if !self.supports(Version::FIFTH) || self.cluster_version < Version::FIFTH {
+            return Ok(Vec::new());
+        }
+        let is_answer = |message| match message {
+            SessionMessage::ShardGroups(groups) => Some(groups),
+            _ => None,
+        };
+        self.request(SessionMessage::ShardGroupsRequest, is_answer).await
     }
 
     /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.

@@ -4,6 +4,7 @@ use coterie_common::election::check_name;
 use coterie_common::limits::{SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage};
 use coterie_common::record::{RecordAnswer, Topic, cluster_too_old};
+use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Epoch, tag_bytes};
 
 use crate::core::effect::SessionId;
@@ -101,11 +102,16 @@ impl Seed {
         }
     }
 
+    /// Returns the summary of each shard group, ordered by name.
+    pub fn shard_groups(&self) -> Vec<GroupSummary> {
+        self.registry.records().shard_groups().summaries(self.cx.wall_time(self.cx.now))
+    }
+
     pub(super) fn handle_shard_groups_request(&mut self, id: SessionId) {
         if let Some(reason) = self.unavailable_reason() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
-        let groups = self.registry.records().shard_groups().summaries(self.cx.wall_time(self.cx.now));
+        let groups = self.shard_groups();
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
         self.sessions.send(&mut self.cx, id, SessionMessage::ShardGroups(groups));
     }

@@ -1,0 +1,176 @@
+//! The `/v1/shard-groups` routes that summarise the groups and their candidates.
+
+use axum::Json;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use coterie_common::record::{RecordKind, cluster_too_old};
+use coterie_common::shard_group::{CandidateId, CandidateSummary, GroupSummary, check_group_name};
+use coterie_common::{Version, View};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::http::problem::Problem;
+use crate::http::state::HttpState;
+
+/// All shard groups.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ShardGroupsJson<'a> {
+    /// The groups, sorted by name.
+    groups: Vec<ShardGroupJson<'a>>,
+}
+
+impl<'a> ShardGroupsJson<'a> {
+    /// Describes `groups`, with the names that their candidates have in `view`.
+    pub fn new(groups: &'a [GroupSummary], view: &'a View) -> Self {
+        ShardGroupsJson { groups: groups.iter().map(|group| ShardGroupJson::of(group, view)).collect() }
+    }
+}
+
+/// A shard group and its candidates.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct ShardGroupJson<'a> {
+    /// The name of the group.
+    group: &'a str,
+    /// The index of the log entry that last changed a shard. It is 0 if the group does not exist.
+    epoch: u64,
+    /// The number of shards. It is 0 if the group does not exist.
+    shards: u32,
+    /// The number of shards without an owner.
+    unowned: u32,
+    /// The number of shards whose release the seeds have requested.
+    releasing: u32,
+    /// The candidates, sorted by address.
+    candidates: Vec<CandidateJson<'a>>,
+}
+
+impl<'a> ShardGroupJson<'a> {
+    /// Describes the group `name`, which `groups` may lack.
+    pub fn new(name: &'a str, groups: &'a [GroupSummary], view: &'a View) -> Self {
+        let found = groups.iter().find(|group| group.name == name);
+        found.map_or_else(
+            || ShardGroupJson { group: name, ..ShardGroupJson::default() },
+            |it| Self::of(it, view),
+        )
+    }
+
+    fn of(group: &'a GroupSummary, view: &'a View) -> Self {
+        let candidate = |it: &CandidateSummary| CandidateJson {
+            candidacy: CandidacyJson::new(it.id, view),
+            owned: it.owned,
+            releasing: it.releasing,
+            releasing_seconds: it.releasing_for.as_secs_f64(),
+            hanging: it.is_hanging(),
+            withdrawing: it.is_withdrawing,
+        };
+        ShardGroupJson {
+            group: &group.name,
+            epoch: group.epoch.0,
+            shards: group.shards,
+            unowned: group.unowned,
+            releasing: group.releasing(),
+            candidates: group.candidates.iter().map(candidate).collect(),
+        }
+    }
+}
+
+/// A member's candidacy in a shard group.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CandidacyJson<'a> {
+    /// The member's address, as `IP:PORT`.
+    address: String,
+    /// The epoch at which the member joined.
+    incarnation: u64,
+    /// The number that distinguishes the candidacies of one member.
+    candidacy: u64,
+    /// The member's `name` tag. Null if it has none, or if the member is not in this node's view.
+    name: Option<&'a str>,
+}
+
+impl<'a> CandidacyJson<'a> {
+    pub(crate) fn new(CandidateId { member, number }: CandidateId, view: &'a View) -> Self {
+        CandidacyJson {
+            address: member.address.to_string(),
+            incarnation: member.incarnation.0,
+            candidacy: number,
+            name: view.get(member).and_then(|member| member.tags.get("name")).map(String::as_str),
+        }
+    }
+}
+
+/// A candidate and its share of the shards.
+#[derive(Debug, Serialize, ToSchema)]
+struct CandidateJson<'a> {
+    #[serde(flatten)]
+    candidacy: CandidacyJson<'a>,
+    /// The number of shards that it owns, including those that it must release.
+    owned: u32,
+    /// The number of shards that it must release.
+    releasing: u32,
+    /// The age of the oldest request for a release, or 0 if there is none.
+    releasing_seconds: f64,
+    /// Whether that request is at least 30 s old.
+    hanging: bool,
+    /// Whether it is handing all its shards over.
+    withdrawing: bool,
+}
+
+/// A shard group's name.
+#[derive(ToSchema)]
+#[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$")]
+#[expect(dead_code, reason = "it describes a path parameter")]
+pub(crate) struct ShardGroupName(String);
+
+/// Returns the explanation for a cluster whose `version` has no shard groups, or `None` if it has them.
+pub fn shard_groups_unsupported(version: Version) -> Option<String> {
+    let kind = RecordKind::ShardGroups;
+    (version < kind.version()).then(|| cluster_too_old(kind.name(), kind.version(), version).detail)
+}
+
+/// Returns the valid name of a group from the request's path.
+pub(crate) fn group_name(path: Result<Path<String>, PathRejection>) -> Result<String, Problem> {
+    let Path(name) = path?;
+    check_group_name(&name).map_err(|rejection| Problem::bad_request(rejection.detail))?;
+    Ok(name)
+}
+
+/// Fetches the groups from a seed. Fails while this node has no view, because the seeds may then lack groups too.
+async fn fetch(shared: &HttpState) -> Result<Vec<GroupSummary>, Problem> {
+    shared.view()?;
+    let (groups, version) = shared.seeds().shard_groups().await?;
+    shard_groups_unsupported(version).map_or(Ok(groups), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
+}
+
+/// List the shard groups
+///
+/// Returns each group with its candidates. A peer queries a seed for them. The status is 409 if the cluster needs
+/// `coterie upgrade` first.
+#[utoipa::path(
+    get,
+    path = "/v1/shard-groups",
+    responses((status = 200, description = "The groups", body = ShardGroupsJson), Problem)
+)]
+pub(crate) async fn shard_groups(State(shared): State<HttpState>) -> Result<Response, Problem> {
+    let groups = fetch(&shared).await?;
+    Ok(Json(ShardGroupsJson::new(&groups, &*shared.view()?)).into_response())
+}
+
+/// Get a shard group and its candidates
+///
+/// A group that does not exist has no shards and no candidates. The status is 409 if the cluster needs
+/// `coterie upgrade` first.
+#[utoipa::path(
+    get,
+    path = "/v1/shard-groups/{name}",
+    params(("name" = inline(ShardGroupName), Path, description = "The name of the group, for example `jobs`")),
+    responses((status = 200, description = "The group", body = ShardGroupJson), Problem)
+)]
+pub(crate) async fn shard_group(
+    State(shared): State<HttpState>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Response, Problem> {
+    let name = group_name(name)?;
+    let groups = fetch(&shared).await?;
+    Ok(Json(ShardGroupJson::new(&name, &groups, &*shared.view()?)).into_response())
+}
