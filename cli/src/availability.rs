@@ -1,18 +1,20 @@
-//! The availability of services and elections, as `coterie status`, `top` and `doctor` show it.
+//! The availability of services, elections and shard groups, as `coterie status`, `top` and `doctor` show it.
 
 use std::collections::BTreeSet;
 
 use coterie_common::message::Outages;
+use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Address, Availability, Catalog, Leaders};
 
-/// The maximum number of services, and of elections, in the text of `status` and `doctor`.
+/// The maximum number of services, of elections and of shard groups in the text of `status` and `doctor`.
 const LISTED_MAX: usize = 20;
 
-/// The services and the elections of a cluster. Each list has its outages first.
+/// The services, the elections and the shard groups of a cluster. Each list has its outages first.
 pub(crate) struct Workload {
     catalog: Catalog,
     lost_services: Vec<String>,
     pub(crate) elections: Vec<ElectionState>,
+    pub(crate) groups: Vec<GroupSummary>,
 }
 
 /// The state of one election that has a candidate.
@@ -23,16 +25,22 @@ pub(crate) struct ElectionState {
     pub(crate) is_active: bool,
 }
 
-/// One line about a service or an election.
+/// One line about a service, an election or a shard group.
 pub(crate) struct Line {
     pub(crate) is_outage: bool,
     pub(crate) text: String,
 }
 
 impl Workload {
-    /// Combines one seed's catalog and leaders with the `reports` of the seeds that answered. A leader counts as active
-    /// if a majority of those seeds has granted it a lease.
-    pub(crate) fn new(catalog: Catalog, leaders: &Leaders, reports: &[Outages]) -> Self {
+    /// Combines one seed's catalog, leaders and groups with the `reports` of the seeds that answered. A leader counts as
+    /// active if a majority of those seeds has granted it a lease.
+    pub(crate) fn new(
+        catalog: Catalog,
+        leaders: &Leaders,
+        mut groups: Vec<GroupSummary>,
+        reports: &[Outages],
+    ) -> Self {
+        groups.sort_by_key(|group| group_outage(group).is_none());
         let states = leaders.elections.iter().map(|(election, leader)| {
             let denials = reports.iter().filter(|it| it.leaders_without_grant.contains(election)).count();
             let is_active = denials == 0 || 2 * denials < reports.len();
@@ -41,14 +49,14 @@ impl Workload {
         let mut elections: Vec<ElectionState> = states.collect();
         elections.sort_by_key(|state| state.is_active);
         let lost: BTreeSet<&String> = reports.iter().flat_map(|it| &it.lost_services).collect();
-        Workload { catalog, lost_services: lost.into_iter().cloned().collect(), elections }
+        Workload { catalog, lost_services: lost.into_iter().cloned().collect(), elections, groups }
     }
 
     pub(crate) fn services(&self) -> Vec<Availability<'_>> {
         self.catalog.availability(&self.lost_services)
     }
 
-    /// Describes the services and the elections. `grantors` names the seeds whose grants a leader lacks.
+    /// Describes the services, the elections and the groups. `grantors` names the seeds whose grants a leader lacks.
     pub(crate) fn describe(&self, grantors: &str) -> Vec<Line> {
         let services = self.services().into_iter().map(|Availability { service, available, total }| Line {
             is_outage: available == 0,
@@ -65,18 +73,55 @@ impl Workload {
                 format!("election {election}: {leader} is first, but has no lease from {grantors}")
             },
         });
-        let mut lines = limited(services.collect(), "services");
-        lines.extend(limited(elections.collect(), "elections"));
+        let groups = self.groups.iter().map(|group| {
+            let outage = group_outage(group);
+            let is_outage = outage.is_some();
+            Line {
+                is_outage,
+                text: format!("shard group {}: {}", group.name, outage.unwrap_or_else(|| group_state(group))),
+            }
+        });
+        let mut lines = limited(services.collect(), "services", "services");
+        lines.extend(limited(elections.collect(), "elections", "elections"));
+        lines.extend(limited(groups.collect(), "shard groups", "shards"));
         lines
     }
 }
 
-/// Replaces the lines beyond the limit with their count. `kind` is also the command that lists them all.
-fn limited(mut lines: Vec<Line>, kind: &str) -> Vec<Line> {
+/// Returns `count` with `noun` in the singular or the plural.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Describes the shards and the candidates of a group.
+pub(crate) fn group_state(group: &GroupSummary) -> String {
+    let state = format!(
+        "{} on {}",
+        counted(group.shards as usize, "shard"),
+        counted(group.candidates.len(), "candidate")
+    );
+    match group.releasing() {
+        0 => state,
+        releasing => format!("{state}, {releasing} moving"),
+    }
+}
+
+/// Describes a group's shards without an owner and its oldest hanging release. Returns `None` if it has neither.
+pub(crate) fn group_outage(group: &GroupSummary) -> Option<String> {
+    let unowned = (group.unowned > 0)
+        .then(|| format!("no owner for {} of {}", group.unowned, counted(group.shards as usize, "shard")));
+    let hanging = group.hanging().map(|it| {
+        format!("a release by {} has hung for {} s", it.id.member.address, it.releasing_for.as_secs())
+    });
+    unowned.into_iter().chain(hanging).reduce(|first, second| format!("{first}, and {second}"))
+}
+
+/// Replaces the lines beyond the limit with their count. `command` lists them all.
+fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
     let rest = lines.split_off(lines.len().min(LISTED_MAX));
     if !rest.is_empty() {
         let outages = rest.iter().filter(|line| line.is_outage).count();
-        let text = format!("{} more {kind}, {outages} in an outage; see `coterie {kind}`", rest.len());
+        let text = format!("{} more {kind}, {outages} in an outage; see `coterie {command}`", rest.len());
         lines.push(Line { is_outage: outages > 0, text });
     }
     lines
@@ -84,6 +129,9 @@ fn limited(mut lines: Vec<Line>, kind: &str) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use coterie_common::shard_group::{CandidateId, CandidateSummary};
     use coterie_common::{Advertisement, Campaign, Epoch, Incarnation, MemberId, Service};
 
     use super::*;
@@ -99,9 +147,43 @@ mod tests {
         for (denials, seeds, expected) in [(0, 0, true), (1, 3, true), (1, 2, false), (2, 3, false)] {
             let mut reports = vec![Outages::default(); seeds];
             reports[..denials].iter_mut().for_each(|it| it.leaders_without_grant.push("jobs".to_owned()));
-            let workload = Workload::new(Catalog::default(), &leaders, &reports);
+            let workload = Workload::new(Catalog::default(), &leaders, Vec::new(), &reports);
             assert_eq!(workload.elections[0].is_active, expected, "{denials} of {seeds}");
         }
+    }
+
+    #[test]
+    fn unowned_shards_and_hanging_releases_are_outages() {
+        let group = |name: &str, unowned, seconds| {
+            let candidate = CandidateSummary {
+                id: CandidateId { member: member(), number: 1 },
+                owned: 4 - unowned,
+                releasing: 1,
+                releasing_for: Duration::from_secs(seconds),
+                is_withdrawing: false,
+            };
+            GroupSummary {
+                name: name.to_owned(),
+                epoch: Epoch(9),
+                shards: 4,
+                unowned,
+                candidates: vec![candidate],
+            }
+        };
+        let groups = vec![group("a", 0, 29), group("b", 0, 30), group("c", 3, 0), group("d", 3, 31)];
+        let lines = Workload::new(Catalog::default(), &Leaders::default(), groups, &[]).describe("");
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|line| (line.is_outage, line.text.as_str()))),
+            [
+                (true, "shard group b: a release by 10.0.0.1:1 has hung for 30 s"),
+                (true, "shard group c: no owner for 3 of 4 shards"),
+                (
+                    true,
+                    "shard group d: no owner for 3 of 4 shards, and a release by 10.0.0.1:1 has hung for 31 s"
+                ),
+                (false, "shard group a: 4 shards on 1 candidate, 1 moving"),
+            ]
+        );
     }
 
     #[test]
@@ -109,7 +191,7 @@ mod tests {
         let services = (10..35).map(|port| (format!("s{port}"), Service { port, is_healthy: port != 34 }));
         let mut catalog = Catalog::default();
         catalog.set(member(), Some(Advertisement { services: services.collect(), is_draining: false }));
-        let lines = Workload::new(catalog, &Leaders::default(), &[]).describe("");
+        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &[]).describe("");
         assert_eq!(lines[0].text, "service s34: 0 of 1 instances available");
         assert_eq!(lines[LISTED_MAX].text, "5 more services, 0 in an outage; see `coterie services`");
         assert_eq!(lines.iter().filter(|line| line.is_outage).count(), 1);

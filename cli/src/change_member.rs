@@ -17,6 +17,7 @@ use coterie_common::{Address, Instant, Member, MemberId, Message, Version, Wire}
 use coterie_peer::tokio_shell::parse_tag;
 use tokio::time::timeout;
 
+use crate::hand_over::OwnedShards;
 use crate::member_name::resolve_member;
 use crate::seed_client::{AnySeed, find_member, print};
 use crate::snapshot::observe;
@@ -39,8 +40,8 @@ pub struct DrainArgs {
     /// Each leader stops its work first. The command returns when the member leads no election.
     #[arg(long, conflicts_with = "undo", help_heading = "Change")]
     resign: bool,
-    /// How long --resign waits for the leaders to stop their work
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration, requires = "resign")]
+    /// How long to wait for the member's shards to move, and with --resign for its leaders to stop their work
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration, conflicts_with = "undo")]
     #[arg(help_heading = "Change")]
     timeout: Duration,
     #[command(flatten)]
@@ -81,11 +82,19 @@ pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs)
         is_new if resign || is_new == Some(true) => MemberChange::Drain { resigns: resign },
         _ => MemberChange::Draining(!undo),
     };
+    // An idle member releases its shards at once, so count them first.
+    let shards = match change {
+        MemberChange::Drain { .. } => Some(OwnedShards::read(&seed, member.id).await?),
+        MemberChange::Draining(_) | MemberChange::Tags(_) => None,
+    };
     let campaigns = request(&seed.auth_for(&status.seed)?, &member, change).await?;
+    let clock = Clock::start();
     print(&format!("{address} is {}", if undo { "not draining" } else { "draining" }))?;
     match campaigns {
         _ if undo => {}
-        Some(campaigns) if resign => wait_for_successors(&seed, member.id, &campaigns, timeout).await?,
+        Some(campaigns) if resign => {
+            wait_for_successors(&seed, member.id, &campaigns, &clock, timeout).await?
+        }
         Some(campaigns) if campaigns.is_empty() => {}
         Some(campaigns) => {
             let state = |(election, leads): (&String, &bool)| {
@@ -100,7 +109,10 @@ pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs)
             );
         }
     }
-    Ok(())
+    match shards {
+        Some(shards) => shards.wait_until_moved(&seed, &clock, timeout).await,
+        None => Ok(()),
+    }
 }
 
 /// Waits until the seeds name `member` as the leader of no election, and prints what has become of its `campaigns`.
@@ -108,9 +120,9 @@ async fn wait_for_successors(
     seed: &AnySeed,
     member: MemberId,
     campaigns: &Campaigns,
+    clock: &Clock,
     time_max: Duration,
 ) -> Result<(), Failure> {
-    let clock = Clock::start();
     let (mut session, mut leaders) = seed
         .query(async |mut session| {
             let leaders = observe(&mut session, true).await?.leaders;

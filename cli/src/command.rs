@@ -31,6 +31,7 @@ use crate::revoke::{revoke, revoke_member_only};
 use crate::rtt::rtt;
 use crate::seed_client::{self, AnySeed};
 use crate::services::{ServicesArgs, services};
+use crate::shards::{ShardsArgs, shards};
 use crate::share;
 use crate::status::{StatusArgs, status};
 use crate::token::token;
@@ -122,6 +123,16 @@ pub enum Command {
     /// seed is out of sync with the cluster, a warning on stderr says for how long.
     #[command(after_help = "Example:\n  coterie elections scheduler --format json")]
     Elections(ElectionsArgs),
+    /// List the shard groups, their candidates, or the owners of their shards
+    ///
+    /// Prints one line per group: its numbers of shards, candidates, shards without an owner, and shards that wait for
+    /// their release. With GROUP, adds one line per candidate. The word `hanging` marks a release that has waited for
+    /// 30 seconds. With --owners, --shard or --key, prints one line per shard: its owner and its fencing token.
+    ///
+    /// A group that does not exist is not an error. If the seed is out of sync with the cluster, a warning on stderr
+    /// says for how long.
+    #[command(after_help = "Example:\n  coterie shards jobs --key customer-17")]
+    Shards(ShardsArgs),
     /// Print membership changes as they happen
     ///
     /// Prints the current epoch and member count, then one line for each join, leave, death and change of tags. A
@@ -140,8 +151,8 @@ pub enum Command {
     /// Show a live overview of the seeds and members
     ///
     /// For each seed, shows its epoch, open sessions, health score (1 is healthy, 8 is the worst), probes in progress,
-    /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags. The services
-    /// and elections stand in between, and a banner reports an outage of one.
+    /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags. The services,
+    /// elections and shard groups stand in between, and a banner reports an outage of one.
     ///
     /// The screen refreshes every second. Type quit or press Ctrl-C to exit. If stdin or stdout is not a terminal, the
     /// command prints the overview once.
@@ -153,9 +164,9 @@ pub enum Command {
     /// Show one seed's state, health warnings and counters
     ///
     /// Prints the leader, the Raft term and log position, the seeds and how many voters are available, the cluster ID,
-    /// the epoch, any health warnings, the availability of services and elections, and the counters. The exit status is
-    /// 0 whenever a seed answers, even if it is unhealthy, unless you pass --require-leader. For a health check, use the
-    /// --check option of the seed command.
+    /// the epoch, any health warnings, the state of services, elections and shard groups, and the counters. The exit
+    /// status is 0 whenever a seed answers, even if it is unhealthy, unless you pass --require-leader. For a health check,
+    /// use the --check option of the seed command.
     ///
     /// The last lines show the cluster version, and each seed's supported versions and release. For those the command
     /// queries every seed, even with --seed, and waits up to one second.
@@ -208,8 +219,8 @@ pub enum Command {
     /// range, and how seed names resolve. For each seed, checks that it answers, has no health warnings, is in the same
     /// cluster as the others, agrees with the seed list, and has a clock within one second of this host's.
     ///
-    /// Exits with status 1 if a check fails. A service without an available instance, or an election without an acting
-    /// leader, gets a WARN line and does not affect the status.
+    /// Exits with status 1 if a check fails. A service without an available instance, an election without an acting
+    /// leader, a shard without an owner, or a hanging release of a shard gets a WARN line and does not affect the status.
     #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
     Doctor {
         #[command(flatten)]
@@ -232,6 +243,9 @@ pub enum Command {
     /// A draining member stays in the cluster, but clients no longer choose its services. The mode ends with --undo or
     /// when the member's process restarts. The command returns when the change is committed. It lists the member's
     /// campaigns, which continue unless you pass --resign.
+    ///
+    /// A draining member also hands over the shards that it owns in shard groups. The command waits until they have
+    /// moved, and exits with status 1 if that takes longer than --timeout.
     ///
     /// The command connects to the member's cluster port. By default a member accepts the request only from its own
     /// host or a seed's host (see the peer's --accept-changes-from option). In a secure cluster the command also needs
@@ -472,6 +486,7 @@ impl Command {
             Command::Drain(args) => block_on(drain(args)),
             Command::Tag(args) => block_on(tag(args)),
             Command::Elections(args) => block_on(elections(args)),
+            Command::Shards(args) => block_on(shards(args)),
             Command::Watch { seed, limit } => block_on(watch(seed, limit)),
             Command::Explain { death, format, seed } => block_on(explain(seed, death, format)),
             Command::Top { seed } => block_on(top(seed)),

@@ -17,7 +17,7 @@ use coterie_common::seed_list::{parse_port, split_host_port};
 
 use crate::availability::Workload;
 use crate::seed_client::{AnySeed, print};
-use crate::snapshot::{Snapshot, observe};
+use crate::snapshot::{Snapshot, observe_with_groups};
 
 /// The lowest acceptable open-file limit. A node needs one descriptor per connection, and more while it probes.
 const DESCRIPTORS_MIN: u64 = 4_096;
@@ -53,8 +53,8 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
                 results.extend(check_clock(&status.seed, status.metrics.clock, wall()));
                 outages.push(session.outages().clone());
                 // A seed that is out of sync is the source only if no other serves a view.
-                if snapshot.as_ref().is_none_or(|it: &Snapshot| it.status.stale_for.is_some()) {
-                    snapshot = observe(&mut session, false).await.ok().or(snapshot);
+                if snapshot.as_ref().is_none_or(|(it, _): &(Snapshot, _)| it.status.stale_for.is_some()) {
+                    snapshot = observe_with_groups(&mut session).await.ok().or(snapshot);
                 }
             }
             Err::<_, Failure>(failure) => {
@@ -72,9 +72,9 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             Err(text) => format!("FAIL  {text}"),
         })?;
     }
-    if let Some(Snapshot { catalog, leaders, .. }) = snapshot {
-        for line in
-            Workload::new(catalog, &leaders, &outages).describe("a majority of the seeds that were asked")
+    if let Some((Snapshot { catalog, leaders, .. }, groups)) = snapshot {
+        for line in Workload::new(catalog, &leaders, groups, &outages)
+            .describe("a majority of the seeds that were asked")
         {
             print(&format!("{}  {}", if line.is_outage { "WARN" } else { "ok  " }, line.text))?;
         }

@@ -7,7 +7,7 @@ use coterie_common::election::{InvalidName, check_name};
 use coterie_common::message::{SeedStatus, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Campaign, Leaders, Version, View, format_tags};
+use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
 use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
@@ -108,8 +108,13 @@ fn format_election(election: &str, leaders: &Leaders, view: &View) -> String {
     let Some(&Campaign { member, token, .. }) = leaders.elections.get(election) else {
         return format!("{election} leader=none");
     };
+    let name = format_name_tag(view, member);
+    format!("{election} leader={} incarnation={} token={token}{name}", member.address, member.incarnation)
+}
+
+/// Returns ` name=VALUE` for the `name` tag of `member`, or an empty string if it has none.
+pub(crate) fn format_name_tag(view: &View, member: MemberId) -> String {
     let mut tags = view.get(member).map(|member| member.tags.clone()).unwrap_or_default();
     tags.retain(|key, _| key == "name");
-    let name = format_tags(&tags);
-    format!("{election} leader={} incarnation={} token={token}{name}", member.address, member.incarnation)
+    format_tags(&tags)
 }

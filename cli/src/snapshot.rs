@@ -1,10 +1,11 @@
-//! Reads one seed's members, services, leaders and status.
+//! Reads one seed's members, services, leaders, shard groups and status.
 
 use std::sync::Arc;
 
 use coterie_common::message::{Roster, SeedStatus, SessionMessage};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Catalog, Leaders, Version};
 
 use crate::seed_client::AnySeed;
@@ -22,6 +23,13 @@ pub(crate) struct Snapshot {
 /// Fetches a snapshot from the first seed that serves one.
 pub(crate) async fn fetch(seed: &AnySeed, linearizable: bool) -> Result<Snapshot, Failure> {
     seed.query(async |mut session| observe(&mut session, linearizable).await).await
+}
+
+/// Requests a snapshot and the shard groups.
+pub(crate) async fn observe_with_groups(
+    session: &mut Observer,
+) -> Result<(Snapshot, Vec<GroupSummary>), Failure> {
+    Ok((observe(session, false).await?, session.shard_groups().await?))
 }
 
 /// Requests a snapshot. The seed then pushes later changes on `session`, and `leaders` is the last that it has sent.

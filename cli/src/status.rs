@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use coterie_common::message::{ClusterId, SeedStatus};
 use coterie_common::net::Failure;
+use coterie_common::shard_group::GroupSummary;
 use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};
 
 use crate::availability::{ElectionState, Workload};
 use crate::seed_client::{AnySeed, print};
-use crate::snapshot::observe;
+use crate::snapshot::observe_with_groups;
 use crate::versions::{print_status_lines, survey_seeds};
 
 /// Command-line options of `coterie status`.
@@ -45,9 +46,9 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let (status, mut session) = seed.status_with_session().await?;
     let outages = session.outages().clone();
     // A seed that serves no view still has a status.
-    let snapshot = observe(&mut session, false).await.ok();
+    let snapshot = observe_with_groups(&mut session).await.ok();
     drop(session);
-    let work = snapshot.map(|it| Workload::new(it.catalog, &it.leaders, &[outages]));
+    let work = snapshot.map(|(it, groups)| Workload::new(it.catalog, &it.leaders, groups, &[outages]));
     match format {
         StatusFormat::Text => {
             // The survey waits for seeds that hang, so print the rest first.
@@ -62,6 +63,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             let mut json = to_json(&status, &survey_seeds(&seed, &status).await?);
             json["services"] = work.as_ref().map(services_json).into();
             json["elections"] = work.as_ref().map(|work| elections_json(&work.elections)).into();
+            json["shard_groups"] = work.as_ref().map(|work| groups_json(&work.groups)).into();
             print(&json.to_string())?;
         }
     }
@@ -141,6 +143,20 @@ fn services_json(work: &Workload) -> Value {
 fn elections_json(elections: &[ElectionState]) -> Value {
     let json = |it: &ElectionState| json!({ "election": it.election, "leader": it.leader.to_string(), "active": it.is_active });
     elections.iter().map(json).collect()
+}
+
+fn groups_json(groups: &[GroupSummary]) -> Value {
+    let json = |it: &GroupSummary| {
+        json!({
+            "group": it.name,
+            "shards": it.shards,
+            "candidates": it.candidates.len(),
+            "unowned": it.unowned,
+            "releasing": it.releasing(),
+            "hanging": it.hanging().is_some(),
+        })
+    };
+    groups.iter().map(json).collect()
 }
 
 /// Builds the JSON output. A key that `/v1/seeds` also has means the same here.

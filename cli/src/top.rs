@@ -1,4 +1,4 @@
-//! `coterie top`: an overview of the seeds, services, elections and members, refreshed every second.
+//! `coterie top`: an overview of the seeds, services, elections, shard groups and members, refreshed every second.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::availability::Workload;
+use crate::availability::{Workload, group_outage, group_state};
 use crate::screen::{Dashboard, Screen};
 use crate::seed_client::{AnySeed, print};
-use crate::snapshot::{Snapshot, fetch};
+use crate::snapshot::{Snapshot, observe_with_groups};
 
 /// The interval between queries to the seeds.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The interval between redraws, which is also the delay before a key press takes effect.
 const DRAW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The maximum number of services, and of elections, on the screen. Outages come first.
+/// The maximum number of services, of elections and of shard groups on the screen. Outages come first.
 const LISTED_MAX: usize = 4;
 
 /// The state of the cluster as the seeds reported it at one moment.
@@ -95,7 +95,8 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
 }
 
 async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failure> {
-    let Snapshot { roster, catalog, leaders, status, .. } = fetch(seed, false).await?;
+    let (Snapshot { roster, catalog, leaders, status, .. }, groups) =
+        seed.query(async |mut session| observe_with_groups(&mut session).await).await?;
     // Query concurrently, so that a silent seed does not delay the others.
     let mut queries = JoinSet::new();
     for (index, (name, _)) in status.seeds.into_iter().enumerate() {
@@ -113,7 +114,7 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
     seeds.sort_by_key(|(index, ..)| *index);
     let reports: Vec<_> =
         seeds.iter().filter_map(|(.., answer)| Some(answer.as_ref().ok()?.1.clone())).collect();
-    let work = Workload::new(catalog, &leaders, &reports);
+    let work = Workload::new(catalog, &leaders, groups, &reports);
     let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
     Ok(Overview { at: clock.now(), roster, work, seeds })
 }
@@ -179,7 +180,7 @@ impl Overview {
         Dashboard { alarm: self.alarm(), head, rows: rows.collect() }
     }
 
-    /// Formats the tables of the services and the elections. `width` is the least width of their first column.
+    /// Formats the tables of the services, the elections and the groups. `width` is the least width of their first column.
     fn work_tables(&self, width: usize) -> Vec<String> {
         let services = self.work.services().into_iter().map(|it| {
             let outage = if it.available == 0 { ", OUTAGE" } else { "" };
@@ -191,8 +192,16 @@ impl Overview {
                 format!("{}{}", it.leader, if it.is_active { "" } else { " has no lease, OUTAGE" }),
             )
         });
-        let mut lines = table(("service", "available instances"), &services.collect::<Vec<_>>(), width);
-        lines.extend(table(("election", "leader"), &elections.collect::<Vec<_>>(), width));
+        let groups = self.work.groups.iter().map(|it| {
+            (
+                it.name.as_str(),
+                group_outage(it).map_or_else(|| group_state(it), |outage| format!("{outage}, OUTAGE")),
+            )
+        });
+        let mut lines =
+            table(("service", "available instances"), "services", &services.collect::<Vec<_>>(), width);
+        lines.extend(table(("election", "leader"), "elections", &elections.collect::<Vec<_>>(), width));
+        lines.extend(table(("shard group", "state"), "shards", &groups.collect::<Vec<_>>(), width));
         lines
     }
 
@@ -201,8 +210,12 @@ impl Overview {
         let services = self.work.services().into_iter().filter(|it| it.available == 0);
         let services = services.map(|it| format!("service {} has no available instance", it.service));
         let elections = self.work.elections.iter().filter(|it| !it.is_active);
-        let mut outages =
-            services.chain(elections.map(|it| format!("election {} has no acting leader", it.election)));
+        let elections = elections.map(|it| format!("election {} has no acting leader", it.election));
+        let groups = self.work.groups.iter().filter(|it| group_outage(it).is_some()).map(|it| {
+            let problem = if it.unowned > 0 { "shards without an owner" } else { "a hanging release" };
+            format!("shard group {} has {problem}", it.name)
+        });
+        let mut outages = services.chain(elections).chain(groups);
         let first = outages.next()?;
         Some(match outages.count() {
             0 => format!("OUTAGE: {first}"),
@@ -211,13 +224,13 @@ impl Overview {
     }
 }
 
-/// Formats a table of two columns after an empty line, or nothing if it has no rows.
-fn table((kind, heading): (&str, &str), rows: &[(&str, String)], width: usize) -> Vec<String> {
+/// Formats a table of two columns after an empty line, or nothing if it has no rows. `command` lists all rows.
+fn table((kind, heading): (&str, &str), command: &str, rows: &[(&str, String)], width: usize) -> Vec<String> {
     let (shown, hidden) = rows.split_at(rows.len().min(LISTED_MAX));
     let Some(longest) = shown.iter().map(|(name, _)| name.len()).max() else { return Vec::new() };
     let width = width.max(longest);
     let mut lines = vec![String::new(), format!("{kind:<width$} {heading}")];
     lines.extend(shown.iter().map(|(name, state)| format!("{name:<width$} {state}")));
-    lines.extend((!hidden.is_empty()).then(|| format!("… {} more: coterie {kind}s", hidden.len())));
+    lines.extend((!hidden.is_empty()).then(|| format!("… {} more: coterie {command}", hidden.len())));
     lines
 }

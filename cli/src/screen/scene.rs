@@ -130,7 +130,7 @@ fn colour(line: &str) -> Color {
         Color::Red
     } else if contains_any(&["SUSPICION", " paused ", "SEED_LOST"]) {
         Color::Yellow
-    } else if contains_any(&[" JOINED ", ", leads ", " took over "]) {
+    } else if contains_any(&[" JOINED ", ", leads ", " took over ", " moved from "]) {
         Color::Green
     } else {
         Color::Reset

@@ -7,6 +7,7 @@ mod command;
 mod election;
 mod options;
 mod remote_commands;
+mod shard_group;
 mod startup;
 mod status;
 mod table;
@@ -30,6 +31,7 @@ use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent};
 use election::{Election, LEADER};
 pub use options::UpArgs;
 use remote_commands::RemoteCommands;
+use shard_group::ShardGroup;
 use status::StatusBoard;
 use table::table;
 use timeline::{Detail, Fault, Timeline};
@@ -82,6 +84,7 @@ pub async fn run(args: UpArgs) -> Result<(), Failure> {
         timelines: Vec::new(),
         killed: false,
         election,
+        shard_group: args.shard_group.clone().map(ShardGroup::new),
         args,
         resumed,
     };
@@ -120,6 +123,8 @@ struct Up {
     killed: bool,
     /// The election of `--election`.
     election: Option<Election>,
+    /// The group of `--shard-group`.
+    shard_group: Option<ShardGroup>,
 }
 
 impl Up {
@@ -154,6 +159,7 @@ impl Up {
         let now = self.clock.now();
         self.poll_leader_process();
         self.poll_startup(now)?;
+        self.poll_shard_group()?;
         self.poll_timeline(now)?;
         if self.args.kill_after.is_some_and(|at| now >= Instant::START + at) && self.is_formed && !self.killed
         {
@@ -169,7 +175,12 @@ impl Up {
                     return Ok(false);
                 }
             }
-            self.screen.draw(&table(&mut self.cluster, &self.board, self.election.as_ref()))?;
+            self.screen.draw(&table(
+                &mut self.cluster,
+                &self.board,
+                self.election.as_ref(),
+                self.shard_group.as_ref(),
+            ))?;
         }
         match self.args.limit {
             Some(limit) if now >= Instant::START + limit => self.handle_time_limit(limit).map(|()| false),
@@ -200,6 +211,9 @@ impl Up {
                 if self.screen.is_terminal() { status::format_short(event) } else { event.line.clone() };
             self.print_line(line)?;
         }
+        if let Some(group) = &mut self.shard_group {
+            group.handle_event(&self.cluster.nodes[index].name, event);
+        }
         if let Some(election) = &mut self.election
             && election.handle_event(&self.cluster.nodes[index].name, event)
         {
@@ -219,8 +233,22 @@ impl Up {
         }
     }
 
-    /// Starts timing a takeover if the node leads the election. The caller must then inject `fault`.
+    /// Forgets the shards of the peers that have exited or were removed, and prints a move that is complete.
+    fn poll_shard_group(&mut self) -> Result<(), Failure> {
+        let Some(group) = &mut self.shard_group else { return Ok(()) };
+        for index in self.cluster.indexes_of(Role::Peer) {
+            if !self.cluster.is_alive(index) || self.board.get(index).is_removed {
+                group.handle_gone(&self.cluster.nodes[index].name);
+            }
+        }
+        group.poll_move().map_or(Ok(()), |line| self.print_line(line))
+    }
+
+    /// Starts timing a takeover if the node leads the election or holds shards. The caller must then inject `fault`.
     fn begin_takeover(&mut self, index: usize, fault: &str) {
+        if let Some(group) = &mut self.shard_group {
+            group.handle_fault(wall(), &self.cluster.nodes[index].name, fault);
+        }
         if let Some(election) = &mut self.election {
             election.handle_fault(wall(), &self.cluster.nodes[index].name, fault);
         }
@@ -234,16 +262,20 @@ impl Up {
         print(&line).map(drop)
     }
 
-    /// Carries out `--kill-after`: kills the election's leader once there is one, or else a random peer.
+    /// Carries out `--kill-after`: kills the election's leader once there is one, or else a random peer. It waits
+    /// until a shard group is balanced.
     fn kill_on_schedule(&mut self, now: Instant) -> Result<(), Failure> {
+        let members: Vec<usize> =
+            (0..self.cluster.nodes.len()).filter(|&index| self.board.is_member(index)).collect();
+        if self.shard_group.as_ref().is_some_and(|group| !group.is_balanced(members.len())) {
+            return Ok(());
+        }
         if self.election.is_some() {
             let Ok(leader) = self.find_node(LEADER) else { return Ok(()) };
             self.killed = true;
             return self.kill(now, leader);
         }
         self.killed = true;
-        let members: Vec<usize> =
-            (0..self.cluster.nodes.len()).filter(|&index| self.board.is_member(index)).collect();
         match members.choose(&mut rand::rng()).copied() {
             Some(victim) => self.kill(now, victim),
             None => self.print_line("--kill-after: no peer is a member, so none was killed".to_owned()),
@@ -379,6 +411,9 @@ impl Up {
         let address = self.cluster.nodes[index].record.address.to_string();
         self.death.take_if(|(_, timeline)| timeline.dead() == address && !timeline.is_confirmed());
         self.board.mark_resumed(index);
+        if let Some(group) = &mut self.shard_group {
+            group.handle_resumed(&self.cluster.nodes[index].name);
+        }
         if let Some(election) = &mut self.election {
             election.handle_resumed(&self.cluster.nodes[index].name);
         }

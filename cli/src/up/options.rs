@@ -9,6 +9,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 
 use coterie_local_cluster::{Directory, TimesArgs};
+use coterie_peer::tokio_shell::ShardGroupArg;
 
 /// The default numbers of seeds and peers in a new cluster.
 const SEEDS: u16 = 3;
@@ -41,6 +42,9 @@ pub struct UpArgs {
     /// in place of a random peer.
     #[arg(long, value_name = "NAME", value_parser = crate::elections::parse_name, help_heading = "Demo")]
     pub(super) election: Option<String>,
+    /// Make every peer a candidate in this shard group, and show how its shards move [example: jobs:12]
+    #[arg(long, value_name = "NAME:COUNT", help_heading = "Demo")]
+    pub(super) shard_group: Option<ShardGroupArg>,
     #[command(flatten)]
     pub(super) times: TimesArgs,
     /// Create a secure cluster, with TLS, signed votes and a join token
@@ -101,6 +105,7 @@ impl UpArgs {
         match peers {
             0 if self.kill_after.is_some() => Err(Failure::usage("--kill-after needs at least one peer")),
             0 if self.election.is_some() => Err(Failure::usage("--election needs at least one peer")),
+            0 if self.shard_group.is_some() => Err(Failure::usage("--shard-group needs at least one peer")),
             _ => Ok(()),
         }
     }
@@ -108,7 +113,8 @@ impl UpArgs {
     /// Returns the options that every peer gets.
     pub(super) fn for_peers(&self) -> Vec<String> {
         let campaign = self.election.iter().flat_map(|name| ["--campaign".to_owned(), name.clone()]);
-        self.times.for_peers().into_iter().chain(campaign).collect()
+        let group = self.shard_group.iter().flat_map(|group| ["--shard-group".to_owned(), group.to_string()]);
+        self.times.for_peers().into_iter().chain(campaign).chain(group).collect()
     }
 }
 

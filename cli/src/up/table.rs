@@ -3,15 +3,29 @@
 use coterie_common::{Role, majority};
 
 use super::election::Election;
+use super::shard_group::ShardGroup;
 use super::status::{NodeState, StatusBoard};
 use crate::screen::Dashboard;
 use coterie_local_cluster::Cluster;
 
-/// Builds the table. With loopback addresses it fits in 80 columns.
-pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard, election: Option<&Election>) -> Dashboard {
+/// Builds the table. With loopback addresses it fits in 80 columns, so a group's shards replace the messages.
+pub(super) fn table(
+    cluster: &mut Cluster,
+    board: &StatusBoard,
+    election: Option<&Election>,
+    group: Option<&ShardGroup>,
+) -> Dashboard {
     let columns = format!(
         "{:<4} {:<4} {:<15} {:>7} {:<17} {:>5} {:<6} {:>6} {:>8}",
-        "node", "role", "address", "pid", "state", "epoch", "leader", "links", "messages"
+        "node",
+        "role",
+        "address",
+        "pid",
+        "state",
+        "epoch",
+        "leader",
+        "links",
+        if group.is_some() { "shards" } else { "messages" }
     );
     let seeds = cluster.indexes_of(Role::Seed);
     let is_running = |seed: &&usize| cluster.is_alive(**seed) && board.get(**seed).state != NodeState::Paused;
@@ -21,6 +35,7 @@ pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard, election: Option
         .then(|| format!("NO QUORUM: {up} of {} seeds are running; membership cannot change", seeds.len()));
     let mut head = vec![summary_line(cluster, board, has_quorum)];
     head.extend(election.map(Election::summary));
+    head.extend(group.map(ShardGroup::summary));
     head.push(columns);
     let mut rows = Vec::new();
     for index in 0..cluster.nodes.len() {
@@ -30,16 +45,17 @@ pub(super) fn table(cluster: &mut Cluster, board: &StatusBoard, election: Option
         let pid = node.record.pid.filter(|_| alive).map_or("-".to_owned(), |pid| pid.to_string());
         let leader = cluster.find(&status.leader).filter(|_| alive && has_quorum);
         let leader = leader.map_or("-", |leader| &cluster.nodes[leader].name);
-        let (leader, degree, messages) = match node.record.role.as_str() {
+        let count = group.map_or(status.messages, |group| group.held_by(&node.name) as usize);
+        let (leader, degree, count) = match node.record.role.as_str() {
             "seed" => (leader, "-".to_owned(), "-".to_owned()),
-            _ => ("-", status.degree.to_string(), status.messages.to_string()),
+            _ => ("-", status.degree.to_string(), count.to_string()),
         };
         let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
         let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
         let leads = if election.and_then(Election::leader) == Some(&node.name) { ", leads" } else { "" };
         let state = format!("{}{}", state.as_str(), if removed.is_empty() { leads } else { removed });
         rows.push(format!(
-            "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {messages:>8}",
+            "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {count:>8}",
             node.name,
             node.record.role,
             node.record.address.to_string(),

@@ -48,7 +48,12 @@ fn assert_json_members_refuse(fixture: &Fixture, change: &str) {
 /// A leader that is draining keeps its leadership.
 pub(super) fn drain(fixture: &mut Fixture, name: &str) {
     let web = fixture.member("web").address;
-    assert_eq!(fixture.stdout(&format!("{name} {web}")), format!("{web} is draining\n"));
+    assert_eq!(
+        fixture.stdout(&format!("{name} {web}")),
+        format!(
+            "{web} is draining\nshard group jobs: 4 shards released, but the group has no other candidate\n"
+        )
+    );
     fixture.member("web").is_draining = true;
     fixture.wait_for_state();
     assert_eq!(fixture.stdout(&format!("{name} {web} --undo")), format!("{web} is not draining\n"));

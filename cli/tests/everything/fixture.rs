@@ -4,8 +4,8 @@
 //!
 //! | Member | What it is |
 //! |---|---|
-//! | `web` | A peer with a service. It leads `scheduler`, which it took over from `dead`. |
-//! | `drained` | A peer with the same service, in maintenance mode. |
+//! | `web` | A peer with a service. It leads `scheduler`, which it took over from `dead`. After the upgrade it owns the shards of `jobs`. |
+//! | `drained` | A peer with the same service and shard group, in maintenance mode. |
 //! | `older` | A member that supports only version 1. |
 //! | `dead` | A peer with another service. It was killed. |
 
@@ -34,6 +34,7 @@ pub(super) const HELD_BACK: usize = 2;
 
 pub(super) const LEASE: &str = "3s";
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
+const SHARD_GROUP: &str = "--shard-group=jobs:4";
 const HTTP_TOKEN: &str = "secret";
 
 /// The protocol that a member speaks.
@@ -171,8 +172,9 @@ impl Fixture {
             start_peer(&mut cluster, "dead", &["--service=api:8000", "--campaign=scheduler"]);
         dead.leads = Some("scheduler");
         cluster.wait_for_all("LEADING", &[victim]);
-        let (_, web) = start_peer(&mut cluster, "web", &["--service=web:8001", "--campaign=scheduler"]);
-        let (_, drained) = start_peer(&mut cluster, "drained", &["--service=web:8002"]);
+        let (_, web) =
+            start_peer(&mut cluster, "web", &["--service=web:8001", "--campaign=scheduler", SHARD_GROUP]);
+        let (_, drained) = start_peer(&mut cluster, "drained", &["--service=web:8002", SHARD_GROUP]);
         let mut fixture = Fixture {
             cluster,
             members: Vec::new(),

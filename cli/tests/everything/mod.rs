@@ -9,6 +9,7 @@ mod older_member;
 mod reports;
 mod routes;
 mod seeds;
+mod shards;
 
 use std::collections::BTreeSet;
 
@@ -42,6 +43,8 @@ const REPORTS: &[Case] = &[
     ("services --format csv", reports::services_csv),
     ("elections --format text", reports::elections_text),
     ("elections --format json", reports::elections_json),
+    ("shards --format text", shards::text),
+    ("shards --format json", shards::json),
     ("status --format text", reports::status_text),
     ("status --format json", reports::status_json),
     ("explain --format text", reports::explain_text),
@@ -67,6 +70,9 @@ const CASES: &[Case] = &[
     ("GET /v1/prometheus/targets", routes::targets),
     ("GET /v1/elections", routes::elections),
     ("GET /v1/elections/{name}", routes::election),
+    ("GET /v1/shard-groups", shards::groups),
+    ("GET /v1/shard-groups/{name}", shards::group),
+    ("GET /v1/shard-groups/{name}/owners", shards::owners),
     ("GET /v1/deaths", routes::departures),
     ("GET /v1/ended", routes::departures),
     ("GET /v1/deaths/{incarnation}", routes::death),
@@ -157,6 +163,10 @@ pub(crate) fn run_cases(mut fixture: Fixture) {
             println!("{:.1?}: {name}, with {credentials:?}", clock.now().since(Instant::START));
             case(&mut fixture, name);
             fixture.wait_for_state();
+            // The only active candidate has no shards while this case leaves it draining.
+            if *name != "PUT /v1/drain" {
+                shards::wait_for_owners(&fixture);
+            }
         }
     }
 }

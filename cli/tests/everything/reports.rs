@@ -14,7 +14,7 @@ fn matches(text: &str, pattern: &str) -> bool {
 
 /// Waits until a command prints exactly one line for each pattern.
 #[track_caller]
-fn wait_for_lines(fixture: &Fixture, line: &str, patterns: impl IntoIterator<Item = String>) {
+pub(super) fn wait_for_lines(fixture: &Fixture, line: &str, patterns: impl IntoIterator<Item = String>) {
     let patterns: Vec<String> = patterns.into_iter().collect();
     let is_expected = |text: &String| {
         text.lines().count() == patterns.len()
@@ -32,7 +32,7 @@ fn wait_for_some_lines(fixture: &Fixture, line: &str, patterns: impl IntoIterato
 }
 
 #[track_caller]
-fn wait_for_json(fixture: &Fixture, line: &str, expected: &Value) -> Value {
+pub(super) fn wait_for_json(fixture: &Fixture, line: &str, expected: &Value) -> Value {
     let read = || serde_json::from_str::<Value>(&fixture.stdout(line)).unwrap();
     fixture.wait_for(expected.to_string(), read, |found| fits(found, expected))
 }
