@@ -24,7 +24,7 @@ const D3: &str = concat!(
 );
 
 /// The URL path, media type and content of each file.
-const FILES: [(&str, &str, &str); 18] = [
+const FILES: [(&str, &str, &str); 19] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -42,6 +42,7 @@ const FILES: [(&str, &str, &str); 18] = [
     ("/page/outages.js", SCRIPT, include_str!("page/outages.js")),
     ("/page/panel.js", SCRIPT, include_str!("page/panel.js")),
     ("/page/services.js", SCRIPT, include_str!("page/services.js")),
+    ("/page/shards.js", SCRIPT, include_str!("page/shards.js")),
     ("/page/LICENSE", "text/plain; charset=utf-8", include_str!("page/d3/LICENSE")),
 ];
 

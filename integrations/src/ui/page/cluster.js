@@ -4,9 +4,13 @@ import { request } from './api.js';
 import { Elections } from './elections.js';
 import { openEvents } from './events.js';
 import { describeUpdate } from './services.js';
+import { describeMoves } from './shards.js';
 
 /** The first cluster version with elections. */
 const ELECTIONS_VERSION = 3;
+
+/** The first cluster version with shard groups. */
+const SHARD_GROUPS_VERSION = 5;
 
 /** How long the node may take. A browser has six questions under way at most, so that one may wait for others. */
 export const ANSWER_MS_MAX = 10_000;
@@ -91,6 +95,8 @@ export class Cluster extends EventTarget {
   seedsError = null;
   /** The leaders of the elections. */
   elections = new Elections();
+  /** The list of `/v1/shard-groups`. */
+  shardGroups = [];
   /** When the running poll of the seeds began. */
   #pollBegan = null;
   #source = null;
@@ -174,6 +180,7 @@ export class Cluster extends EventTarget {
    */
   async #askPastAndLinks() {
     await this.#askPast();
+    await this.#fetchShardGroups();
     this.#tell();
     const links = await json('/v1/overlay').catch(() => null);
     this.hasLinks = links !== null;
@@ -189,6 +196,15 @@ export class Cluster extends EventTarget {
     if (!answer?.elections || this.lost) return;
     this.elections.update(answer.elections);
     this.#tell();
+  }
+
+  async #fetchShardGroups() {
+    if (!this.hasView || (this.version > 0 && this.version < SHARD_GROUPS_VERSION)) return;
+    const answer = await json('/v1/shard-groups').catch(() => null);
+    if (!answer?.groups || this.lost) return;
+    const moves = describeMoves(this.shardGroups, answer.groups, ({ name, address }) => nameOf({ address, tags: { name } }));
+    this.updates = [...moves.map((move) => ({ ...move, epoch: this.epoch, at: new Date() })), ...this.updates].slice(0, UPDATES_MAX);
+    this.shardGroups = answer.groups;
   }
 
   /** Fetches the members' builds if one is missing. The build of an incarnation never changes. */
@@ -302,6 +318,7 @@ export class Cluster extends EventTarget {
     this.hasView = false;
     this.hasLinks = false;
     this.elections.clear();
+    this.shardGroups = [];
     this.agreement = null;
     this.seedsError = null;
     this.seeds &&= unheard(this.seeds);

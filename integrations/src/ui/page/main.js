@@ -8,6 +8,7 @@ import { pick, takeOrders } from './orders.js';
 import { blockedElections, describeOutages } from './outages.js';
 import { Panel } from './panel.js';
 import { serviceNames } from './services.js';
+import { showShardGroups } from './shards.js';
 
 const LOOK_EVERY = 2000;
 const PLAY_EVERY = 700;
@@ -194,6 +195,7 @@ const show = () => {
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
   cluster.elections.show({ isHidden: past !== null, blocked: blockedElections(cluster), labelOf, select: choose });
+  showShardGroups(past === null ? cluster.shardGroups : [], labelOf);
 
   const [state, text] = agreement();
   the('agreement').dataset.state = state;

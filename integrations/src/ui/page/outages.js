@@ -1,4 +1,6 @@
-// The services without an available instance, and the elections without an acting leader.
+// The services without an available instance, the elections without an acting leader, and the outages of shard groups.
+
+import { describeShardOutages } from './shards.js';
 
 /** Returns what each seed that answered reports under `key` of its status. */
 const reports = ({ seeds }, key) => (seeds?.seeds ?? []).filter(({ status }) => status).map(({ status }) => status[key] ?? []);
@@ -30,4 +32,5 @@ export const describeOutages = (cluster) => [
   ...listServices(cluster).filter(({ available }) => available === 0)
     .map(({ name }) => `service ${name} has no available instance`),
   ...blockedElections(cluster).map((name) => `election ${name} has no acting leader`),
+  ...describeShardOutages(cluster.shardGroups),
 ];

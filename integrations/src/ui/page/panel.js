@@ -123,14 +123,14 @@ export class Panel {
       .filter((event) => event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
     const gap = hasHistory ? null : note(NO_HISTORY);
     if (events.length === 0) return isKnown ? gap ?? note('No events yet.') : note(NO_VIEW);
-    const list = make('ol', {}, ...events.map(({ epoch, how, life, text, at }) => {
+    const list = make('ol', {}, ...events.map(({ epoch, how, life, subject, text, at }) => {
       const why = make('button', { onclick: () => this.explain(life) }, 'explain');
-      why.dataset.key = life.incarnation;
+      why.dataset.key = life?.incarnation;
       const time = this.#cluster.times.get(epoch) ?? at;
       return make('li', { className: how },
         make('span', { title: `epoch ${epoch}` }, `${epoch}`),
         make('time', { title: time?.toLocaleString() ?? 'time unknown' }, time ? CLOCK.format(time) : ''),
-        make('span', { className: 'what' }, text ? `${nameOf(life)}: ${text}` : `${nameOf(life)} ${WHAT[how] ?? how}`),
+        make('span', { className: 'what' }, text ? `${subject ?? nameOf(life)}: ${text}` : `${nameOf(life)} ${WHAT[how] ?? how}`),
         how === 'died' ? why : null);
     }));
     return make('div', {}, gap, list);

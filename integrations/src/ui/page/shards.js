@@ -1,0 +1,50 @@
+// The shard groups, and the moves that the page has seen.
+
+import { make, the } from './dom.js';
+
+/** The maximum number of candidates that the list shows of one group. */
+const CANDIDATES_MAX = 20;
+
+const counted = (count) => `${count} ${count === 1 ? 'shard' : 'shards'}`;
+
+/** Returns a phrase for each group with shards without an owner or with a hanging release. */
+export const describeShardOutages = (groups) => groups.flatMap(({ group, unowned, candidates }) => {
+  if (unowned > 0) return [`shard group ${group} has ${counted(unowned)} without an owner`];
+  return candidates.some(({ hanging }) => hanging) ? [`shard group ${group} has a hanging release`] : [];
+});
+
+/** Returns the candidates of `to` that own more shards than in `from`, each with its `gain`. */
+const gains = (from, to) => {
+  const key = ({ address, incarnation, candidacy }) => `${address} ${incarnation} ${candidacy}`;
+  const before = new Map(from.candidates.map((it) => [key(it), it.owned]));
+  return to.candidates.map((it) => ({ ...it, gain: it.owned - (before.get(key(it)) ?? 0) })).filter(({ gain }) => gain > 0);
+};
+
+/** Returns an event for each group whose shards have moved between two answers of `/v1/shard-groups`. */
+export const describeMoves = (before, after, labelOf) => after.flatMap((group) => {
+  const former = before.find((it) => it.group === group.group);
+  if (!former || former.epoch >= group.epoch) return [];
+  const event = (how, text) => [{ how, text, subject: `shard group ${group.group}` }];
+  if (group.unowned > former.unowned) return event('unhealthy', `no owner for ${counted(group.unowned)}`);
+  const [receivers, givers] = [gains(former, group), gains(group, former)];
+  const list = (all) => (all.length > 3 ? `${all.length} candidates` : all.map(labelOf).join(', '));
+  const count = receivers.reduce((sum, { gain }) => sum + gain, 0);
+  const source = givers.length > 0 ? ` from ${list(givers)}` : '';
+  return count > 0 ? event('healthy', `${counted(count)} moved${source} to ${list(receivers)}`) : [];
+});
+
+/** Lists the groups. `labelOf` names a candidate. */
+export const showShardGroups = (groups, labelOf) => {
+  const outage = (text) => make('span', { className: 'outage' }, text);
+  const row = ({ group, shards, unowned, candidates }) => {
+    const shares = candidates.slice(0, CANDIDATES_MAX).map((it) => `${labelOf(it)}: ${it.owned}`);
+    if (candidates.length > CANDIDATES_MAX) shares.push(`and ${candidates.length - CANDIDATES_MAX} more`);
+    const hanging = candidates.find((it) => it.hanging);
+    return make('li', {}, make('b', {}, group), `: ${counted(shards)}`,
+      unowned > 0 ? outage(`, ${unowned} without an owner`) : null,
+      hanging ? outage(`, a release by ${labelOf(hanging)} hangs`) : null,
+      make('p', { className: 'quiet' }, shares.join(', ') || 'no candidate'));
+  };
+  the('shards').hidden = groups.length === 0;
+  the('shards').querySelector('ul').replaceChildren(...groups.map(row));
+};
