@@ -305,3 +305,37 @@ tests:
         exp_samples:
           - labels: '{alertname="CoterieElectionBlocked"}'
             value: 1
+
+  - name: shards lose their owner briefly, and then for good
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_shard_group_shards_unowned{job="coterie", instance="s1", group="jobs"}'
+        values: 0 4 0 0 4x4
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieShardsUnowned"}'
+            value: 1
+
+  - name: a slow release is quiet, and a later one hangs
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_shard_group_oldest_release_seconds{job="coterie", instance="s1", group="jobs"}'
+        values: 0 0 0 29 30+60x4
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="CoterieShardReleaseHangs"}'
+            value: 1

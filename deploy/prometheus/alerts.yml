@@ -139,3 +139,23 @@ groups:
         annotations:
           summary: "The election {{ $labels.election }} of {{ $labels.job }} has candidates, but no acting leader."
           runbook: docs/operate/alerts.md#coterieelectionblocked
+
+      - alert: CoterieShardsUnowned
+        expr: |
+          min by (job, group) (coterie_shard_group_shards_unowned and on (job, instance) coterie_ready == 1) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} shards of the group {{ $labels.group }} of {{ $labels.job }} have no owner."
+          runbook: docs/operate/alerts.md#coterieshardsunowned
+
+      # After 30 s the owner also raises a health warning.
+      - alert: CoterieShardReleaseHangs
+        expr: |
+          min by (job, group) (coterie_shard_group_oldest_release_seconds and on (job, instance) coterie_ready == 1) >= 30
+        labels:
+          severity: warning
+        annotations:
+          summary: "A release in the shard group {{ $labels.group }} of {{ $labels.job }} has waited for {{ $value }} s."
+          runbook: docs/operate/alerts.md#coterieshardreleasehangs
