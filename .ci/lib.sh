@@ -6,6 +6,8 @@
 export CARGO_TERM_COLOR=never
 # Nothing is compiled twice here, so incremental compilation only costs time.
 export CARGO_INCREMENTAL=0
+# A failure in CI may be hard to repeat, so its backtrace has line numbers.
+export CARGO_PROFILE_DEV_DEBUG=line-tables-only
 PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin:/usr/sbin
 
 step() { printf '\n== %s (%s s)\n' "$*" "$SECONDS"; }

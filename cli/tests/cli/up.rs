@@ -292,6 +292,18 @@ fn up_passes_network_and_lease_options() {
 }
 
 #[test]
+fn up_shows_shards_move_after_a_kill() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = ["--seeds", "1", "--peers", "3", "--shard-group", "jobs:6", "--kill-after", "1ms"];
+    let (up, mut lines) = spawn(&directory.path().join("run"), &options);
+    assert!(
+        lines.any(|line| line.starts_with("shard group jobs: 2 shards moved")
+            && line.contains(" ms after the kill"))
+    );
+    stop_up(up);
+}
+
+#[test]
 fn up_shows_the_takeover_of_an_election() {
     let directory = tempfile::tempdir().unwrap();
     let run_dir = directory.path().join("run");

@@ -8,6 +8,7 @@ mod metrics;
 mod proxies;
 mod reads;
 mod services;
+mod shard_groups;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};

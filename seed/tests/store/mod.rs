@@ -234,6 +234,8 @@ async fn inconsistent_snapshot_is_rejected() {
 async fn replication_batch_is_limited_by_bytes() {
     use coterie_common::limits::APPEND_BYTES_MAX;
     use coterie_common::message::{BallotId, Candidate, OwnAction, OwnRequest, TagUpdate};
+    use coterie_common::record::{Record, RecordUpdate};
+    use coterie_common::shard_group::Candidacy;
     use coterie_common::{Epoch, Incarnation, MemberId, RunId, SecretKey, Tags};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
@@ -269,6 +271,21 @@ async fn replication_batch_is_limited_by_bytes() {
     let first = count(1).await;
     assert!((10..=APPEND_BYTES_MAX / TAG_BYTES).contains(&first), "{first} entries of {TAG_BYTES} bytes");
     assert_eq!(count(98).await, 3, "the rest fits");
+
+    // Each release takes ten bytes with this token.
+    let released = vec![(0, u64::MAX); TAG_BYTES / 10];
+    let candidacy =
+        Candidacy { number: 1, group: "a".to_owned(), shards: 1, is_withdrawing: false, released };
+    let request =
+        OwnAction::Record(RecordUpdate { member, sequence: 1, record: Record::ShardGroups(vec![candidacy]) });
+    let record = Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), request)));
+    let id = |index| openraft::LogId::new(CommittedLeaderId::new(1), index);
+    let records =
+        (101..=200).map(|index| openraft::alias::EntryOf::<Types>::new_normal(id(index), record.clone()));
+    store.blocking_append(records).await.unwrap();
+    let batch =
+        openraft::RaftLogReader::<Types>::limited_get_log_entries(&mut store, 101, 201).await.unwrap();
+    assert!((10..=APPEND_BYTES_MAX / TAG_BYTES).contains(&batch.len()), "{} records", batch.len());
 }
 
 /// Regression test: a full disk at the first start left a zeroed file, and the seed could never start again.
