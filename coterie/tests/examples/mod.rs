@@ -1,5 +1,7 @@
 //! Runs each example as a process and checks its documented behaviour.
 
+mod queue;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
@@ -129,7 +131,7 @@ async fn words_example_joins_in_three_lines() {
     assert_eq!((added.len(), before.len() + 3), (3, joined.lines().count() - 1));
     for line in added {
         assert!(
-            include_str!("../README.md").contains(&format!("+{line}\n")),
+            include_str!("../../README.md").contains(&format!("+{line}\n")),
             "missing from the README: {line}"
         );
     }
