@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 105] = [
+pub const MARKS: [&str; 117] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -100,6 +100,19 @@ pub const MARKS: [&str; 105] = [
     "leaders_killed",
     "leaders_cut_outgoing",
     "campaigns_ended",
+    // shard groups
+    "shards_granted",
+    "shards_granted_with_lease",
+    "shards_requested",
+    "shards_dropped",
+    "shards_lost_left",
+    "shards_lost_removed",
+    "shards_lost_lease_lapsed",
+    "shards_lost_cluster_changed",
+    "releases_hanging",
+    "candidacies_withdrawn",
+    "candidacies_rejected",
+    "exits_without_leave",
     // recoveries and changes of the lease
     "clusters_recovered",
     "recoveries_with_lost_entries",

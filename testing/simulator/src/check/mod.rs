@@ -1,6 +1,7 @@
 //! Checks a run: observations, the ground truth, and the interface of invariants.
 
 pub(crate) mod campaigns;
+pub(crate) mod candidacies;
 pub mod checker;
 pub mod invariant;
 pub mod marks;
@@ -8,5 +9,6 @@ pub mod measure;
 pub mod observed;
 pub mod processes;
 pub mod report;
+pub(crate) mod survivors;
 pub mod truth;
 pub(crate) mod versions;

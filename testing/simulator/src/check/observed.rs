@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::ProbeTarget;
 use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
+use coterie_common::record::TopicState;
 use coterie_common::{
     Address, Advertisement, Catalog, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId,
     Message, RunId, Version, VersionRange, View,
 };
-use coterie_peer::core::{CampaignId, CampaignState, Effect};
+use coterie_peer::core::{CampaignId, CampaignState, CandidacyEvent, CandidacyId, Effect};
 use coterie_seed::core::entry::{Entry, Outcome};
 use coterie_seed::core::{Payload, Registry};
 
@@ -158,6 +159,20 @@ pub enum Observed<'a> {
     Advertising { peer: Address, advertisement: &'a Advertisement },
     /// A peer's view has changed to that of `epoch`, and the peer holds this catalog with it.
     CatalogHeld { peer: Address, epoch: Epoch, catalog: &'a Catalog },
+    /// The application of a peer starts a candidacy in a shard group. No other candidacy of the run has this ID.
+    JoiningGroup { peer: Address, id: CandidacyId, group: &'a str },
+    /// An application withdraws a candidacy.
+    Withdrawing { id: CandidacyId },
+    /// A candidacy has changed. A process that ends loses its shards, and its candidacies stop.
+    CandidacyChanged { id: CandidacyId, event: &'a CandidacyEvent },
+    /// An application stops working on these shards, each named with its token, and releases them.
+    ShardsReleased { id: CandidacyId, shards: &'a [(u32, u64)] },
+    /// An application reports the lease of a shard as expired.
+    LeaseFoundExpired,
+    /// The application of a peer starts or stops watching a shard group.
+    Watching { peer: Address, group: &'a str, is_watching: bool },
+    /// An application sees a new state of a group that it watches.
+    OwnersChanged { peer: Address, group: &'a str, state: &'a TopicState },
 }
 
 /// Returns the member that a log event names in its fields `key` and `incarnation`.

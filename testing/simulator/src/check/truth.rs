@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::SeedId;
+use coterie_common::shard_group::{CandidateSummary, ShardTable};
 use coterie_common::{
     Address, Catalog, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId,
-    View,
+    Timestamp, View,
 };
 use coterie_seed::core::entry::Outcome;
 use coterie_seed::core::{Commit, Payload, Registry};
@@ -20,6 +21,28 @@ pub type MemberVersion = (Incarnation, Epoch);
 /// Returns the incarnation of `member` and the epoch at which its tags or services last changed.
 pub fn member_version(member: &Member) -> MemberVersion {
     (member.id.incarnation, member.updated)
+}
+
+/// The shard groups that the log has, by name.
+pub type LoggedGroups = BTreeMap<String, LoggedGroup>;
+
+/// The state of a shard group in the log.
+#[derive(Clone, Debug)]
+pub struct LoggedGroup {
+    /// The candidates.
+    pub candidates: Vec<CandidateSummary>,
+    /// The owners.
+    pub table: Arc<ShardTable>,
+}
+
+impl LoggedGroup {
+    /// Returns whether every shard has an owner, no move is under way, and the counts differ by at most one.
+    pub fn is_balanced(&self) -> bool {
+        let counts = || self.candidates.iter().map(|it| it.owned);
+        self.table.owners().filter(|(_, it)| !it.is_release_requested).count() == self.table.count() as usize
+            && self.candidates.iter().all(|it| !it.is_withdrawing)
+            && counts().max() <= counts().min().map(|least| least + 1)
+    }
 }
 
 /// Everything that follows from the committed log. A restore of all seeds sets it back, and so does a recovery from a
@@ -42,6 +65,9 @@ pub(crate) struct History {
     leaders: BTreeMap<Epoch, Leaders>,
     /// The catalog at each of its epochs.
     catalogs: BTreeMap<Epoch, Catalog>,
+    shard_groups: LoggedGroups,
+    /// The owners of each shard group at each of its epochs.
+    shard_tables: BTreeMap<String, BTreeMap<Epoch, Arc<ShardTable>>>,
 }
 
 impl History {
@@ -77,6 +103,7 @@ impl Truth {
                 self.record_changes(&outcome.changes);
                 self.record_leaders();
                 self.record_catalog();
+                self.record_shard_groups();
                 Some(outcome)
             }
             Payload::Seeds(sets) => {
@@ -120,6 +147,35 @@ impl Truth {
         self.history.registry = successor;
         self.record_catalog();
         self.record_leaders();
+        self.record_shard_groups();
+    }
+
+    fn record_shard_groups(&mut self) {
+        let History { registry, shard_groups, shard_tables, .. } = &mut self.history;
+        let groups = registry.records().shard_groups();
+        shard_groups.clear();
+        for summary in groups.summaries(Timestamp::default()) {
+            let table = Arc::new(groups.table(&summary.name));
+            let tables = shard_tables.entry(summary.name.clone()).or_default();
+            tables.entry(summary.epoch).or_insert_with(|| Arc::clone(&table));
+            shard_groups.insert(summary.name, LoggedGroup { candidates: summary.candidates, table });
+        }
+    }
+
+    /// Returns the present shard groups.
+    pub fn shard_groups(&self) -> &LoggedGroups {
+        &self.history.shard_groups
+    }
+
+    /// Returns the owners of `group`, if the log changed them at `epoch`.
+    pub fn shard_table_at(&self, group: &str, epoch: Epoch) -> Option<&ShardTable> {
+        self.history.shard_tables.get(group)?.get(&epoch).map(Arc::as_ref)
+    }
+
+    /// Returns whether the present history has granted `shard` of `group` to `member` with `token`.
+    pub fn has_granted(&self, group: &str, shard: u32, member: MemberId, token: u64) -> bool {
+        let owner = self.shard_table_at(group, Epoch(token)).and_then(|table| table.owner(shard));
+        owner.is_some_and(|it| (it.candidate.member, it.token) == (member, token))
     }
 
     /// Returns the leaders that the log produced at `epoch`.

@@ -4,14 +4,15 @@
 //! A peer that ran during a restore of all seeds may still act on the leaders of the discarded history. After a
 //! recovery that loses entries, it may do so only until it has followed the successor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use coterie_common::{Address, Instant, Leaders, MemberId};
+use coterie_common::{Instant, Leaders, MemberId};
 use coterie_peer::core::{CampaignId, CampaignState};
 
 use crate::check::campaigns::OpenCampaigns;
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
+use crate::check::survivors::Survivors;
 use crate::check::truth::Truth;
 
 #[derive(Default)]
@@ -19,10 +20,7 @@ pub(super) struct LeadersAgree {
     campaigns: OpenCampaigns,
     /// The campaign that has led with each token of each election.
     holders: BTreeMap<(String, u64), CampaignId>,
-    /// The peers whose present process ran during a restore of all seeds.
-    survivors: BTreeSet<Address>,
-    /// Whether all seeds were restored in this run.
-    is_restored: bool,
+    survivors: Survivors,
 }
 
 fn compare(node: &str, leaders: &Leaders, truth: &Truth) -> Result<(), String> {
@@ -45,7 +43,7 @@ impl LeadersAgree {
         let campaign =
             self.campaigns.get(id).ok_or_else(|| format!("{member} leads with an ended campaign"))?;
         let election = &campaign.election;
-        if self.survivors.contains(&campaign.peer) || truth.may_be_stale(campaign.peer) {
+        if self.survivors.may_have_other_history(campaign.peer, truth) {
             return Ok(());
         }
         if member.address != campaign.peer || !truth.has_led(election, member, token) {
@@ -67,6 +65,7 @@ impl Invariant for LeadersAgree {
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         self.campaigns.observe(observed);
+        self.survivors.observe(observed);
         match *observed {
             Observed::LeadersChanged { peer, leaders } if !truth.may_be_stale(peer) => {
                 return compare(&peer.to_string(), leaders, truth);
@@ -77,12 +76,7 @@ impl Invariant for LeadersAgree {
             Observed::CampaignChanged { id, state: &CampaignState::Leading { member, token, .. } } => {
                 return self.check_leader(id, member, token, truth);
             }
-            Observed::SeedsRestored { .. } => {
-                self.holders.clear();
-                self.is_restored = true;
-            }
-            Observed::SurvivedRestore { peer, .. } if self.is_restored => drop(self.survivors.insert(peer)),
-            Observed::Started { host } => drop(self.survivors.remove(&host.address())),
+            Observed::SeedsRestored { .. } => self.holders.clear(),
             _ => {}
         }
         Ok(())

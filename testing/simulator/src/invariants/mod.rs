@@ -36,6 +36,12 @@ mod overlay;
 mod proportion;
 mod restores;
 mod seed_directories;
+mod shard_moves;
+mod shard_tokens;
+mod shard_watchers;
+mod shards_assigned;
+mod shards_exclusive;
+mod shards_kept;
 mod upgrades;
 
 pub(crate) use overlay::overlay_components;
@@ -90,6 +96,12 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<leaders_replaced::LeadersReplaced>::default(),
         Box::<lapses::Lapses>::default(),
         Box::<catalogs::Catalogs>::default(),
+        Box::<shard_tokens::ShardTokens>::default(),
+        Box::<shards_kept::ShardsKept>::default(),
+        Box::<shards_exclusive::ShardsExclusive>::default(),
+        Box::<shards_assigned::ShardsAssigned>::default(),
+        Box::<shard_moves::ShardMoves>::default(),
+        Box::<shard_watchers::ShardWatchers>::default(),
     ]
 }
 

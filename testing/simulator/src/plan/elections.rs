@@ -63,13 +63,13 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
 }
 
 /// Samples the milliseconds between two actions of an application. A short pause races with the commit of the first.
-fn pause(rng: &mut ChaCha8Rng) -> u64 {
+pub(super) fn pause(rng: &mut ChaCha8Rng) -> u64 {
     let most = if rng.random_bool(0.4) { 20 } else { 8_000 };
     rng.random_range(0..most)
 }
 
 /// Generates a failure of `peer` at `at`, and its end.
-fn failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Vec<(u64, Fault)> {
+pub(super) fn failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Vec<(u64, Fault)> {
     let host = Host::Peer(peer);
     let time = rng.random_range(20..swarm.lease.as_millis() as u64 + 6_000);
     let seeds = (0..swarm.seeds + SPARE_SEEDS).map(Host::Seed);
@@ -85,7 +85,7 @@ fn failure(rng: &mut ChaCha8Rng, swarm: &Swarm, at: u64, peer: usize) -> Vec<(u6
 
 /// Generates a cut of the outgoing connections of `peer`: to all hosts, to the seeds, or to some of them. Half of the
 /// cuts end at about the time at which the seeds end the peer's campaigns. The others last until the next `Heal`.
-fn outgoing_cut(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Vec<(u64, Fault)> {
+pub(super) fn outgoing_cut(rng: &mut ChaCha8Rng, swarm: &Swarm, peer: usize) -> Vec<(u64, Fault)> {
     let seeds = (0..swarm.seeds + SPARE_SEEDS).map(Host::Seed);
     let targets = match rng.random_range(0..3) {
         0 => seeds.chain((0..swarm.peers).map(Host::Peer)).collect(),

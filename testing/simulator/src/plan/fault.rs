@@ -23,6 +23,22 @@ const FIRST_TRIGGER: Duration = Duration::from_secs(15);
 /// The gap between two triggers. It exceeds the 20 s for draining the backlog plus the 10 s for recovery.
 const TRIGGERS_APART: Duration = Duration::from_secs(32);
 
+/// The bit of [`Fault::Advertise`] for maintenance mode.
+pub const DRAINING: u8 = 1 << 4;
+
+/// A task of an application that works on the shards of one group.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Worker {
+    /// The number of the group.
+    pub group: usize,
+    /// The number of shards that the worker expects the group to have.
+    pub shards: u32,
+    /// The time from a request or a loss to the release. Half of the shards take half as long.
+    pub release_delay: Duration,
+    /// Whether it keeps one shard of each request or loss until fault injection ends.
+    pub hangs: bool,
+}
+
 /// A fault, a recovery, or an action of an operator or application.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Fault {
@@ -127,6 +143,22 @@ pub enum Fault {
     Campaign(usize, usize),
     /// The oldest task of a peer's application in the election with this number resigns and ends.
     Resign(usize, usize),
+    /// A peer's application starts a worker, with a candidacy of its own. The worker joins again after each rejection and
+    /// restart of the peer. A program without shard groups does not run it.
+    JoinGroup(usize, Worker),
+    /// The oldest worker of a peer's application in the group with this number withdraws and ends.
+    WithdrawFromGroup(usize, usize),
+    /// A peer's application releases one shard without a request.
+    DropShard(usize),
+    /// A peer's application repeats all its earlier releases.
+    RepeatReleases(usize),
+    /// A peer's application reports the lease of a shard as expired, before the peer's own clock shows that. Does nothing
+    /// in a plan without leases.
+    ExpireShardLease(usize),
+    /// A peer's application watches the owners of the group with this number, also after a restart.
+    WatchGroup(usize, usize),
+    /// A peer's application stops watching the group with this number.
+    UnwatchGroup(usize, usize),
     /// A temporary disturbance affects many nodes.
     Trigger(Trigger),
 }
@@ -155,7 +187,16 @@ impl Fault {
             | Fault::RevokeKeepingToken(peer) => {
                 vec![Host::Peer(*peer)]
             }
-            Fault::Campaign(peer, _) | Fault::Resign(peer, _) | Fault::Advertise(peer, _) => {
+            Fault::Campaign(peer, _)
+            | Fault::Resign(peer, _)
+            | Fault::Advertise(peer, _)
+            | Fault::JoinGroup(peer, _)
+            | Fault::WithdrawFromGroup(peer, _)
+            | Fault::DropShard(peer)
+            | Fault::RepeatReleases(peer)
+            | Fault::ExpireShardLease(peer)
+            | Fault::WatchGroup(peer, _)
+            | Fault::UnwatchGroup(peer, _) => {
                 vec![Host::Peer(*peer)]
             }
             Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::SetLease(_) => {
@@ -185,6 +226,20 @@ impl Fault {
             | Fault::DeposeLeader
             | Fault::Trigger(_) => Vec::new(),
         }
+    }
+
+    /// Returns whether this is an application's use of a shard group, which disturbs no host.
+    pub(crate) fn is_use_of_shard_group(&self) -> bool {
+        matches!(
+            self,
+            Fault::JoinGroup(..)
+                | Fault::WithdrawFromGroup(..)
+                | Fault::DropShard(_)
+                | Fault::RepeatReleases(_)
+                | Fault::ExpireShardLease(_)
+                | Fault::WatchGroup(..)
+                | Fault::UnwatchGroup(..)
+        )
     }
 
     /// Generates the faults of a run, each with its time in milliseconds.

@@ -155,6 +155,20 @@ pub enum InjectedBug {
     CatalogLeavesOneOut,
     /// Updates that start maintenance mode are dropped.
     DrainsDropped,
+    /// Seeds push every shard with the same token.
+    GrantsShareToken,
+    /// A peer releases a shard as soon as that is requested, while the application still works on it.
+    ReleasesBeforeStopping,
+    /// An owner of a shard does not check its lease.
+    ShardsIgnoreLease,
+    /// A peer gives up its lost shards at once, although the application may act until the deadline that it has read.
+    LossesIgnoreDeadline,
+    /// Updates that release shards are dropped.
+    ReleasesDropped,
+    /// A request to release some shards makes the application release all.
+    RebalancesReleaseAll,
+    /// Seeds omit the last owner from each push of changes to a shard group.
+    ShardPushLeavesOneOut,
 }
 
 impl InjectedBug {
@@ -189,7 +203,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 42] = [
+    pub const ALL: [(InjectedBug, &'static str); 48] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -232,11 +246,21 @@ impl InjectedBug {
         (InjectedBug::ResignationsDropped, "leaders_elected"),
         (InjectedBug::CatalogLeavesOneOut, "catalogs"),
         (InjectedBug::DrainsDropped, "catalogs"),
+        (InjectedBug::GrantsShareToken, "shard_tokens"),
+        (InjectedBug::ReleasesBeforeStopping, "shards_kept"),
+        (InjectedBug::ShardsIgnoreLease, "shards_exclusive"),
+        (InjectedBug::ReleasesDropped, "shards_assigned"),
+        (InjectedBug::RebalancesReleaseAll, "shard_moves"),
+        (InjectedBug::ShardPushLeavesOneOut, "shard_watchers"),
     ];
 
-    /// The bugs that each let two leaders overlap. The scenarios in `testing/simulator/tests/elections.rs` detect them.
-    pub const HANDOVER_RULES: [InjectedBug; 2] =
-        [InjectedBug::ResignsBeforeStopping, InjectedBug::RecoveryIgnoresLeases];
+    /// The bugs that each let two leaders or two owners overlap. The scenarios in `testing/simulator/tests/elections.rs`
+    /// and `testing/simulator/tests/shard_groups` detect them.
+    pub const HANDOVER_RULES: [InjectedBug; 3] = [
+        InjectedBug::ResignsBeforeStopping,
+        InjectedBug::RecoveryIgnoresLeases,
+        InjectedBug::LossesIgnoreDeadline,
+    ];
 
     /// The bugs that each omit one rule of a recovery. The scenarios in `testing/simulator/tests/recoveries.rs` detect
     /// them.

@@ -10,6 +10,7 @@ mod leases;
 mod recoveries;
 pub(crate) mod script;
 mod services;
+mod shard_groups;
 pub mod swarm;
 pub mod trigger;
 mod versions;
@@ -73,8 +74,13 @@ impl Plan {
     pub fn generate(rng_seed: u64) -> Self {
         let mut plan = Plan::of_membership(rng_seed);
         if plan.swarm.cpu_model.is_none() {
-            for generate in [leases::generate, elections::generate, recoveries::generate, services::generate]
-            {
+            for generate in [
+                leases::generate,
+                elections::generate,
+                recoveries::generate,
+                services::generate,
+                shard_groups::generate,
+            ] {
                 plan.faults.extend(generate(&plan));
                 plan.faults.sort_by_key(|(at, _)| *at);
             }

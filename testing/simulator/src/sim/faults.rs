@@ -67,6 +67,13 @@ impl Simulation {
             Fault::Advertise(peer, state) => self.advertise(*peer, *state),
             Fault::Campaign(peer, election) => self.add_candidate(*peer, *election),
             Fault::Resign(peer, election) => self.resign(*peer, *election),
+            Fault::JoinGroup(peer, worker) => self.add_worker(*peer, *worker),
+            Fault::WithdrawFromGroup(peer, group) => self.withdraw(*peer, *group),
+            Fault::DropShard(peer) => self.drop_shard(*peer),
+            Fault::RepeatReleases(peer) => self.repeat_releases(*peer),
+            Fault::ExpireShardLease(peer) => self.expire_shard_lease(*peer),
+            Fault::WatchGroup(peer, group) => self.watch_group(*peer, *group),
+            Fault::UnwatchGroup(peer, group) => self.unwatch_group(*peer, *group),
             Fault::Revoke(peer) => self.revoke(*peer, Revoked::Member),
             Fault::RevokeKeepingToken(peer) => self.revoke(*peer, Revoked::MemberOnly),
             Fault::RenewToken { is_reusable } => self.renew_token(*is_reusable),
@@ -99,17 +106,19 @@ impl Simulation {
             }
             Fault::Trigger(trigger) => self.trigger(trigger),
         }
-        if !matches!(
-            fault,
-            Fault::Start(_)
-                | Fault::Broadcast(_)
-                | Fault::SetTags(_)
-                | Fault::Advertise(..)
-                | Fault::Campaign(..)
-                | Fault::Resign(..)
-                | Fault::DeposeLeader
-                | Fault::PacketLoss(_)
-        ) {
+        if !fault.is_use_of_shard_group()
+            && !matches!(
+                fault,
+                Fault::Start(_)
+                    | Fault::Broadcast(_)
+                    | Fault::SetTags(_)
+                    | Fault::Advertise(..)
+                    | Fault::Campaign(..)
+                    | Fault::Resign(..)
+                    | Fault::DeposeLeader
+                    | Fault::PacketLoss(_)
+            )
+        {
             self.arm_keepalive();
         }
         (0..self.peers.len()).for_each(|index| self.update_reached(index));
@@ -161,6 +170,7 @@ impl Simulation {
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Broadcast(_) | Fault::SetTags(_) | Fault::Upgrade(..) => 0,
             Fault::Campaign(..) | Fault::Resign(..) | Fault::Advertise(..) => 0,
+            other if other.is_use_of_shard_group() => 0,
             other => other.hosts().len(),
         }
     }
@@ -204,6 +214,7 @@ impl Simulation {
                 }
                 self.traffic.forget_dialled(host);
                 self.end_campaigns(index);
+                self.end_candidacies(index);
                 self.update_reached(index);
             }
             Host::Seed(index) => {

@@ -1,7 +1,7 @@
 //! The simulation and its event loop.
 //!
 //! [`Simulation`] consists of parts that own their state: `queue`, `traffic`, `load`, `seed_host`, `operator`,
-//! `broadcasts`, `applications` and `tally`. The other submodules handle events, which involves several parts: they
+//! `broadcasts`, `applications`, `workers` and `tally`. The other submodules handle events, which involves several parts: they
 //! perform the cores' effects, model Raft and apply faults.
 
 mod applications;
@@ -25,12 +25,14 @@ mod scheduler;
 mod seed_host;
 mod seeds;
 mod services;
+mod shard_groups;
 mod tally;
 mod tampering;
 mod tokens;
 mod traffic;
 mod triggers;
 mod versions;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,6 +54,7 @@ use raft::GlobalRaftState;
 use seed_host::SeedHost;
 use tally::RunTally;
 use traffic::Traffic;
+use workers::Workers;
 
 use crate::check::checker::Checker;
 use crate::check::observed::Observed;
@@ -85,6 +88,7 @@ pub struct Simulation {
     operator: Operator,
     broadcasts: Broadcasts,
     applications: Applications,
+    workers: Workers,
     checker: Checker,
     tally: RunTally,
     phase: RunPhase,
@@ -110,6 +114,7 @@ impl Simulation {
             operator: Operator::new(swarm.seeds + SPARE_SEEDS, swarm.lease),
             broadcasts: Broadcasts::default(),
             applications: Applications::default(),
+            workers: Workers::default(),
             checker,
             tally: RunTally::default(),
             phase: RunPhase::Chaos,
@@ -206,6 +211,8 @@ impl Simulation {
             SimEvent::TokenRead { peer, start } => self.finish_token_read(peer, start),
             SimEvent::SeedOutdated { seed, needed } => self.upgrade_outdated_seed(seed, needed),
             SimEvent::CampaignsDue(peer) => self.retry_campaigns(peer),
+            SimEvent::CandidaciesDue(peer) => self.start_candidacies(peer),
+            SimEvent::ReleaseDue(release) => self.release(release),
             SimEvent::LogTick => self.log_tick(),
             SimEvent::Resume(host) => self.resume(host),
             SimEvent::Fault(fault) => self.apply_fault(&fault),

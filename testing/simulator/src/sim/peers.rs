@@ -13,6 +13,7 @@ use super::Simulation;
 use super::queue::SimEvent;
 use super::scheduler::work_of_peer;
 use super::seed_host::SeedHost;
+use super::shard_groups::HAND_OVER_TIMEOUT;
 use super::tampering::tamper_with_reports;
 use super::traffic::Traffic;
 use crate::check::observed::Observed;
@@ -40,6 +41,7 @@ impl Simulation {
             token_file: self.has_token_file().then(|| "join.token".into()),
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
+            hand_over_timeout: HAND_OVER_TIMEOUT,
             ..Config::default()
         };
         let rng_seed = self.entropy();
@@ -58,6 +60,7 @@ impl Simulation {
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
         self.start_campaigns(index);
+        self.start_shard_groups(index);
     }
 
     /// Returns an RNG seed for a new process.
@@ -124,8 +127,13 @@ impl Simulation {
             self.checker.observe(self.now, &Observed::ChangesReported { peer, effects: &effects, view });
         }
         let work = work_of_peer(&effects);
+        let omits_leave =
+            effects.iter().any(|it| matches!(it, Effect::Warn(text) if text.contains("without leaving")));
+        if omits_leave {
+            self.tally.marks.hit("exits_without_leave");
+        }
         for effect in effects {
-            if matches!(effect, Effect::Exit(_)) {
+            if matches!(effect, Effect::Exit(_)) && !omits_leave {
                 self.observe_departure(index, member);
             }
             self.perform_peer(index, effect);
@@ -133,6 +141,7 @@ impl Simulation {
         if new_run_id != run_id {
             self.update_reached(index);
         }
+        self.poll_watches(index);
         self.update_staleness(index);
         self.trace_state(index);
         let process = &mut self.peers[index];
@@ -245,7 +254,7 @@ impl Simulation {
             Effect::Warn(text) => self.record_warning(host, &text),
             Effect::Active(activity) => self.note_activity(index, activity),
             Effect::Campaign(id, state) => self.note_campaign(index, id, &state),
-            Effect::Candidacy(..) => {}
+            Effect::Candidacy(id, event) => self.note_candidacy(index, id, event),
             Effect::Leaders(leaders) => {
                 self.observe(&Observed::LeadersChanged { peer: host.address(), leaders: &leaders });
             }

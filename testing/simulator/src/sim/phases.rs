@@ -102,6 +102,7 @@ impl Simulation {
                     } else {
                         RunPhase::OutgoingCut { until }
                     };
+                    self.end_hanging_releases();
                 }
             }
             RunPhase::OutgoingCut { until } => {

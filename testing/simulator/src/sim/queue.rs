@@ -9,6 +9,7 @@ use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId, Ver
 use coterie_peer::core::{Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Entry, Input as SeedInput};
 
+use super::workers::Release;
 use crate::model::host::{Host, ProcessId};
 use crate::model::replicated_log::LogSlot;
 use crate::model::tcp::Packet;
@@ -118,6 +119,10 @@ pub(super) enum SimEvent {
     },
     /// The idle tasks of this peer's application campaign again.
     CampaignsDue(usize),
+    /// The idle workers of this peer join their shard groups again.
+    CandidaciesDue(usize),
+    /// An application has finished its work on some shards.
+    ReleaseDue(Release),
     LogTick,
     Resume(Host),
     Fault(Fault),

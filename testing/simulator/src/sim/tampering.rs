@@ -8,6 +8,7 @@ use coterie_common::message::{
     BallotId, CloseReason, Lapse, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId,
     SessionMessage, Subject, Vote,
 };
+use coterie_common::record::{Record, RecordUpdate, TopicChanges};
 use coterie_common::{
     Address, Build, Change, Event, Finding, MemberId, Message, RejectReason, Version, VersionRange,
 };
@@ -204,6 +205,23 @@ impl Simulation {
                 InjectedBug::DrainsDropped,
                 SessionMessage::Own(OwnRequest { action: OwnAction::Services(update), .. }),
             ) if update.advertisement.is_draining => return None,
+            (InjectedBug::GrantsShareToken, SessionMessage::Topic(update)) => {
+                let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
+                changes.owned.iter_mut().flat_map(|(_, grants)| grants).for_each(|grant| grant.token = 1);
+            }
+            (InjectedBug::ShardPushLeavesOneOut, SessionMessage::Topic(update))
+                if update.previous.is_some() =>
+            {
+                let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
+                changes.owned.pop();
+            }
+            (
+                InjectedBug::ReleasesDropped,
+                SessionMessage::Own(OwnRequest {
+                    action: OwnAction::Record(RecordUpdate { record: Record::ShardGroups(candidacies), .. }),
+                    ..
+                }),
+            ) if candidacies.iter().any(|it| !it.released.is_empty()) => return None,
             (_, SessionMessage::Leaders { .. } | SessionMessage::Own(_)) => {
                 return self.tamper_with_elections(bug, id, message);
             }

@@ -85,13 +85,15 @@ fn first_violation(bug: InjectedBug, invariant: &str) -> Option<(Plan, Violation
             Fault::Start(Host::Peer(_)) | Fault::Leave(_) | Fault::Broadcast(_) | Fault::SetTags(_)
         )
     };
-    // Exclusive leadership is checked only with leases and campaigns, so other runs do not count.
+    // Exclusiveness is checked only with leases and candidates, so other runs do not count.
     let applies = |number: &u64| {
-        invariant != "leaders_exclusive" || {
-            let plan = Plan::generate(*number);
-            let has_campaign = plan.faults.iter().any(|(_, fault)| matches!(fault, Fault::Campaign(..)));
-            has_campaign && !plan.swarm.lease.is_zero()
-        }
+        let is_candidate: fn(&Fault) -> bool = match invariant {
+            "leaders_exclusive" => |fault| matches!(fault, Fault::Campaign(..)),
+            "shards_exclusive" => |fault| matches!(fault, Fault::JoinGroup(..)),
+            _ => return true,
+        };
+        let plan = Plan::generate(*number);
+        plan.faults.iter().any(|(_, fault)| is_candidate(fault)) && !plan.swarm.lease.is_zero()
     };
     (0..).filter(applies).take(FOUND_WITHIN as usize).find_map(|number| {
         let mut plan = Plan::generate(number);

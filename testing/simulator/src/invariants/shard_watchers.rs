@@ -1,0 +1,83 @@
+//! A watcher sees only tables of owners that the log had at their epochs, and in the end it sees the latest. The seeds
+//! push a group only to peers that have used it.
+
+use std::collections::BTreeSet;
+
+use coterie_common::message::SessionMessage;
+use coterie_common::record::{Topic, TopicState};
+use coterie_common::shard_group::ShardTable;
+use coterie_common::{Address, Instant, Message, Version};
+
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::processes::Processes;
+use crate::check::survivors::Survivors;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct ShardWatchers {
+    survivors: Survivors,
+    /// The groups that each running application watches.
+    watched: BTreeSet<(Address, String)>,
+    /// The groups that each peer has joined or watched so far.
+    used: BTreeSet<(Address, String)>,
+}
+
+fn compare(
+    peer: Address,
+    group: &str,
+    state: &TopicState,
+    logged: Option<&ShardTable>,
+) -> Result<(), String> {
+    let (epoch, table) = (state.epoch, state.shard_table().filter(|table| table.count() > 0));
+    if table == logged {
+        Ok(())
+    } else {
+        Err(format!("{peer} sees {table:?} in {group} at epoch {epoch}, but the log has {logged:?}"))
+    }
+}
+
+impl Invariant for ShardWatchers {
+    fn name(&self) -> &'static str {
+        "shard_watchers"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        self.survivors.observe(observed);
+        match *observed {
+            Observed::JoiningGroup { peer, group, .. } => drop(self.used.insert((peer, group.to_owned()))),
+            Observed::Watching { peer, group, is_watching: true } => {
+                self.used.insert((peer, group.to_owned()));
+                self.watched.insert((peer, group.to_owned()));
+            }
+            Observed::Watching { peer, group, .. } => drop(self.watched.remove(&(peer, group.to_owned()))),
+            Observed::Started { host } => self.watched.retain(|(peer, _)| *peer != host.address()),
+            Observed::OwnersChanged { peer, group, state }
+                if !self.survivors.may_have_other_history(peer, truth) =>
+            {
+                return compare(peer, group, state, truth.shard_table_at(group, state.epoch));
+            }
+            Observed::FrameReceived {
+                by, message: Message::Session(SessionMessage::Topic(update)), ..
+            } if !self.used.contains(&(by.address(), update.topic.name.clone())) => {
+                return Err(format!("{by} got a push of {}, which it has never used", update.topic.name));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        let is_supported = truth.registry().version() >= Version::FIFTH;
+        self.watched.iter().find_map(|(peer, group)| {
+            let core = processes.peers.iter().find(|(address, _)| address == peer)?.1?;
+            match core.topic(&Topic::shard_group(group)) {
+                Some(Ok(state)) => {
+                    compare(*peer, group, &state, truth.shard_groups().get(group).map(|it| &*it.table)).err()
+                }
+                Some(Err(_)) if !is_supported => None,
+                other => Some(format!("{peer} watches {group}, and has {other:?}")),
+            }
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! After healing, the log has exactly the live candidacies, and every withdrawal is confirmed. Each shard of a group
+//! with a candidate has an owner that works on it, and the candidates' counts differ by at most one.
+//!
+//! With leases, a candidate that cannot open connections blocks no shard, although it answers probes.
+//!
+//! Only an older cluster or another number of shards rejects a candidacy, because the applications stay within the limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::{Address, Instant, MemberId, RejectReason, Version};
+use coterie_peer::core::CandidacyEvent;
+
+use crate::check::candidacies::{Candidacies, Holding, OpenCandidacy};
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::processes::Processes;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct ShardsAssigned {
+    candidacies: Candidacies,
+    /// The peers in maintenance mode. They take no shards.
+    draining: BTreeSet<Address>,
+    /// The peers that have a cut of outgoing connections, each with the time of its latest cut.
+    cut: BTreeMap<Address, Instant>,
+    /// When each member last got a lease.
+    renewed: BTreeMap<MemberId, Instant>,
+    /// Whether the seed that started last has `--lease`. In the end, all seeds have the same.
+    has_leases: bool,
+}
+
+impl ShardsAssigned {
+    fn wants_shards(&self, candidacy: &OpenCandidacy) -> bool {
+        !candidacy.has_withdrawn && !self.draining.contains(&candidacy.peer)
+    }
+
+    fn find_other_candidates(&self, truth: &Truth) -> Option<String> {
+        let wanting = self.candidacies.iter().filter(|it| self.wants_shards(it));
+        let mut believed: Vec<_> = wanting.map(|it| (&it.group, it.peer)).collect();
+        let groups = truth.shard_groups().iter();
+        let mut logged: Vec<_> = groups
+            .flat_map(|(name, group)| group.candidates.iter().map(move |it| (name, it.id.member.address)))
+            .collect();
+        believed.sort_unstable();
+        logged.sort_unstable();
+        (believed != logged).then(|| {
+            format!("the applications have the candidacies {believed:?}, but the log has {logged:?}")
+        })
+    }
+
+    fn find_other_owners(&self, truth: &Truth) -> Option<String> {
+        let held = self.candidacies.held();
+        let believed: BTreeSet<_> = held.map(|it| (&it.group, it.shard, it.member, it.token)).collect();
+        let mut logged = BTreeSet::new();
+        for (name, group) in truth.shard_groups().iter().filter(|(_, it)| !it.candidates.is_empty()) {
+            if !group.is_balanced() {
+                return Some(format!("{name} is not balanced: {:?}", group.candidates));
+            }
+            logged
+                .extend(group.table.owners().map(|(shard, it)| (name, shard, it.candidate.member, it.token)));
+        }
+        let difference = believed.symmetric_difference(&logged).next()?;
+        let only = if believed.contains(difference) { "an application" } else { "the log" };
+        Some(format!("only {only} has the ownership {difference:?}"))
+    }
+
+    /// Returns whether the owner has a lease that was renewed after any cut of its peer.
+    fn has_lease(&self, member: MemberId, now: Instant) -> bool {
+        now < self.candidacies.deadline_of(member)
+            && self.renewed.get(&member) > self.cut.get(&member.address)
+    }
+}
+
+impl Invariant for ShardsAssigned {
+    fn name(&self) -> &'static str {
+        "shards_assigned"
+    }
+
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+        self.candidacies.observe(observed);
+        match *observed {
+            Observed::CandidacyChanged { event: CandidacyEvent::Rejected(rejection), .. } => {
+                let has_other_count = rejection.reason == RejectReason::Superseded
+                    && rejection.detail.contains("this member expects");
+                if !has_other_count && !rejection.detail.contains("coterie upgrade") {
+                    return Err(format!("a valid candidacy was rejected: {rejection}"));
+                }
+            }
+            Observed::Advertising { peer, advertisement } if advertisement.is_draining => {
+                self.draining.insert(peer);
+            }
+            Observed::Advertising { peer, .. } => drop(self.draining.remove(&peer)),
+            Observed::Started { host } => drop(self.draining.remove(&host.address())),
+            Observed::OutgoingCut { peer } => drop(self.cut.insert(peer, now)),
+            Observed::Healed => self.cut.clear(),
+            Observed::Active { member, until } if now < until => drop(self.renewed.insert(member, now)),
+            Observed::LeaseConfigured { lease } => self.has_leases = !lease.is_zero(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn find_blocked(&self, now: Instant, truth: &Truth) -> Option<String> {
+        if !self.has_leases || truth.registry().version() < Version::FIFTH {
+            return None;
+        }
+        let is_reachable = |it: &&OpenCandidacy| self.wants_shards(it) && !self.cut.contains_key(&it.peer);
+        self.candidacies.iter().filter(is_reachable).find_map(|OpenCandidacy { peer, group, .. }| {
+            let is_active = |it: &&Holding| it.group == *group && self.has_lease(it.member, now);
+            let active: BTreeSet<u32> =
+                self.candidacies.held().filter(is_active).map(|it| it.shard).collect();
+            let count = truth.shard_groups().get(group).map_or(1, |it| it.table.count());
+            let idle = (0..count).find(|shard| !active.contains(shard))?;
+            Some(format!("{peer} is a candidate in {group}, but no owner works on shard {idle}"))
+        })
+    }
+
+    fn find_unconverged(&self, _processes: &Processes<'_>, truth: &Truth) -> Option<String> {
+        for candidacy @ OpenCandidacy { peer, group, .. } in self.candidacies.iter() {
+            if candidacy.has_withdrawn {
+                return Some(format!("the withdrawal of {peer} from {group} is not confirmed"));
+            }
+            if !candidacy.has_joined && self.wants_shards(candidacy) {
+                return Some(format!("the candidacy of {peer} in {group} is neither accepted nor rejected"));
+            }
+        }
+        // A restore can take the cluster back to a version without shard groups. The candidates then wait for an upgrade.
+        let is_supported = truth.registry().version() >= Version::FIFTH;
+        is_supported
+            .then(|| self.find_other_candidates(truth))
+            .flatten()
+            .or_else(|| self.find_other_owners(truth))
+    }
+}

@@ -1,0 +1,75 @@
+//! With leases, no two applications may act on one shard at the same instant of true time.
+//!
+//! An application may act from the grant until it releases the shard, but only before the latest end of a lease that it
+//! could read while it held the shard. That also holds after a loss, and while the process is paused. Only a grant or a
+//! renewed lease lets an application begin, so it is enough to check at those instants.
+//!
+//! A grant that a restore of all seeds has discarded does not count, because the seeds know nothing of it. One that a
+//! recovery has lost does count. If a seed has run without `--lease`, only grants that need a lease count.
+
+use std::collections::BTreeMap;
+
+use coterie_common::Instant;
+use coterie_peer::core::CandidacyEvent;
+
+use crate::check::candidacies::{Candidacies, Holding};
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct ShardsExclusive {
+    candidacies: Candidacies,
+    /// Whether a seed has run without `--lease`.
+    ran_without_leases: bool,
+    /// Whether all seeds were restored in this run.
+    is_restored: bool,
+}
+
+impl ShardsExclusive {
+    fn may_act(&self, holding: &Holding, now: Instant) -> bool {
+        if holding.needs_lease {
+            now < holding.lost_with.unwrap_or_else(|| self.candidacies.deadline_of(holding.member))
+        } else {
+            holding.lost_with.is_none() && !self.ran_without_leases
+        }
+    }
+
+    fn check(&self, now: Instant, truth: &Truth) -> Result<(), String> {
+        let mut actors = BTreeMap::new();
+        for Holding { group, shard, member, token, .. } in
+            self.candidacies.unreleased().filter(|it| self.may_act(it, now))
+        {
+            if (!self.is_restored || truth.has_granted(group, *shard, *member, *token))
+                && let Some(other) = actors.insert((group, shard), member)
+            {
+                return Err(format!("{other} and {member} both act on shard {shard} of {group}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Invariant for ShardsExclusive {
+    fn name(&self) -> &'static str {
+        "shards_exclusive"
+    }
+
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        let may_begin = match *observed {
+            Observed::Active { member, .. } => self.candidacies.deadline_of(member) <= now,
+            Observed::CandidacyChanged { event, .. } => matches!(event, CandidacyEvent::Granted { .. }),
+            Observed::LeaseConfigured { lease } => {
+                self.ran_without_leases |= lease.is_zero();
+                false
+            }
+            Observed::SeedsRestored { .. } => {
+                self.is_restored = true;
+                false
+            }
+            _ => false,
+        };
+        self.candidacies.observe(observed);
+        if may_begin { self.check(now, truth) } else { Ok(()) }
+    }
+}
