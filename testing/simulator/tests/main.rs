@@ -9,5 +9,6 @@ mod recoveries;
 mod released;
 mod restores;
 mod services;
+mod shard_groups;
 mod simulation;
 mod versions;
