@@ -5,6 +5,7 @@ mod one_down;
 mod probes;
 mod rejoin;
 mod sessions;
+mod topics;
 
 use std::time::Duration;
 
