@@ -18,7 +18,7 @@ pub(crate) fn name(stream: &mut Stream<'_>) -> String {
 }
 
 /// Generates one of the first two members of the `peer` target.
-fn member(stream: &mut Stream<'_>) -> MemberId {
+pub(crate) fn member(stream: &mut Stream<'_>) -> MemberId {
     let number = stream.below(2);
     MemberId {
         address: Address::new([10, 0, 0, number as u8].into(), 7_000),

@@ -11,6 +11,7 @@ mod peer;
 mod registry;
 mod seed_lists;
 mod services;
+mod shard_groups;
 mod stream;
 mod versions;
 

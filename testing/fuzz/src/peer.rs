@@ -15,7 +15,7 @@ use coterie_common::{
 use coterie_peer::core::{CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
-use crate::{elections, services, versions};
+use crate::{elections, services, shard_groups, versions};
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
@@ -89,8 +89,8 @@ impl Connections {
     }
 }
 
-/// Generates one input, or a few that belong together. `campaigns` counts the campaigns so far, because a shell reuses
-/// no ID.
+/// Generates one input, or a few that belong together. `campaigns` counts the campaigns and candidacies so far,
+/// because a shell reuses no ID.
 fn inputs(
     stream: &mut Stream<'_>,
     view: &View,
@@ -108,6 +108,7 @@ fn inputs(
             let input = |message| Input::Session { seed, message: Message::Session(message) };
             return Some(services::messages(stream, view, other).into_iter().map(input).collect());
         }
+        236.. => return Some(shard_groups::inputs(stream, seed, campaigns)),
         byte => 12 + byte % 5,
     };
     let input = match kind {

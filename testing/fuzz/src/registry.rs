@@ -1,6 +1,7 @@
 //! Fuzzes the registry with arbitrary logs. `apply` must be pure and total, a rejected entry must change nothing, a
 //! removed member must never return, and the cluster version must never decrease. Only members may have campaigns, and
 //! the leaders must change exactly when their epoch does. The catalog's changes must add up to the whole catalog.
+//! The changes of a shard group must add up to its table, in which only members own shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +10,17 @@ use coterie_common::message::{
     BallotId, Candidate, Cause, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
     Stages, Subject, Vote,
 };
+use coterie_common::record::{Topic, TopicChanges};
+use coterie_common::shard_group::ShardTable;
 use coterie_common::{
     Address, Catalog, Change, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
-    Version,
+    Timestamp, Version,
 };
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};
 
 use crate::stream::Stream;
-use crate::{elections, services, versions};
+use crate::{elections, services, shard_groups, versions};
 
 fn address(number: u64) -> Address {
     Address::new([10, 0, 0, number as u8].into(), 7_000)
@@ -105,14 +108,15 @@ fn add_candidate(registry: &mut Registry, stream: &mut Stream<'_>, index: u64) -
     index + 1
 }
 
-/// Generates an update of campaigns or services, for a member if the chosen address has one.
+/// Generates an update of campaigns, candidacies or services, for a member if the chosen address has one.
 fn update(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
     let choice = stream.byte();
     let number = u64::from(choice % 6);
     let stranger = MemberId { address: address(number), incarnation: Incarnation(1) };
     let member = registry.at(stranger.address).map_or(stranger, |member| member.id);
     let action = match choice {
-        ..128 => elections::update(stream, member),
+        ..96 => elections::update(stream, member),
+        96..176 => shard_groups::update(stream, member),
         _ => OwnAction::Services(services::update(stream, member)),
     };
     Entry::new(Body::Own(OwnRequest::new(&key_of(number), action)))
@@ -136,6 +140,23 @@ fn check_elections(before: &Registry, after: &Registry, is_rejected: bool) {
     assert!(after.campaigns().is_empty() || after.version() >= Version::THIRD);
     let has_changed = after.leaders().elections != before.leaders().elections;
     assert_eq!(after.leaders_epoch() > before.leaders_epoch(), has_changed);
+}
+
+fn check_shard_groups(before: &Registry, after: &Registry) {
+    for summary in after.records().shard_groups().summaries(Timestamp::default()) {
+        let topic = Topic::shard_group(&summary.name);
+        let (previous, TopicChanges::ShardGroup(changes)) =
+            after.records().changes(&topic, Some(before.records().epoch(&topic)));
+        let mut table = if previous.is_some() {
+            before.records().shard_groups().table(&topic.name)
+        } else {
+            ShardTable::new(&changes)
+        };
+        table.apply(&changes);
+        assert_eq!(table, after.records().shard_groups().table(&topic.name));
+        assert!(table.owners().all(|(_, owner)| after.member(owner.candidate.member).is_some()));
+        assert!(after.version() >= Version::FIFTH);
+    }
 }
 
 pub(crate) fn target(bytes: &[u8]) {
@@ -175,6 +196,7 @@ pub(crate) fn target(bytes: &[u8]) {
             assert!(registry.members().eq(before.members()) && registry.seeds() == before.seeds());
         }
         check_elections(&before, &registry, matches!(outcome.applied, Applied::Rejected(_)));
+        check_shard_groups(&before, &registry);
         check_services(&before, &registry, &outcome.changes, &mut catalog);
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
         if before.cluster().is_some() {
