@@ -25,6 +25,10 @@ as_root() {
 install_debian() {
   command -v "$1" >/dev/null && return
   shift
+  install_debian_packages "$@"
+}
+
+install_debian_packages() {
   as_root apt-get update -qq
   as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null
 }

@@ -31,6 +31,7 @@ mod register;
 mod results;
 mod returns;
 mod sessions;
+mod shard_group;
 mod shards;
 mod stub_members;
 pub mod stub_peer;
@@ -159,6 +160,20 @@ enum Benchmark {
     /// previous assignment and a full assignment. Fails if they differ or a live member loses a shard.
     #[command(after_help = "Example:\n  coterie bench shards --shards 4096 --members 1000")]
     Shards(shards::ShardsArgs),
+    /// Measure how long a shard group takes to move shards
+    ///
+    /// Runs workers as separate processes, and measures the time from a kill or a release until the last moved shard's
+    /// code runs. The same run measures an election's takeover and resignation. The registry case compares the cost of
+    /// one death in a large group with that in a group a tenth as large. Fails if a shard has two owners at once or a
+    /// token does not rise.
+    ///
+    /// If java is on the PATH and Debian's zookeeper and python3-kazoo are installed, the kill case also runs --compare
+    /// rounds against kazoo's SetPartitioner.
+    #[command(after_help = "Example:\n  coterie bench shard-group --cases kill,move --rounds 50")]
+    ShardGroup(shard_group::ShardGroupArgs),
+    /// Own shards until killed; used by the shard-group benchmark
+    #[command(hide = true)]
+    Worker(shard_group::worker::WorkerArgs),
 }
 
 /// Calls `measure` with the requested directory, or with a temporary one.
@@ -200,5 +215,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Benchmark::Return(args) => returns::run(&args),
         Benchmark::Sessions(args) => sessions::run(&args),
         Benchmark::Shards(args) => shards::run(&args),
+        Benchmark::ShardGroup(args) => shard_group::run(&args),
+        Benchmark::Worker(args) => shard_group::worker::run(&args),
     }
 }

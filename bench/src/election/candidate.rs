@@ -62,17 +62,17 @@ pub(crate) fn run(args: &CandidateArgs) -> Result<(), Failure> {
     runtime.block_on(async {
         match args.etcd {
             Some(server) => lead_repeatedly(args.number, EtcdCandidate::start(server)?).await,
-            None => lead_repeatedly(args.number, join(args).await?).await,
+            None => {
+                let peer = join(&args.seed, args.network, format!("candidate_{}.log", args.number)).await?;
+                lead_repeatedly(args.number, peer).await
+            }
         }
     })
 }
 
 /// The application, which is the same for both systems.
 async fn lead_repeatedly<S: System>(candidate: usize, mut system: S) -> Result<(), Failure> {
-    let (sender, mut commands) = mpsc::unbounded_channel();
-    std::thread::spawn(move || {
-        std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
-    });
+    let mut commands = stdin_lines();
     loop {
         print(Report::Ready { candidate });
         let (token, leadership) = system.campaign().await?;
@@ -89,6 +89,15 @@ async fn lead_repeatedly<S: System>(candidate: usize, mut system: S) -> Result<(
     }
 }
 
+/// Returns the lines of stdin, which a thread reads.
+pub(crate) fn stdin_lines() -> mpsc::UnboundedReceiver<String> {
+    let (sender, lines) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+    });
+    lines
+}
+
 /// Prints a report with a single write, so that the lines of different candidates do not mix.
 fn print(report: Report) {
     let line = format!("{}\n", serde_json::json!(report));
@@ -96,17 +105,21 @@ fn print(report: Report) {
 }
 
 /// Starts a peer on a free port, and waits until it is a member with a neighbour.
-async fn join(args: &CandidateArgs) -> Result<Handle, Failure> {
+pub(crate) async fn join(
+    seeds: &[Address],
+    network: NetworkKind,
+    log_file: String,
+) -> Result<Handle, Failure> {
     let address = free(Ipv4Addr::LOCALHOST.into(), 1)?.remove(0);
     let options = peer::Options {
         address,
-        seeds: args.seed.iter().copied().map(seed_entry).collect(),
+        seeds: seeds.iter().copied().map(seed_entry).collect(),
         config: "bench".to_owned(),
         http: None,
         http_monitor: None,
         dns: None,
         journal: EventLogOptions {
-            files: vec![format!("candidate_{}.log", args.number)],
+            files: vec![log_file],
             format: Format::Text,
             events: Events::All,
             stdout: false,
@@ -114,9 +127,9 @@ async fn join(args: &CandidateArgs) -> Result<Handle, Failure> {
         console: false,
         core: Config {
             messages: 0,
-            ping_interval: args.network.ping_interval(),
-            ping_misses: args.network.ping_misses(),
-            patience: args.network.patience(),
+            ping_interval: network.ping_interval(),
+            ping_misses: network.ping_misses(),
+            patience: network.patience(),
             ..Config::default()
         },
         auth: Authenticator::default(),

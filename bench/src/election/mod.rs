@@ -24,10 +24,10 @@ use super::{Results, ResultsArgs, Series, detect, in_directory};
 use contest::{Contest, Ending};
 
 /// The number of seeds, and of etcd servers.
-const SERVERS: usize = 3;
+pub(super) const SERVERS: usize = 3;
 
 /// The pause before each fault. It lets the last candidate's campaign commit and the overlay repair itself.
-const PAUSE: Duration = Duration::from_millis(300);
+pub(super) const PAUSE: Duration = Duration::from_millis(300);
 
 /// Command-line options of `coterie bench election`.
 #[derive(Args, Clone, Debug)]
@@ -52,7 +52,7 @@ pub(super) struct ElectionArgs {
 
 /// A way to end a leadership, with the options of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Case {
+pub(super) enum Case {
     /// kill -9 of the leader, without leases
     Kill,
     /// The leader resigns and stays a member
@@ -126,7 +126,7 @@ impl Bench<'_> {
         let name = value_name(&case);
         let help = case.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
         self.results.print_line(format_args!("\n{}", help.unwrap_or_default()));
-        let ours = self.measure_coterie(case, &self.directory.join(&name))?;
+        let ours = takeovers(case, &self.directory.join(&name), self.args.candidates, self.args.rounds)?;
         self.results.add_series(&name, &ours);
         if case == Case::Kill {
             let directory = self.directory.join("detect");
@@ -147,23 +147,6 @@ impl Bench<'_> {
         let values = [("times_as_long", ratio), ("etcd_lease_ms", lease.as_secs_f64() * 1e3)];
         self.results.add(&format!("{name} compared"), line, &values);
         Ok(())
-    }
-
-    fn measure_coterie(&self, case: Case, directory: &Path) -> Result<Series, Failure> {
-        let network = if case == Case::Stop { NetworkKind::Lan } else { NetworkKind::Default };
-        let mut candidate_args = vec!["--network".to_owned(), value_name(&network)];
-        let mut seed_args = candidate_args.clone();
-        if case == Case::Lease {
-            seed_args.extend(["--lease".to_owned(), "200ms".to_owned()]);
-        }
-        let layout = Layout { seed_args, ..Layout::for_current_exe(SERVERS, 0)? };
-        with_cluster(Some(directory), layout, |cluster| {
-            cluster.start_all()?;
-            candidate_args.extend(seed_addresses(cluster).iter().map(|seed| format!("--seed={seed}")));
-            Contest::new(directory, candidate_args, self.args.candidates)
-                .and_then(|contest| contest.measure(case.ending(), self.args.rounds, PAUSE, case.jitter()))
-                .map_err(|problem| with_logs(&problem, directory))
-        })
     }
 
     fn measure_etcd(&mut self, ending: Ending, rounds: usize) -> Result<EtcdResult, Failure> {
@@ -194,10 +177,33 @@ impl Bench<'_> {
     }
 }
 
-fn median_ratio(times: &Series, base: &Series) -> f64 {
+/// Times `rounds` takeovers in a new cluster in `directory`.
+pub(super) fn takeovers(
+    case: Case,
+    directory: &Path,
+    candidates: usize,
+    rounds: usize,
+) -> Result<Series, Failure> {
+    let network = if case == Case::Stop { NetworkKind::Lan } else { NetworkKind::Default };
+    let mut candidate_args = vec!["--network".to_owned(), value_name(&network)];
+    let mut seed_args = candidate_args.clone();
+    if case == Case::Lease {
+        seed_args.extend(["--lease".to_owned(), "200ms".to_owned()]);
+    }
+    let layout = Layout { seed_args, ..Layout::for_current_exe(SERVERS, 0)? };
+    with_cluster(Some(directory), layout, |cluster| {
+        cluster.start_all()?;
+        candidate_args.extend(seed_addresses(cluster).iter().map(|seed| format!("--seed={seed}")));
+        Contest::new(directory, candidate_args, candidates)
+            .and_then(|contest| contest.measure(case.ending(), rounds, PAUSE, case.jitter()))
+            .map_err(|problem| with_logs(&problem, directory))
+    })
+}
+
+pub(super) fn median_ratio(times: &Series, base: &Series) -> f64 {
     times.quantile(0.5).div_duration_f64(base.quantile(0.5))
 }
 
-fn with_logs(problem: &Failure, directory: &Path) -> Failure {
+pub(super) fn with_logs(problem: &Failure, directory: &Path) -> Failure {
     Failure::running(format!("{problem}; the logs are in {}", directory.display()))
 }

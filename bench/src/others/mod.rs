@@ -2,6 +2,7 @@
 
 pub(super) mod etcd;
 pub(super) mod serf;
+pub(super) mod zookeeper;
 
 use std::fs::File;
 use std::io;

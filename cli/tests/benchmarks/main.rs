@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+use std::io::Write;
+
 use coterie_test_support::benchmark::{json_results, number, text_results};
 
 #[test]
@@ -76,4 +78,26 @@ fn every_election_case_is_measured_beside_etcd() {
     }
     let ratio = number(&results, "kill", "median_ms") / number(&results, "detect", "median_ms");
     assert!((number(&results, "kill in detects", "median") / ratio - 1.0).abs() < 1e-3, "{results:?}");
+}
+
+/// Debian's `zookeeper` and `python3-kazoo` must be installed.
+#[test]
+fn every_shard_group_case_is_measured_beside_kazoo() {
+    // With more rounds than workers, a restarted worker is killed again.
+    let results = json_results(&["shard-group", "--rounds", "10", "--compare", "2"]);
+    for (ratio, key, time, base, rounds) in [
+        ("kill in takeovers", "median", "kill", "takeover", 10.0),
+        ("kill compared", "times_as_long", "kill kazoo", "kill", 2.0),
+        ("withdraw in resignations", "median", "withdraw", "resignation", 10.0),
+        ("join in resignations", "median", "join", "resignation", 10.0),
+        ("large in smalls", "median", "death large", "death small", 10.0),
+    ] {
+        assert_eq!([time, base].map(|name| number(&results, name, "count")), [rounds, 10.0]);
+        let expected = number(&results, time, "median_ms") / number(&results, base, "median_ms");
+        assert!((number(&results, ratio, key) / expected - 1.0).abs() < 1e-3, "{results:?}");
+        // The test harness does not capture this, so the log of a passing run has the ratios.
+        writeln!(std::io::stderr(), "{time} / {base} = {expected:.2}").unwrap();
+    }
+    // kazoo waits for a session to expire. A shorter time means that the wrong event was measured.
+    assert!(number(&results, "kill kazoo", "min_ms") > 2000.0, "{results:?}");
 }

@@ -99,6 +99,22 @@ fn shards_times_incremental_and_full_assignment() {
 }
 
 #[test]
+fn shard_group_times_every_move() {
+    let args = "shard-group --workers 3 --shards 12 --registry-candidates 20 --registry-shards 1500 --rounds 2 --compare 0";
+    let results = json_results(&args.split(' ').collect::<Vec<_>>());
+    for (ratio, time, base) in [
+        ("kill in takeovers", "kill", "takeover"),
+        ("withdraw in resignations", "withdraw", "resignation"),
+        ("join in resignations", "join", "resignation"),
+        ("large in smalls", "death large", "death small"),
+    ] {
+        assert_eq!([time, base].map(|name| number(&results, name, "count")), [2.0; 2]);
+        let expected = number(&results, time, "median_ms") / number(&results, base, "median_ms");
+        assert!((number(&results, ratio, "median") / expected - 1.0).abs() < 1e-3, "{results:?}");
+    }
+}
+
+#[test]
 fn memory_times_each_size_and_page_kind() {
     let text = text_results(&["memory", "--sizes", "1,8", "--rounds", "2"]);
     let sizes: Vec<&str> =
@@ -165,6 +181,8 @@ fn impossible_options_are_rejected_before_anything_starts() {
         ("bench return --members 0", "coterie: --members must be greater than zero\n"),
         ("bench sessions --sessions 0", "coterie: --sessions must be greater than zero\n"),
         ("bench sessions --joins 0", "coterie: --joins must be greater than zero\n"),
+        ("bench shard-group --shards 8", "coterie: --shards 8 must be at least --workers 9\n"),
+        ("bench shard-group --registry-shards 999", "must be at least --registry-candidates 1000\n"),
         ("peer --on-death= 6001", "--on-death"),
     ] {
         let output = run(&args.split(' ').collect::<Vec<_>>());

@@ -51,6 +51,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie bench register", "registrations_are_counted"),
     ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
     ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
+    ("coterie bench shard-group", "shard_group_times_every_move"),
     ("coterie bench shards", "shards_times_incremental_and_full_assignment"),
     ("coterie peer 10.0.0.7 6001 --template", "hooks_follow_membership_changes"),
     ("coterie peer 10.0.0.7 6001 --http", "every_node_serves_members_and_readiness"),
