@@ -53,6 +53,11 @@ impl Simulation {
         self.start_candidacies(index);
     }
 
+    pub(super) fn retry_candidacies(&mut self, index: usize) {
+        self.workers.end_retry(index);
+        self.start_candidacies(index);
+    }
+
     /// Makes the idle workers of a peer join their groups.
     pub(super) fn start_candidacies(&mut self, index: usize) {
         if !self.has_shard_groups(index) {
@@ -103,7 +108,7 @@ impl Simulation {
             CandidacyEvent::Rejected(_) => {
                 marks.hit("candidacies_rejected");
                 self.workers.end_candidacy(id);
-                if matches!(self.phase, RunPhase::Chaos) {
+                if matches!(self.phase, RunPhase::Chaos) && self.workers.begin_retry(index) {
                     self.after(AFTER_REJECTION, SimEvent::CandidaciesDue(index));
                 }
             }

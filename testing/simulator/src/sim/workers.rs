@@ -1,6 +1,6 @@
 //! The state of the simulated applications in shard groups: their workers, their shards and their watches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::record::TopicState;
@@ -43,6 +43,8 @@ pub(super) struct Workers {
     tasks: Vec<Task>,
     open: BTreeMap<CandidacyId, Candidacy>,
     last_id: u64,
+    /// The peers for which a retry after a rejection is scheduled.
+    retrying: BTreeSet<usize>,
     /// The releases that wait for the end of fault injection.
     hanging: Vec<Release>,
     /// The releases so far.
@@ -52,6 +54,16 @@ pub(super) struct Workers {
 }
 
 impl Workers {
+    /// Returns whether a retry must be scheduled for `peer`. One retry serves all its workers, so that retries do not
+    /// multiply.
+    pub(super) fn begin_retry(&mut self, peer: usize) -> bool {
+        self.retrying.insert(peer)
+    }
+
+    pub(super) fn end_retry(&mut self, peer: usize) {
+        self.retrying.remove(&peer);
+    }
+
     pub(super) fn add_task(&mut self, peer: usize, worker: Worker) {
         self.tasks.push(Task { peer, worker, candidacy: None });
     }
