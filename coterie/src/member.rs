@@ -8,6 +8,7 @@ use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
 use coterie_common::message::SessionMessage;
 use coterie_common::metric::Metrics;
+use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
@@ -307,16 +308,15 @@ impl LocalMember {
         let handle = self.handle.clone();
         let auth = self.auth.clone();
         let task = self.runtime.spawn(async move {
-            let mut problems = Vec::new();
-            for seed in handle.seeds().await.ok_or(Error::Ended)? {
-                let answer = async { query(Observer::open(&auth, &seed).await?).await };
-                match tokio::time::timeout(SEED_QUERY_TIMEOUT, answer).await {
-                    Ok(Ok(answer)) => return Ok(answer),
-                    Ok(Err(failure)) => problems.push(failure.to_string()),
-                    Err(_) => problems.push(format!("{seed}: timed out after {SEED_QUERY_TIMEOUT:?}")),
+            let mut seeds = Failover::new(&auth, handle.seeds().await.ok_or(Error::Ended)?);
+            while let Some(session) = seeds.next_session().await {
+                let timed_out = session.failure(&format!("timed out after {SEED_QUERY_TIMEOUT:?}"));
+                let answer = tokio::time::timeout(SEED_QUERY_TIMEOUT, query(session)).await;
+                if let Some(answer) = seeds.check(answer.unwrap_or(Err(timed_out))) {
+                    return Ok(answer);
                 }
             }
-            Err(Error::Unsure(problems.join("; ")))
+            Err(Error::Unsure(seeds.into_error()))
         });
         task.await.unwrap_or(Err(Error::Ended))
     }

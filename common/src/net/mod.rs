@@ -13,7 +13,7 @@ mod transport;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{check, departures, observer, request, seed_source};
+pub use client::{check, departures, failover, observer, request, seed_source};
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process, token_file};
 pub use program::{

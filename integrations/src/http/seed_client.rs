@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
 use coterie_common::net::departures::Departures;
+use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::shard_group::GroupSummary;
@@ -45,7 +46,15 @@ pub(crate) struct SeedClient<'a> {
     pub(crate) node: &'a dyn NodeApi,
 }
 
-impl SeedClient<'_> {
+fn unavailable(seeds: Failover<'_>) -> Problem {
+    Problem(StatusCode::SERVICE_UNAVAILABLE, seeds.into_error())
+}
+
+impl<'a> SeedClient<'a> {
+    async fn failover(self) -> Failover<'a> {
+        Failover::new(self.auth, self.node.seeds().await)
+    }
+
     pub(crate) async fn request<T>(
         self,
         request: SessionMessage,
@@ -60,21 +69,14 @@ impl SeedClient<'_> {
         request: SessionMessage,
         mut extract: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<(T, Observer), Problem> {
-        let mut errors = Vec::new();
-        for seed in self.node.seeds().await {
-            let answer = async {
-                let mut session = Observer::open(self.auth, &seed).await?;
-                Ok::<_, Failure>((session.request(request.clone(), &mut extract).await?, session))
-            };
-            match answer.await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => errors.push(failure.to_string()),
+        let mut seeds = self.failover().await;
+        while let Some(mut session) = seeds.next_session().await {
+            let answer = session.request(request.clone(), &mut extract).await;
+            if let Some(answer) = seeds.check(answer) {
+                return Ok((answer, session));
             }
         }
-        if errors.is_empty() {
-            errors.push("this node has no seed to query; check its seed list".to_owned());
-        }
-        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, errors.join("; ")))
+        Err(unavailable(seeds))
     }
 
     /// Fetches the history of past epochs, newest first.
@@ -102,43 +104,39 @@ impl SeedClient<'_> {
 
     /// Fetches the departures from the first seed that answers.
     pub(crate) async fn departures(self, consistency: Consistency) -> Result<Departures, Problem> {
-        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
-        for seed in self.node.seeds().await {
-            let read = async {
-                let mut seed = Observer::open(self.auth, &seed).await?;
-                match consistency {
-                    Consistency::Local => Departures::read(&mut seed).await,
-                    Consistency::Linearizable => Departures::read_linearizable(&mut seed).await,
-                }
+        let mut seeds = self.failover().await;
+        while let Some(mut session) = seeds.next_session().await {
+            let read = match consistency {
+                Consistency::Local => Departures::read(&mut session).await,
+                Consistency::Linearizable => Departures::read_linearizable(&mut session).await,
             };
-            match read.await {
-                Ok(record) => return Ok(record),
-                Err(failure) => last_error = failure.to_string(),
+            if let Some(departures) = seeds.check(read) {
+                return Ok(departures);
             }
         }
-        Err(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
+        Err(unavailable(seeds))
     }
 
     /// Fetches the shard groups and the cluster version. A seed that is out of sync counts only if no other answers.
     pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Version), Problem> {
-        let mut last_error = "this node has no seed to query; check its seed list".to_owned();
+        let mut seeds = self.failover().await;
         let mut stale = None;
-        for seed in self.node.seeds().await {
+        while let Some(mut session) = seeds.next_session().await {
             let read = async {
-                let mut session = Observer::open(self.auth, &seed).await?;
                 let status = session.status().await?;
                 if status.cluster.is_none() {
                     return Err(session.failure("has not joined a cluster yet"));
                 }
                 Ok((status.stale_for, (session.shard_groups().await?, session.cluster_version())))
             };
-            match read.await {
-                Ok((None, answer)) => return Ok(answer),
-                Ok((Some(_), answer)) => stale = stale.or(Some(answer)),
-                Err(failure) => last_error = failure.to_string(),
+            let read = read.await;
+            match seeds.check(read) {
+                Some((None, answer)) => return Ok(answer),
+                Some((Some(_), answer)) => stale = stale.or(Some(answer)),
+                None => {}
             }
         }
-        stale.ok_or(Problem(StatusCode::SERVICE_UNAVAILABLE, last_error))
+        stale.ok_or_else(|| unavailable(seeds))
     }
 
     /// Fetches the status of the first seed that answers.

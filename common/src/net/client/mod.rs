@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod departures;
+pub mod failover;
 pub mod observer;
 pub mod request;
 pub mod seed_source;
