@@ -10,8 +10,10 @@ from .catalog import Catalog, Instance
 from .elections import Leader
 from .errors import DeadlineError, ForkedError, LeftError, RejectedError, UnsupportedError
 from .loop_thread import LoopThread
-from .options import Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
 from .seed_list import read_seeds
+from .shard_group.blocking import Candidacy, OwnerChanges, Shard, ShardGroup
+from .shard_group.table import ShardOwner, ShardOwners
 from .shards import Assignment, ShardEvent, Shards
 from .view import Change, Message, MemberId, View
 
@@ -19,6 +21,7 @@ __all__ = [
     "Assignment", "Catalog", "Change", "DeadlineError", "Election", "ForkedError", "Instance", "Leader", "Leadership",
     "LeftError", "Member", "MemberId", "Message", "RejectedError", "ShardEvent", "ShardEvents", "Shards",
     "UnsupportedError", "View", "join", "read_seeds",
+    "Candidacy", "OwnerChanges", "Shard", "ShardGroup", "ShardOwner", "ShardOwners",
 ]
 
 
@@ -31,6 +34,7 @@ def join(
     tags: Optional[Mapping[str, str]] = None,
     leases: bool = False,
     fast_detection: bool = False,
+    hand_over_timeout: float = HAND_OVER_TIMEOUT,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -41,8 +45,11 @@ def join(
 
     `tags` are this member's first tags. With `leases`, it holds a lease if the seeds grant them. With `fast_detection`,
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
-    without `cryptography`, and the first two also with older seeds."""
-    return Member(address, seed_entries(seeds), token, timeout, Options({} if tags is None else tags, leases, fast_detection))
+    without `cryptography`, and the first two also with older seeds.
+
+    `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout)
+    return Member(address, seed_entries(seeds), token, timeout, options)
 
 
 class Member(Features):
@@ -87,7 +94,9 @@ class Member(Features):
         self._run(self._member.broadcast(content, timeout))
 
     def leave(self) -> None:
-        """Leaves gracefully. Returns within 10 seconds, and may be called from any thread and more than once."""
+        """Leaves gracefully. Returns within 10 seconds, and may be called from any thread and more than once.
+        A member with shards in shard groups first waits for their release, for at most `hand_over_timeout`."""
+        self._hand_over()
         self._thread.stop(self._member.leave)
 
     close = leave

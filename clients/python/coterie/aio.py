@@ -19,11 +19,12 @@ from .feed import Feed, Reader
 from .history import History, Roster, jitter
 from .keepalive import Keepalive
 from .listener import Listener
-from .options import Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
 from .process import Lifetime
 from .push_session import RELEASE, VERSION
 from .recent import RecentMessages
 from .session import Session
+from .shard_group.aio import Candidacy as Candidacy, OwnerChanges as OwnerChanges, Shard as Shard, ShardGroup as ShardGroup
 from .signing import id_fields
 from .tasks import keep_running, log_failure
 from .view import Change, MemberId, Message, View, changes
@@ -74,6 +75,7 @@ async def join(
     tags: Optional[Mapping[str, str]] = None,
     leases: bool = False,
     fast_detection: bool = False,
+    hand_over_timeout: float = HAND_OVER_TIMEOUT,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -84,9 +86,11 @@ async def join(
 
     `tags` are this member's first tags. With `leases`, it holds a lease if the seeds grant them. With `fast_detection`,
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
-    without `cryptography`, and the first two also with older seeds."""
+    without `cryptography`, and the first two also with older seeds.
+
+    `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
     started_at = time.monotonic()
-    options = Options({} if tags is None else tags, leases, fast_detection)
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout)
     member = Member(seed_entries(seeds), token, options)
     for name in options.used():
         member._extension.require(f"the argument `{name}`")
@@ -212,11 +216,19 @@ class Member(Features):
 
     async def leave(self) -> None:
         """Leaves gracefully. If the seeds cannot commit that within 2 seconds, the cluster may record a death.
-        In a forked child it does nothing."""
+        In a forked child it does nothing.
+
+        A member with shards in shard groups first requests their release and waits for it. After `hand_over_timeout`,
+        or if the call is cancelled, it loses the rest and stops without a leave."""
         if self._lifetime.is_inherited:
             return
-        extension, deadline = self._extension, time.monotonic() + LEAVE_TIMEOUT
+        extension = self._extension
         try:
+            if not await self._hand_over():
+                # The seeds would commit a leave at once. They remove the member after its lease instead.
+                return _log.warning("%s: the program kept shards for %g s; stopping without leaving the cluster",
+                                    self.address, extension.options.hand_over_timeout)
+            deadline = time.monotonic() + LEAVE_TIMEOUT
             extension.start_leave()
             self._update_shards(self._view, is_complete=True)
             while extension.has_extended_seed and extension.own is not None and time.monotonic() < deadline:
@@ -232,10 +244,20 @@ class Member(Features):
 
     close = leave
 
+    async def _hand_over(self) -> bool:
+        """Requests the release of all shards in shard groups, and returns whether the program released them in time."""
+        extension, deadline = self._extension, self._extension.start_hand_over()
+        while extension.candidacies.is_working() and time.monotonic() < deadline:
+            # The lease needs the sessions, whose tasks `asyncio.run` cancels when it ends.
+            self._start_sessions()
+            await extension.signal.wait_for(lambda: not extension.candidacies.is_working(), 0.05)
+        return not extension.candidacies.is_working()
+
     async def _stop(self) -> None:
         """Ends it. The listener first: the seeds find the address refused, and know at once."""
         self._has_left = True
         self._extension.stop()
+        self._update_shards(self._view, is_complete=True)
         self._lifetime.end()
         if self._listener is not None:
             self._listener.close()

@@ -11,6 +11,7 @@ from .catalog import Catalog
 from .elections import Leader
 from .features import COMMIT_TIMEOUT
 from .loop_thread import LoopThread, StoppedError
+from .shard_group.blocking import ShardGroup
 from .shards import ShardEvent, Shards
 from .view import MemberId
 
@@ -46,6 +47,12 @@ class Features:
             except (StopAsyncIteration, StoppedError):
                 return
 
+    def _hand_over(self) -> None:
+        """Waits for the release of the shards while the thread still takes calls, which their work may need."""
+        extension = self._member._extension
+        if extension.candidacies.candidacies:
+            self._thread.wait(self._member._hand_over(), extension.options.hand_over_timeout)
+
     def id(self) -> MemberId | None:
         """Returns this member's address and incarnation, or None while it rejoins and after it has left."""
         return self._member.id()
@@ -72,6 +79,10 @@ class Features:
     def election(self, name: str) -> Election:
         """Returns the election with this name, in which this member can campaign or follow the leader."""
         return Election(self, self._member.election(name))
+
+    def shard_group(self, name: str, shards: int) -> ShardGroup:
+        """Returns the shard group with this name, in which this member can own shards or find their owners."""
+        return ShardGroup(self, self._member.shard_group(name, shards))
 
     def shards(self, shards: Shards) -> ShardEvents:
         """Iterates over the shards that this member gains and loses, starting with those that it owns now."""

@@ -9,7 +9,7 @@ import asyncio
 import math
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from . import lease, process, signing, tasks, wire
@@ -18,9 +18,13 @@ from .elections import Elections, Leader
 from .errors import RejectedError, UnsupportedError
 from .options import Options
 from .own_state import OwnServices, OwnTags
-from .push_session import DEFAULT_TIMEOUT, PINGS_PER_LEASE, VERSION, PushSession
+from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, PINGS_PER_LEASE, VERSION, Check, PushSession
+from .records import RecordKind
 from .rejoin import RejoinHold
 from .session import Session
+from .shard_group.candidacies import Candidacies
+from .shard_group.table import KIND as SHARD_GROUPS
+from .topics import Topics
 from .view import Change, MemberId
 from .view_sync import Host, ViewSync
 from .waiting import Resend, Signal
@@ -69,10 +73,14 @@ class Extension:
         self.hold = RejoinHold()
         self.lease = lease.Lease()
         self.elections = Elections()
+        self.topics = Topics()
+        self.candidacies = Candidacies(self.topics, self.lease)
         self.tags = OwnTags(options.tags)
         self.services = OwnServices()
         self.own: MemberId | None = None
         """This member's ID, or None while it is not a member."""
+        self.hand_over_until: float | None = None
+        """Until when a leave waits for the release of the shards, or None before the leave."""
         self.is_leaving = False
         self.wants_lease = options.leases
         self.lease_time = 0.0
@@ -90,12 +98,21 @@ class Extension:
     def has_extended_seed(self) -> bool:
         return any(self._is_extended.values())
 
-    def require(self, what: str) -> None:
+    def require(self, what: str, version: int = EXTENSION_VERSION) -> None:
         """Raises `UnsupportedError` if `what` cannot work."""
         if not self.is_installed:
             raise UnsupportedError(f"{what} needs the `cryptography` package; run `pip install cryptography`")
         if self._is_extended and not self.has_extended_seed:
-            raise UnsupportedError(f"{what} needs seeds that support cluster version {VERSION}; {_UPGRADE}")
+            raise UnsupportedError(f"{what} needs seeds that support cluster version {version}; {_UPGRADE}")
+
+    def unsupported(self, kind: RecordKind) -> UnsupportedError | None:
+        """Returns the error for records and topics of `kind`, if all connected seeds are too old for them."""
+        sessions = (it for it in self._host._sessions.values() if isinstance(it, PushSession))
+        versions = [session.version for session in sessions if session.is_extended is not None]
+        if not versions or max(versions) >= kind.version:
+            return None
+        feature = kind.name.replace("_", " ")
+        return UnsupportedError(f"{feature} need seeds that support cluster version {kind.version}; {_UPGRADE}")
 
     def is_settled(self) -> bool:
         """Returns whether a new member has its tags, its lease and the leaders, or cannot get them."""
@@ -138,6 +155,8 @@ class Extension:
             self.elections.forget_leaders()
         self.own = None
         self.elections.on_all_ended(reason)
+        self.candidacies.on_removed(reason)
+        self.topics.restart(keeps_states=reason == "removed")
         self.lease.clear()
         self.signal.notify()
 
@@ -154,24 +173,44 @@ class Extension:
     def on_cluster_changed(self) -> None:
         self.elections.on_all_ended("cluster_changed")
         self.elections.forget_leaders()
+        self.candidacies.on_removed("cluster_changed")
+        self.topics.restart(keeps_states=False)
         self.lease.clear()
 
     def leaders_epoch(self) -> int:
         return self.elections.epoch
 
-    def on_history_read(self, session: PushSession, leaders_epoch: int) -> None:
-        self.elections.on_history_read(leaders_epoch, session.leaders)
+    def topic_epochs(self) -> Mapping[tuple[str, str], int]:
+        return self.topics.epochs()
+
+    def on_history_read(self, session: PushSession, check: Check) -> None:
+        self.elections.on_history_read(check.leaders_epoch, session.leaders)
+        self.topics.on_history_read(session, check.topic_epochs)
+        self.candidacies.sender.on_history_read()
+
+    def start_hand_over(self) -> float:
+        """Requests the release of all shards before a leave, and returns until when the leave waits for them."""
+        if self.hand_over_until is None:
+            self.hand_over_until = time.monotonic() + self.options.hand_over_timeout
+            if self.candidacies.is_working():
+                self.poll()
+        return self.hand_over_until
 
     def start_leave(self) -> None:
         """Gives up the lease first, because the seeds commit a leave without waiting for its end."""
         if not self.is_leaving:
-            self.is_leaving = True
-            self.elections.stop()
-            self.lease.clear()
+            self._give_up_roles()
             self._leave.start()
             self.poll()
 
+    def _give_up_roles(self) -> None:
+        self.is_leaving = True
+        self.elections.stop()
+        self.candidacies.stop()
+        self.lease.clear()
+
     def stop(self) -> None:
+        self._give_up_roles()
         self.own = None
         self.signal.end()
         if self._timer is not None:
@@ -208,7 +247,9 @@ class Extension:
             return
         if session.is_extended is None and kind in ("PONG", "COTERIE_EXTENDED"):
             session.is_extended = self._is_extended[session.seed] = kind == "COTERIE_EXTENDED"
-            if not session.is_extended:
+            if session.is_extended:
+                session.version = min(int(message["version"]), VERSION)
+            else:
                 session.register()
         if kind == "PONG":
             self.sync.on_pong(session, bool(message.get("ready")))
@@ -236,6 +277,10 @@ class Extension:
             session.leaders = message
         elif kind == "CAMPAIGNS_UPDATED":
             self.elections.on_answer(message["sequence"], _error(message))
+        elif kind == "TOPIC":
+            self.topics.on_push(session, message)
+        elif kind == "RECORD_UPDATED":
+            self._on_record_answer(message)
         elif kind == "SERVICES_REJECTED" and (error := _error(message)):
             # The other reasons are temporary, and the request is repeated anyway.
             if message["reason"] in ("limit", "bad_request"):
@@ -246,6 +291,15 @@ class Extension:
             if kind == "CLOSE" and message["reason"] in ("other_cluster", "recovered"):
                 self.lease.discard(session.seed)
             self.sync.on_message(session, message)
+
+    def _on_record_answer(self, message: wire.Json) -> None:
+        if message["kind"] != SHARD_GROUPS.name:
+            return
+        if error := _error(message):
+            self.candidacies.on_unsupported(error)
+        else:
+            refused = {it["number"]: None if it["reason"] == "ended" else _error(it) for it in message["refused"]}
+            self.candidacies.on_committed(message["sequence"], refused)
 
     # ---- time ----
 
@@ -283,13 +337,16 @@ class Extension:
             deadlines.append(session.next_ping_at())
         if self.lease.until and not self.lease.remaining():
             self.elections.interrupt("lease_lapsed")
+            self.candidacies.interrupt("lease_lapsed")
         self.lease.update()
+        self.candidacies.poll_lease()
         self.elections.latest_lease_end = max(self.elections.latest_lease_end, self.lease.until)
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
             self._poll_elections(own)
             deadlines.append(self._poll_requests(own))
+        deadlines.append(self._poll_shard_groups())
         if self.has_quorum():
             deadlines.append(self.sync.clusters.quorum_until)
         timeout = max([DEFAULT_TIMEOUT, *(session.timeout for session in self.sync.sessions())])
@@ -304,22 +361,40 @@ class Extension:
                 self.elections.adopt(session.leaders)
         if trusted:
             self.needs_lease = any(session.lease_time or session.leaders.get("needs_lease") for session in trusted)
-        versions = [session.cluster_version for session in trusted if session.is_settled]
-        if (
-            self.elections.campaigns
-            and self.needs_lease
-            and len(versions) > len(trusted) // 2
-            and max(versions) < VERSION
-        ):
-            error = UnsupportedError(f"an election with leases needs cluster version {VERSION}; {_UPGRADE}")
+        if self.elections.campaigns and self.needs_lease and self._is_too_old_for_leases():
+            error = UnsupportedError(f"an election with leases needs cluster version {EXTENSION_VERSION}; {_UPGRADE}")
             self.elections.reject(list(self.elections.campaigns), error)
         self.elections.poll(own, self.needs_lease, self.lease.until > 0)
         self.elections.postpone_update()
 
+    def _is_too_old_for_leases(self) -> bool:
+        """Returns whether the cluster's version keeps the seeds from granting a lease to a JSON client."""
+        trusted = self.sync.trusted()
+        versions = [session.cluster_version for session in trusted if session.is_settled]
+        return len(versions) > len(trusted) // 2 and max(versions) < EXTENSION_VERSION
+
+    def _poll_shard_groups(self) -> float:
+        """Updates the subscriptions and the held shards, and sends the record if it is due. Returns when to repeat."""
+        candidacies, trusted = self.candidacies, self.sync.trusted()
+        if self.topics.poll_history():
+            candidacies.interrupt("cluster_changed")
+        self.topics.poll_subscriptions(trusted)
+        if error := self.unsupported(SHARD_GROUPS):
+            candidacies.on_unsupported(error)
+        elif candidacies.lacks_lease and self._is_too_old_for_leases():
+            # Without a lease the member submits nothing, so the seeds would never reject it.
+            text = f"shard groups need cluster version {SHARD_GROUPS.version}; run `coterie upgrade`"
+            candidacies.on_unsupported(UnsupportedError(text))
+        candidacies.poll(self.own, hands_over=self.services.is_draining or self.hand_over_until is not None)
+        due_at, sessions = math.inf, [session for session in trusted if session.version >= SHARD_GROUPS.version]
+        if self.own is not None and sessions:
+            due_at = candidacies.poll_update(self.own, lambda request, attempt: self._send(request, attempt, sessions))
+        return min(due_at, candidacies.lost_until())
+
     def _poll_requests(self, own: MemberId) -> float:
         """Sends the requests that are due, and returns when the next one is. Without a session they wait for one."""
         trusted, details = self.sync.trusted(), self._host._history.roster.details
-        if not trusted or details is None or self._key is None:
+        if not trusted or details is None:
             return math.inf
         self.tags.poll(details[own.address])
         requests: list[tuple[Resend, Callable[[], signing.Request]]] = [
@@ -331,9 +406,12 @@ class Extension:
             requests = [(self._leave, lambda: signing.leave(own))]
         for resend, build in requests:
             if resend.take():
-                request = build()
-                proof = self._key.prove(request.signed)
-                # Two seeds get it, because one may have just failed.
-                for session in {trusted[(resend.attempts + offset) % len(trusted)] for offset in (0, 1)}:
-                    session.connection.say(request.kind, request.fields, proof=proof)
+                self._send(build(), resend.attempts, trusted)
         return min(resend.due_at for resend, _ in requests)
+
+    def _send(self, request: signing.Request, attempt: int, sessions: Sequence[PushSession]) -> None:
+        """Signs a request and sends it to two seeds, because one may have just failed."""
+        assert self._key is not None, "a member with an extended session has a key"
+        proof = self._key.prove(request.signed)
+        for session in {sessions[(attempt + offset) % len(sessions)] for offset in (0, 1)}:
+            session.connection.say(request.kind, request.fields, proof=proof)

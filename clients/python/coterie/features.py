@@ -10,8 +10,11 @@ from .catalog import Catalog, Service
 from .elections import Campaign, Leader
 from .errors import DeadlineError, LeftError, UnsupportedError
 from .extension import Extension
-from .options import check_election_name, check_service, check_tags
+from .options import check_name, check_service, check_tags
 from .process import Lifetime
+from .push_session import EXTENSION_VERSION
+from .shard_group.aio import ShardGroup
+from .shard_group.table import KIND as SHARD_GROUPS
 from .shards import ShardEvent, Shards, ShardTracker
 from .view import MemberId, View
 from .waiting import Latest
@@ -35,13 +38,13 @@ class Features:
     def _describe_seeds(self) -> str:
         raise NotImplementedError
 
-    def _require(self, what: str) -> Extension:
+    def _require(self, what: str, version: int = EXTENSION_VERSION) -> Extension:
         self._lifetime.check()
-        self._extension.require(what)
+        self._extension.require(what, version)
         return self._extension
 
-    def _require_running(self, what: str) -> Extension:
-        if self._require(what).is_leaving:
+    def _require_running(self, what: str, version: int = EXTENSION_VERSION) -> Extension:
+        if self._require(what, version).is_leaving:
             raise LeftError
         return self._extension
 
@@ -115,8 +118,16 @@ class Features:
     def election(self, name: str) -> Election:
         """Returns the election with this name, in which this member can campaign or follow the leader."""
         self._require("`election`")
-        check_election_name(name)
+        check_name("election", name)
         return Election(self, name)
+
+    def shard_group(self, name: str, shards: int) -> ShardGroup:
+        """Returns the shard group with this name, in which this member can own shards or find their owners.
+
+        A group has 1 to 16,384 `shards`, and all its users must give the same number. The call itself sends nothing.
+        """
+        self._require("`shard_group`", SHARD_GROUPS.version)
+        return ShardGroup(self, name, shards)
 
     def shards(self, shards: Shards) -> ShardEvents:
         """Iterates over the shards that this member gains and loses, starting with those that it owns now."""
@@ -172,7 +183,10 @@ class Features:
         await self._set_services({key: it for key, it in own.services.items() if key != name}, own.is_draining, timeout)
 
     async def set_draining(self, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Sets maintenance mode, in which none of this member's services is available, and waits for the commit."""
+        """Sets maintenance mode, in which none of this member's services is available, and waits for the commit.
+
+        A draining member also hands over its shards in shard groups. The call does not wait for their release.
+        """
         await self._set_services(self._require_running("`set_draining`").services.services, bool(draining), timeout)
 
     async def _set_services(self, services: Mapping[str, Service], is_draining: bool, timeout: float | None) -> None:

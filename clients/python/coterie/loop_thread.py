@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
@@ -47,6 +48,13 @@ class LoopThread:
             raise StoppedError from None
         finally:
             future.cancel()
+
+    def wait(self, work: Coroutine[Any, Any, object], timeout: float) -> None:
+        """Starts `work` unless the loop has stopped, and waits for at most `timeout` seconds. The work continues."""
+        with contextlib.suppress(StoppedError, concurrent.futures.CancelledError, concurrent.futures.TimeoutError):
+            future = self._submit(work)
+            if threading.current_thread() is not self._thread:
+                future.result(min(timeout, threading.TIMEOUT_MAX))
 
     def stop(self, cleanup: Cleanup | None = None) -> None:
         """Runs `cleanup` and ends the thread. After `STOP_TIMEOUT` it returns and lets the thread finish alone."""

@@ -12,6 +12,9 @@ from .seed_list import read_seeds
 TAG_BYTES_MAX = 16 << 10
 """The maximum size of one member's tags. Each tag counts as its key, its value and two more bytes."""
 
+HAND_OVER_TIMEOUT = 30.0
+"""Seconds that a leave waits by default for the release of the member's shards."""
+
 Seeds = Iterable[str] | os.PathLike[str]
 
 
@@ -22,13 +25,16 @@ class Options:
     tags: Mapping[str, str] = field(default_factory=dict)
     leases: bool = False
     fast_detection: bool = False
+    hand_over_timeout: float = HAND_OVER_TIMEOUT
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "tags", check_tags(self.tags))
+        if not isinstance(self.hand_over_timeout, int | float) or not self.hand_over_timeout >= 0:
+            raise ValueError(f"invalid hand_over_timeout {self.hand_over_timeout!r}: pass seconds, such as 30")
 
     def used(self) -> list[str]:
-        """Returns the names of the arguments that differ from their defaults."""
-        return [name for name, value in vars(self).items() if value]
+        """Returns the names of the arguments that ask for a feature."""
+        return [name for name in ("tags", "leases", "fast_detection") if getattr(self, name)]
 
 
 def seed_entries(seeds: Seeds) -> list[str]:
@@ -55,10 +61,11 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
     return dict(tags)
 
 
-def check_election_name(name: str) -> None:
+def check_name(what: str, name: str) -> None:
+    """Checks the name of an election or a shard group."""
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", name):
         raise ValueError(
-            f"invalid election name {name!r}: use 1 to 63 ASCII letters, digits, '-', '_' and '.', and start with a "
+            f"invalid {what} name {name!r}: use 1 to 63 ASCII letters, digits, '-', '_' and '.', and start with a "
             "letter or a digit"
         )
 

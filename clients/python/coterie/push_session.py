@@ -13,8 +13,11 @@ from .catalog import Advertisement
 from .history import Roster
 from .view import MemberId
 
-VERSION = 4
+VERSION = 5
 """The protocol version that the client announces."""
+
+EXTENSION_VERSION = 4
+"""The first version that has the extension."""
 
 RELEASE = "python-0.2.0"
 
@@ -38,6 +41,7 @@ class Check:
     epoch: int
     """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
     leaders_epoch: int
+    topic_epochs: Mapping[tuple[str, str], int] = field(default_factory=dict)
     awaits: Literal["read", "changes", "view"] = "read"
     sent_at: float = field(default_factory=lambda: time.monotonic())
 
@@ -62,6 +66,8 @@ class PushSession(session.Session):
         self.pinged_at = 0.0
         self.is_extended: bool | None = None
         """Whether the seed supports the extension, or None until it has answered."""
+        self.version = 0
+        """The version of an extended session: the lower of the client's and the seed's."""
         self.cluster: str | None = None
         self.has_registered = False
         """Whether a registration was sent."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from . import wire
 from .catalog import Service
+from .records import Record
 from .view import MemberId
 
 _PURPOSE = "coterie: a member's own wish"
@@ -55,6 +56,22 @@ def set_services(member: MemberId, sequence: int, services: Mapping[str, Service
     return _request(
         "COTERIE_SET_SERVICES", 3, member, fields, _number(sequence) + _list(entries) + bytes([is_draining])
     )
+
+
+def set_record(member: MemberId, sequence: int, record: Record) -> Request:
+    fields = {"sequence": sequence, "record": {record.kind.name: record.items}}
+    body = _number(sequence) + _number(record.kind.variant) + record.signed
+    return _request("COTERIE_SET_RECORD", 4, member, fields, body)
+
+
+def candidacies(items: Sequence[wire.Json]) -> bytes:
+    """Returns the signed bytes of a record of candidacies in shard groups."""
+
+    def encode(item: wire.Json) -> bytes:
+        head = _number(item["number"]) + _text(item["group"]) + _number(item["shards"]) + bytes([item["withdrawing"]])
+        return head + _list([_number(shard) + _number(token) for shard, token in item["released"]])
+
+    return _list([encode(item) for item in items])
 
 
 def _request(kind: str, variant: int, member: MemberId, fields: wire.Json, body: bytes) -> Request:

@@ -55,10 +55,11 @@ class Host(Protocol):
 
 
 class Listener(Protocol):
-    """Learns of the events that affect leases and campaigns."""
+    """Learns of the events that affect leases, campaigns and candidacies."""
 
     def leaders_epoch(self) -> int: ...
-    def on_history_read(self, session: PushSession, leaders_epoch: int) -> None: ...
+    def topic_epochs(self) -> Mapping[tuple[str, str], int]: ...
+    def on_history_read(self, session: PushSession, check: Check) -> None: ...
     def on_cluster_changed(self) -> None: ...
 
 
@@ -232,7 +233,8 @@ class ViewSync:
                 session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
             self._trust(session)
         elif session.trusted_at is None:
-            session.check = Check(roster, session.advertisements, held.epoch, self._listener.leaders_epoch())
+            epochs = self._listener.leaders_epoch(), self._listener.topic_epochs()
+            session.check = Check(roster, session.advertisements, held.epoch, *epochs)
             session.connection.say("COTERIE_CONFIRM", id_fields(own))
 
     def _contradicts(self, session: PushSession, roster: Roster) -> bool:
@@ -257,7 +259,7 @@ class ViewSync:
             self._host._on_removed()
         else:
             if session.opened_at > self._vouched_at:
-                self._listener.on_history_read(session, check.leaders_epoch)
+                self._listener.on_history_read(session, check)
             self._catch_up(session, check)
 
     def _can_apply_changes(self) -> bool:

@@ -1,0 +1,98 @@
+"""Sends a record that a member owns, until the seeds have committed its latest state.
+
+One update is in flight at a time, and the changes made meanwhile share the next. A program that changes its record in a
+loop therefore stays below the seeds' rate limit, which death reports need too.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from . import wire
+from .waiting import Resend
+
+PACE_INTERVAL = 0.02
+"""The average seconds between two updates."""
+
+PACE_BURST = 16
+"""The number of updates that may follow each other without that interval."""
+
+ANSWER_WAIT = 0.2
+"""Seconds that a change waits for the answer to the update before it."""
+
+
+@dataclass(frozen=True)
+class RecordKind:
+    """A kind of record. A member has at most one record of each kind."""
+
+    name: str
+    """The name on the wire."""
+    variant: int
+    """The number that stands for the kind in the signed bytes."""
+    version: int
+    """The first cluster version that has the kind."""
+
+
+@dataclass(frozen=True)
+class Record:
+    """The complete state that a member wants the seeds to hold for it."""
+
+    kind: RecordKind
+    items: list[wire.Json]
+    signed: bytes
+    """The items as the member signs them."""
+
+
+class RecordSender:
+    """The progress of one kind of record."""
+
+    def __init__(self) -> None:
+        self._sequence = 0
+        self._in_flight: Record | None = None
+        self._first_sent_at = 0.0
+        self._is_changed = False
+        self._paced_until = -math.inf
+        """When the updates so far would have been sent, at the average pace."""
+        self._resend = Resend()
+
+    @property
+    def next_sequence(self) -> int:
+        """The sequence number of the first update that will contain a change made now."""
+        return self._sequence + 1
+
+    def mark_changed(self) -> None:
+        self._is_changed = True
+
+    def confirm(self, sequence: int) -> bool:
+        """Records that the update with `sequence` is committed. Returns False if the member has sent no such update."""
+        if sequence == self._sequence:
+            self._in_flight = None
+        return sequence <= self._sequence
+
+    def cancel(self) -> None:
+        """Stops sending, because the seeds have dropped the record."""
+        self._in_flight, self._is_changed = None, False
+
+    def on_history_read(self) -> None:
+        """Makes an update due, because a restore of all seeds can discard updates without changing the view."""
+        self._is_changed |= self._sequence > 0
+
+    def due_at(self) -> float:
+        """Returns when the next update is due, or infinity if the seeds have the current record."""
+        if self._in_flight is None:
+            return self._paced_until - PACE_INTERVAL * PACE_BURST if self._is_changed else math.inf
+        return self._first_sent_at + ANSWER_WAIT if self._is_changed else self._resend.due_at
+
+    def take(self, current: Callable[[], Record]) -> tuple[int, int, Record]:
+        """Returns the attempt number, the sequence number and the record of the update that is due."""
+        if self._in_flight is None or self._is_changed:
+            now = time.monotonic()
+            self._in_flight, self._first_sent_at, self._is_changed = current(), now, False
+            self._sequence += 1
+            self._paced_until = max(self._paced_until, now) + PACE_INTERVAL
+            self._resend.start()
+        self._resend.take()
+        return self._resend.attempts, self._sequence, self._in_flight

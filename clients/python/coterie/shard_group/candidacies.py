@@ -1,0 +1,235 @@
+"""A member's candidacies in shard groups, and the shards that it holds.
+
+The rules are those of the Rust peer, and docs/internals/design/shard-groups.md gives their reasons. The member holds a
+shard once the group's topic names its member ID and the candidacy's current number as the owner. It holds the shard
+until the program releases it, or until an *interruption* ends that number. An interrupted candidacy starts again under
+a new number, so no earlier grant can start work. With leases, a number lives within one unbroken lease.
+
+A lease can end before the deadline that the program has read. After a loss, the member therefore sends no update until
+the latest deadline that it has published, or until the program has released the lost shards.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Mapping
+
+from .. import lease, signing, wire
+from ..errors import LeftError, RejectedError
+from ..records import Record, RecordSender
+from ..topics import Topics
+from ..view import MemberId
+from .candidacy import HeldShard, OwnCandidacy, Submission
+from .table import KIND
+
+CANDIDACIES_MAX = 32
+"""The maximum number of one member's candidacies."""
+
+RELEASES_PER_UPDATE_MAX = 1_024
+"""The maximum number of shards that one update releases."""
+
+RELEASE_WARNING_AFTER = 30.0
+"""Seconds after which a requested release counts as hanging, and causes a warning."""
+
+_log = logging.getLogger("coterie")
+
+
+class Candidacies:
+    def __init__(self, topics: Topics, own_lease: lease.Lease) -> None:
+        self._topics = topics
+        self._lease = own_lease
+        self.candidacies: list[OwnCandidacy] = []
+        self._ending: dict[OwnCandidacy, int] = {}
+        """The withdrawn candidacies that the seeds may still hold, each with the first update that omits it."""
+        self._lost: dict[HeldShard, float] = {}
+        """The lost shards that the program has not released, each with the time until which it may act."""
+        self._latest_lease_end = 0.0
+        """The latest end of a lease that the member has published. The current lease may end sooner."""
+        self._has_lease = False
+        """Whether the member had a lease at the last poll. That applies to every current number."""
+        self._last_number = 0
+        self._is_hanging = False
+        self.lacks_lease = False
+        """Whether the candidacies wait for a lease."""
+        self.sender = RecordSender()
+
+    def is_working(self) -> bool:
+        """Returns whether the program may still work on a shard."""
+        return bool(self._lost) or any(candidacy.held_count() for candidacy in self.candidacies)
+
+    # ---- the program ----
+
+    def join(self, group: str, shards: int) -> OwnCandidacy:
+        if len(self.candidacies) >= CANDIDACIES_MAX:
+            raise RejectedError(f"this member already has the maximum of {CANDIDACIES_MAX} candidacies in shard groups")
+        candidacy = OwnCandidacy(group, shards)
+        self._topics.acquire(candidacy.topic)
+        self.candidacies.append(candidacy)
+        return candidacy
+
+    def release(self, shard: HeldShard) -> None:
+        """Gives up a shard on which the program has stopped working."""
+        self._lost.pop(shard, None)
+        if shard.submission.release(shard):
+            self.sender.mark_changed()
+        shard.wake()
+
+    # ---- the seeds ----
+
+    def on_committed(self, sequence: int, refused: Mapping[int, Exception | None]) -> None:
+        """Handles the commit of an update. `refused` maps a number to its error, or to None if the seeds ended it."""
+        if not self.sender.confirm(sequence):
+            return
+        for candidacy in list(self.candidacies):
+            if (number := candidacy.number) is not None and number in refused:
+                if (error := refused[number]) is None:
+                    self.interrupt("lease_lapsed")
+                else:
+                    self._reject(candidacy, error)
+        for candidacy in self.candidacies:
+            if candidacy.submission is not None and candidacy.submission.listed_from <= sequence:
+                candidacy.has_joined = True
+        self._finish_ending(sequence)
+
+    def on_unsupported(self, error: Exception) -> None:
+        """Rejects the candidacies that the seeds have never accepted, because the cluster does not support them."""
+        for candidacy in [it for it in self.candidacies if not it.has_joined]:
+            self._reject(candidacy, error)
+        self._finish_ending(math.inf)
+
+    def _reject(self, candidacy: OwnCandidacy, error: Exception) -> None:
+        if candidacy.held_count():
+            return
+        if candidacy.has_joined:
+            _log.warning("this member is no longer a candidate in shard group %s: %s", candidacy.topic.name, error)
+        if candidacy.submission is not None:
+            self.sender.mark_changed()
+        self._remove(candidacy)
+        candidacy.finish(error)
+
+    def _remove(self, candidacy: OwnCandidacy) -> None:
+        self.candidacies.remove(candidacy)
+        self._topics.release(candidacy.topic)
+
+    def _finish_ending(self, sequence: float) -> None:
+        for candidacy in [it for it, omitted_from in self._ending.items() if omitted_from <= sequence]:
+            del self._ending[candidacy]
+            candidacy.finish()
+
+    # ---- interruptions ----
+
+    def interrupt(self, reason: str) -> None:
+        """Loses every shard, and withdraws the candidacies until they can be submitted again."""
+        for candidacy in self.candidacies:
+            if candidacy.submission is not None:
+                self.sender.mark_changed()
+                self._lost.update(dict.fromkeys(candidacy.interrupt(reason), self._latest_lease_end))
+
+    def on_removed(self, reason: str) -> None:
+        """Interrupts the candidacies after the seeds have dropped this member's record, so that no update is needed."""
+        self.interrupt(reason)
+        self.sender.cancel()
+        self._finish_ending(math.inf)
+
+    def stop(self) -> None:
+        """Ends every candidacy for good, because the member leaves or exits."""
+        self.interrupt("left")
+        self.sender.cancel()
+        self._lost.clear()
+        for candidacy in [*self._ending, *self.candidacies]:
+            candidacy.finish(LeftError())
+        self._ending.clear()
+        for candidacy in list(self.candidacies):
+            self._remove(candidacy)
+
+    # ---- time ----
+
+    def poll_lease(self) -> None:
+        """Records the lease that the member has just published. One that begins or ends interrupts the candidacies."""
+        self._latest_lease_end = max(self._latest_lease_end, self._lease.until)
+        had_lease, self._has_lease = self._has_lease, self._lease.until > 0
+        if had_lease != self._has_lease or any(it.submission and it.submission.has_lapsed for it in self.candidacies):
+            self.interrupt("lease_lapsed")
+
+    def poll(self, own: MemberId | None, hands_over: bool) -> None:
+        """Follows the groups' topics, and submits or withdraws the candidacies.
+
+        `own` is None while the member rejoins. If `hands_over`, it gives up its shards and takes no others.
+        """
+        self.lacks_lease = not self._has_lease and any(self._topics.needs_lease(it.topic) for it in self.candidacies)
+        if self.lacks_lease:
+            self.interrupt("lease_lapsed")
+        is_dispossessed = False
+        for candidacy in self.candidacies:
+            if candidacy.poll_hand_over(hands_over):
+                self.sender.mark_changed()
+            if own is not None:
+                is_dispossessed |= not self._follow(candidacy, own)
+                if not hands_over:
+                    self._submit(candidacy)
+        if is_dispossessed:
+            # The topic has overtaken the change that removes this member.
+            self.interrupt("removed")
+        for candidacy in [it for it in self.candidacies if it.is_ending and not it.held_count()]:
+            self._remove(candidacy)
+            if own is not None and self.sender.due_at() < math.inf:
+                self.sender.mark_changed()
+                self._ending[candidacy] = self.sender.next_sequence
+            else:
+                candidacy.finish()
+        now = lease.now()
+        self._lost = {shard: acts_until for shard, acts_until in self._lost.items() if now < acts_until}
+        self._warn_of_hanging_release()
+
+    def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:
+        """Returns False if the seeds have taken a shard from the candidacy."""
+        state = self._topics.state(candidacy.topic)
+        outcome = None if state is None else candidacy.follow(own, state, self._lease if self._has_lease else None)
+        if outcome == "record_changed":
+            self.sender.mark_changed()
+        return outcome != "dispossessed"
+
+    def _submit(self, candidacy: OwnCandidacy) -> None:
+        # Without a push from a connected seed, the member cannot know whether it needs a lease.
+        may_submit = not self.lacks_lease and self._topics.needs_lease(candidacy.topic) is not None
+        if may_submit and candidacy.submission is None and not candidacy.is_ending:
+            self._last_number += 1
+            candidacy.submission = Submission(self._last_number, self.sender.next_sequence)
+            self.sender.mark_changed()
+
+    def _warn_of_hanging_release(self) -> None:
+        was_hanging, self._is_hanging = self._is_hanging, False
+        for candidacy in self.candidacies:
+            requested = {} if candidacy.submission is None else candidacy.submission.requested
+            shard = next(iter(requested), None)
+            if shard is not None and time.monotonic() - requested[shard] >= RELEASE_WARNING_AFTER:
+                self._is_hanging = True
+                if not was_hanging:
+                    text = "the program has kept shard %d of %s for over %g s since the request to release it"
+                    _log.warning(text, shard, candidacy.topic.name, RELEASE_WARNING_AFTER)
+
+    def lost_until(self) -> float:
+        """Returns when the program must have stopped working on the lost shards, or infinity if there are none."""
+        return time.monotonic() + max(self._lost.values(), default=math.inf) - lease.now()
+
+    def poll_update(self, own: MemberId, send: Callable[[signing.Request, int], None]) -> float:
+        """Sends the update if it is due, with its attempt number. Returns when the next one is."""
+        # Every update omits the lost shards, so it would let their next owners start.
+        if self._lost:
+            return math.inf
+        if time.monotonic() >= self.sender.due_at():
+            attempt, sequence, record = self.sender.take(self._record)
+            send(signing.set_record(own, sequence, record), attempt)
+        return self.sender.due_at()
+
+    def _record(self) -> Record:
+        items: list[wire.Json] = []
+        room = RELEASES_PER_UPDATE_MAX
+        for candidacy in self.candidacies:
+            if candidacy.submission is not None:
+                items.append(candidacy.item(candidacy.submission, room))
+                room -= len(items[-1]["released"])
+        items.sort(key=lambda item: item["number"])
+        return Record(KIND, items, signing.candidacies(items))

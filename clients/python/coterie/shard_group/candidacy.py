@@ -1,0 +1,209 @@
+"""One candidacy of a member: its number at the seeds, and the shards that it holds under that number."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Literal
+
+from .. import wire
+from ..lease import Lease
+from ..topics import TopicState
+from ..view import MemberId
+from .table import Table, group_topic
+
+_log = logging.getLogger("coterie")
+
+
+@dataclass(eq=False)
+class Submission:
+    """The state of a candidacy under one number."""
+
+    number: int
+    listed_from: int
+    """The sequence number of the first update that lists this number."""
+    is_withdrawing: bool = False
+    has_lapsed: bool = False
+    """Whether a caller has found the lease expired. Any thread may set it."""
+    followed: int = 0
+    """The epoch of the topic when it was last compared with the shards below."""
+    held: dict[int, HeldShard] = field(default_factory=dict)
+    requested: dict[int, float] = field(default_factory=dict)
+    """The held shards whose release is requested, each with the time of the request, oldest first."""
+    released: dict[int, int] = field(default_factory=dict)
+    """The released shards that the topic still assigns to this number, each with its token."""
+    has_filled_update: bool = False
+    """Whether its releases took the last room in the last update, so that others may wait."""
+
+    def release(self, shard: HeldShard) -> bool:
+        """Gives up a shard, and returns whether it was held."""
+        if self.held.get(shard.index) is not shard:
+            return False
+        del self.held[shard.index]
+        self.requested.pop(shard.index, None)
+        self.released[shard.index] = shard.token
+        return True
+
+
+@dataclass(eq=False)
+class HeldShard:
+    """One ownership of a shard. Any thread may read it and end it."""
+
+    submission: Submission = field(repr=False)
+    member: MemberId
+    index: int
+    token: int
+    lease: Lease | None
+    """The lease on which the ownership depends, if any."""
+    is_release_requested: bool = False
+    loss: str | None = None
+    """Why the ownership ended."""
+    wakers: list[Callable[[], None]] = field(default_factory=list)
+    """The event loop calls these after each change."""
+
+    def is_owned(self) -> bool:
+        """Reads the clock itself, so it is correct while the event loop is stalled. A false result is final."""
+        if self.loss is None and self.lease is not None and not self.lease.remaining():
+            self.end("lease_lapsed")
+            self.submission.has_lapsed = True
+        return self.loss is None
+
+    def end(self, reason: str) -> None:
+        self.loss = self.loss or reason
+
+    def wake(self) -> None:
+        for waker in list(self.wakers):
+            waker()
+
+
+class OwnCandidacy:
+    """Other threads may call `take_offer`. The other methods belong to the event loop."""
+
+    def __init__(self, group: str, shards: int) -> None:
+        self.topic = group_topic(group)
+        self.shards = shards
+        self.has_joined = False
+        """Whether the seeds have accepted it under any number."""
+        self.is_ending = False
+        """Whether the program has withdrawn it."""
+        self.has_ended = False
+        self.error: Exception | None = None
+        """Why it has ended, unless it was withdrawn."""
+        self.submission: Submission | None = None
+        """None until it can be submitted, and after an interruption or a hand-over."""
+        self.offers: OrderedDict[int, HeldShard] = OrderedDict()
+        """The held shards that the program has not taken. The thread that removes one must release it or pass it on."""
+
+    @property
+    def number(self) -> int | None:
+        return None if self.submission is None else self.submission.number
+
+    def held_count(self) -> int:
+        return 0 if self.submission is None else len(self.submission.held)
+
+    def finish(self, error: Exception | None = None) -> None:
+        self.error, self.has_ended = error, True
+
+    def take_offer(self) -> HeldShard | None:
+        try:
+            return self.offers.popitem(last=False)[1]
+        except KeyError:
+            return None
+
+    def interrupt(self, reason: str) -> list[HeldShard]:
+        """Ends the current number, and returns the lost shards that the program has taken."""
+        submission, self.submission = self.submission, None
+        if submission is None:
+            return []
+        held, submission.held = list(submission.held.values()), {}
+        for shard in held:
+            shard.end(reason)
+            shard.wake()
+        if held:
+            _log.info("%s lost %d shards of %s: %s", held[0].member.address, len(held), self.topic.name, reason)
+        return [shard for shard in held if self.offers.pop(shard.index, None) is None]
+
+    def poll_hand_over(self, hands_over: bool) -> bool:
+        """Starts a hand-over of all shards if it is due, and ends the number after it. Returns whether that happened.
+
+        A hand-over that has begun completes, because the seeds never take back a request.
+        """
+        submission = self.submission
+        if submission is None:
+            return False
+        begins = (hands_over or self.is_ending) and not submission.is_withdrawing
+        if begins:
+            submission.is_withdrawing = True
+            self._request_release(submission, list(submission.held.values()))
+        if submission.is_withdrawing and not submission.held:
+            self.submission = None
+            return True
+        return begins
+
+    def _request_release(self, submission: Submission, shards: Iterable[HeldShard]) -> bool:
+        """Returns whether it has released a shard itself, because the program had not taken it."""
+        now, has_released = time.monotonic(), False
+        for shard in (it for it in shards if not it.is_release_requested):
+            shard.is_release_requested, submission.requested[shard.index] = True, now
+            if self.offers.pop(shard.index, None) is not None:
+                has_released = submission.release(shard)
+            shard.wake()
+        return has_released
+
+    def follow(
+        self, own: MemberId, state: TopicState[Table], lease: Lease | None
+    ) -> Literal["consistent", "record_changed", "dispossessed"]:
+        """Passes the new grants and requests of the group's topic to the program.
+
+        The result is `dispossessed` if the seeds no longer assign the candidacy a shard that it holds.
+        """
+        submission = self.submission
+        if submission is None or submission.followed == state.epoch:
+            return "consistent"
+        submission.followed, number = state.epoch, submission.number
+        grants = {
+            index: grant
+            for index, grant in enumerate(state.content)
+            if grant is not None and grant.number == number and grant.member == own
+        }
+        tokens = {index: grant.token for index, grant in grants.items()}
+        if any(tokens.get(index) != shard.token for index, shard in submission.held.items()):
+            return "dispossessed"
+        pending = {index: token for index, token in submission.released.items() if tokens.get(index) == token}
+        has_releases = len(pending) < len(submission.released) and submission.has_filled_update
+        submission.released = pending
+        granted, requested = {}, []
+        for index, grant in grants.items():
+            if index in submission.held:
+                if grant.is_release_requested:
+                    requested.append(submission.held[index])
+            elif index in pending:
+                continue
+            elif grant.is_release_requested or submission.is_withdrawing:
+                # A shard that must go again at once starts no work.
+                pending[index], has_releases = grant.token, True
+            else:
+                granted[index] = HeldShard(submission, own, index, grant.token, lease)
+        if granted:
+            self.has_joined = True
+            submission.held.update(granted)
+            self.offers.update(granted)
+            _log.info("%s owns %d more shards of %s", own.address, len(granted), self.topic.name)
+        has_releases |= self._request_release(submission, requested)
+        return "record_changed" if has_releases else "consistent"
+
+    def item(self, submission: Submission, room: int) -> wire.Json:
+        """Returns the candidacy's item of the record, with at most `room` releases."""
+        released = [[index, token] for index, token in itertools.islice(sorted(submission.released.items()), room)]
+        submission.has_filled_update = len(released) == room > 0
+        return {
+            "number": submission.number,
+            "group": self.topic.name,
+            "shards": self.shards,
+            "withdrawing": submission.is_withdrawing,
+            "released": released,
+        }
