@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use coterie_common::codec::{Decoded, decode, encode, encode_extended, to_bytes};
 use coterie_common::frame::Frames;
-use coterie_common::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
+use coterie_common::limits::{GROUP_SHARDS_MAX, MEMBERS_MAX, TAG_BYTES_MAX};
 use coterie_common::log_event::hex;
 use coterie_common::message::{
     Cause, CloseReason, ClusterId, Lease, OwnRequest, Roster, SeedId, SessionMessage,
 };
+use coterie_common::record::{RecordAnswer, RecordKind, Topic, TopicChanges, TopicUpdate};
+use coterie_common::shard_group::{CandidateId, Grant, ShardChanges};
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CatalogUpdate, Certainty, Change, Ended, Ending, Epoch, Event,
     Incarnation, Leaders, Member, MemberId, Message, RejectReason, Rejection, RunId, SecretKey, Service,
@@ -47,7 +49,7 @@ fn documented_vectors_are_the_requests_of_a_native_member() {
     let key = SecretKey::from_bytes([1; 32]);
     let vectors = PAGE.split("```vectors\n").nth(1).unwrap().split("```").next().unwrap();
     let lines: Vec<&str> = vectors.lines().collect();
-    assert_eq!(lines.len(), 10);
+    assert_eq!(lines.len(), 12);
     for [bytes, text] in lines.as_chunks().0 {
         let Message::Session(SessionMessage::Own(own)) = request(&serde_json::from_str(text).unwrap()) else {
             panic!("{text} is not a signed request")
@@ -91,6 +93,14 @@ fn requests_decode_to_session_messages() {
             with_id("COTERIE_HINT", json!({"cause": "lapsing"})),
             SessionMessage::Hint { suspect: member, cause: Cause::Asked },
         ),
+        (
+            json!({"type": "COTERIE_SUBSCRIBE", "kind": "shard_groups", "name": "jobs", "later": 1}),
+            SessionMessage::Subscribe(Topic::shard_group("jobs")),
+        ),
+        (
+            json!({"type": "COTERIE_UNSUBSCRIBE", "kind": "shard_groups", "name": "jobs"}),
+            SessionMessage::Unsubscribe(Topic::shard_group("jobs")),
+        ),
     ];
     for (text, expected) in cases {
         assert_eq!(request(&text), Message::Session(expected));
@@ -112,6 +122,12 @@ fn invalid_requests_name_the_field() {
         (json!({"type": "COTERIE_REGISTER", "ip": "::1", "port": 1}), "`life`"),
         (json!({"type": "COTERIE_CONFIRM", "ip": "host", "port": 1, "incarnation": 1}), "an IP address"),
         (json!({"type": "COTERIE_LEAVE", "ip": "::1", "port": 1, "incarnation": 1, "proof": "00"}), "proof"),
+        (json!({"type": "COTERIE_SUBSCRIBE", "kind": "locks", "name": "jobs"}), "`locks`"),
+        (
+            json!({"type": "COTERIE_SET_RECORD", "ip": "::1", "port": 1, "incarnation": 1, "proof": "00",
+                "sequence": 1, "record": {"shard_groups": [{"number": 1, "group": "jobs", "shards": 4}]}}),
+            "`withdrawing`",
+        ),
     ];
     for (text, expected) in cases {
         let error = decode(text.to_string().as_bytes()).unwrap_err().to_string();
@@ -120,6 +136,49 @@ fn invalid_requests_name_the_field() {
     for unknown in ["COTERIE_LATER", "LEAVE"] {
         assert_eq!(decode(json!({"type": unknown}).to_string().as_bytes()).unwrap().message, None);
     }
+}
+
+fn topic(previous: Option<Epoch>, changes: ShardChanges) -> SessionMessage {
+    let (topic, changes) = (Topic::shard_group("jobs"), TopicChanges::ShardGroup(changes));
+    SessionMessage::Topic(Arc::new(TopicUpdate {
+        topic,
+        previous,
+        epoch: Epoch(9),
+        needs_lease: true,
+        changes,
+    }))
+}
+
+/// Returns the messages about records and topics, each with its frame.
+fn record_pushes() -> [(SessionMessage, Value); 4] {
+    let answer = |result| {
+        SessionMessage::RecordUpdated(RecordAnswer { kind: RecordKind::ShardGroups, sequence: 2, result })
+    };
+    let grants = vec![Grant { shard: 1, token: 7, is_release_requested: true }];
+    let owned = vec![(CandidateId { member: id(2, 3), number: 4 }, grants)];
+    [
+        (
+            answer(Ok(vec![(4, Rejection::new(RejectReason::Ended, "no lease"))])),
+            json!({"type": "COTERIE_RECORD_UPDATED", "kind": "shard_groups", "sequence": 2,
+                "refused": [{"number": 4, "reason": "ended", "detail": "no lease"}]}),
+        ),
+        (
+            answer(Err(Rejection::new(RejectReason::BadRequest, "too old"))),
+            json!({"type": "COTERIE_RECORD_UPDATED", "kind": "shard_groups", "sequence": 2, "refused": [],
+                "reason": "bad_request", "detail": "too old"}),
+        ),
+        (
+            topic(Some(Epoch(7)), ShardChanges { shards: 4, owned, unowned: vec![2] }),
+            json!({"type": "COTERIE_TOPIC", "kind": "shard_groups", "name": "jobs", "previous": 7, "epoch": 9,
+                "needs_lease": true, "shards": 4, "unowned": [2], "more": false,
+                "owned": [{"ip": "10.0.0.1", "port": 2, "incarnation": 3, "number": 4, "grants": [[1, 7, true]]}]}),
+        ),
+        (
+            topic(None, ShardChanges::default()),
+            json!({"type": "COTERIE_TOPIC", "kind": "shard_groups", "name": "jobs", "previous": null, "epoch": 9,
+                "needs_lease": true, "shards": 0, "owned": [], "unowned": [], "more": false}),
+        ),
+    ]
 }
 
 /// Returns a message of each kind that only the extension has, with its frame.
@@ -185,7 +244,8 @@ fn pushes() -> Vec<(Message, Value)> {
             json!({"type": "COTERIE_CLOSE", "reason": "ended", "epoch": 8, "detail": "membership ended at epoch 8"}),
         ),
     ];
-    sessions.into_iter().map(|(message, frame)| (Message::Session(message), frame)).chain(others).collect()
+    let sessions = sessions.into_iter().chain(record_pushes());
+    sessions.map(|(message, frame)| (Message::Session(message), frame)).chain(others).collect()
 }
 
 #[test]
@@ -232,4 +292,21 @@ fn largest_view_arrives_whole_in_parts() {
     let entries = |list: &'static str| parts.iter().flat_map(move |part| part[list].as_array().unwrap());
     assert!(entries("members").map(|member| member["port"].as_u64().unwrap()).eq(ports.map(u64::from)));
     assert_eq!(entries("ended").count(), 10_000);
+}
+
+#[test]
+fn largest_shard_group_arrives_whole() {
+    // One owner makes the longest entry, and one owner per shard makes the longest list.
+    for per_owner in [GROUP_SHARDS_MAX as usize, 1] {
+        let grant = |shard| Grant { shard, token: u64::MAX, is_release_requested: false };
+        let grants: Vec<Grant> = (0..GROUP_SHARDS_MAX).map(grant).collect();
+        let owner = |port| CandidateId { member: id(port, u64::MAX), number: u64::MAX };
+        let owned = (1..).map(owner).zip(grants.chunks(per_owner).map(<[Grant]>::to_vec)).collect();
+        let changes = ShardChanges { shards: GROUP_SHARDS_MAX, owned, unowned: Vec::new() };
+        let parts = frames(&Message::Session(topic(None, changes)));
+        assert_eq!(parts.iter().position(|part| part["more"] == false), Some(parts.len() - 1));
+        let owners = parts.iter().flat_map(|part| part["owned"].as_array().unwrap());
+        let shards = owners.flat_map(|owner| owner["grants"].as_array().unwrap());
+        assert!(shards.map(|grant| grant[0].as_u64().unwrap()).eq(0..u64::from(GROUP_SHARDS_MAX)));
+    }
 }

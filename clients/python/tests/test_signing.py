@@ -8,7 +8,9 @@ from test_member import ROOT
 
 from coterie import signing
 from coterie.catalog import Service
+from coterie.records import Record
 from coterie.run_key import RunKey
+from coterie.shard_group.table import KIND
 
 
 def build(message):
@@ -21,6 +23,9 @@ def build(message):
     if message["type"] == "COTERIE_SET_SERVICES":
         services = {name: Service(it["port"], it["healthy"]) for name, it in message["services"].items()}
         return signing.set_services(member, message["sequence"], services, message["draining"])
+    if message["type"] == "COTERIE_SET_RECORD":
+        items = message["record"]["shard_groups"]
+        return signing.set_record(member, message["sequence"], Record(KIND, items, signing.candidacies(items)))
     return signing.leave(member)
 
 
@@ -28,7 +33,7 @@ class SigningTest(unittest.TestCase):
     def test_requests_match_vectors(self):
         page = (ROOT / "docs/reference/wire-extension.md").read_text(encoding="utf-8")
         messages = [json.loads(line) for line in page.split("```vectors\n")[1].split("```")[0].splitlines()[1::2]]
-        self.assertEqual(len({message["type"] for message in messages}), 4)
+        self.assertEqual(len({message["type"] for message in messages}), 5)
         key = RunKey(Ed25519PrivateKey.from_private_bytes(b"\1" * 32))
         for message in messages:
             request = build(message)
