@@ -328,8 +328,8 @@ class RulesTest(unittest.TestCase):
             fast, slow = self.seeds.sessions
 
             def push(session, previous, epoch, shard):
-                owned = [{"ip": "127.0.0.1", "port": 7, "incarnation": 1, "number": 1, "grants": [[shard, epoch, False]]}]
-                session.push_topic(previous=previous, epoch=epoch, owned=owned)
+                owner = {"ip": "127.0.0.1", "port": 7, "incarnation": 1, "number": 1}
+                session.push_topic(previous=previous, epoch=epoch, owned=[{**owner, "grants": [[shard, epoch, False]]}])
 
             async def owned():
                 await settle()
@@ -360,7 +360,8 @@ class RulesTest(unittest.TestCase):
             self.play("start 1 a")
             self.assertEqual(await shard.lost(10), "cluster_changed")
             await asyncio.sleep(1)
-            self.assertEqual((watch.current().epoch, watch.current().shard_owner(0), self.numbers()), (epoch, None, [2]))
+            owners = watch.current()
+            self.assertEqual((owners.epoch, owners.shard_owner(0), self.numbers()), (epoch, None, [2]))
 
     @simulated
     async def test_history_check_finds_older_topic_behind_equal_view(self):
