@@ -167,6 +167,7 @@ def calls_of(member, election, leadership, read):
         "set_healthy": ("web", True),
         "set_tags": ({},),
         "shards": (coterie.Shards(4),),
+        "shard_group": ("jobs", 4),
         "withdraw": ("web",),
     }
     for target in (member, election, leadership, shards):
