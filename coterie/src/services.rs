@@ -102,7 +102,8 @@ impl LocalMember {
     }
 
     /// Starts or ends maintenance mode. While a member is draining, none of its services is
-    /// [available](Catalog::available). It stays a member, and keeps its leaderships and shards.
+    /// [available](Catalog::available). It stays a member, and keeps its leaderships and hashed shards. It hands the
+    /// shards of its [groups](crate::ShardGroup) over, but the call does not wait for that.
     ///
     /// The call waits, and can be cancelled, as [`advertise`](Self::advertise) describes. Other members may learn of
     /// the change slightly later, so keep serving for a moment.

@@ -10,8 +10,8 @@ use crate::common::{LONG_TIMEOUTS, TestCluster, status, wait_until};
 const OWNERS: &str = "/v1/shard-groups/jobs/owners";
 
 /// Starts one seed, one peer that is no candidate, and a candidate that owns all four shards. Returns their HTTP addresses.
-fn cluster_with_owner() -> (TestCluster, [SocketAddr; 3]) {
-    let options = [&["--http", "0"], &LONG_TIMEOUTS[..]].concat();
+fn cluster_with_owner(timeouts: &[&str]) -> (TestCluster, [SocketAddr; 3]) {
+    let options = [&["--http", "0"], timeouts].concat();
     let mut cluster = TestCluster::prepare(1, 1, &options, &options);
     cluster.start_all();
     cluster.cluster.layout.peer_args.extend(["--shard-group", "jobs:4"].map(str::to_owned));
@@ -30,7 +30,7 @@ fn tokens(at: SocketAddr) -> Vec<u64> {
 
 #[test]
 fn long_polls_and_metrics_show_the_death_of_the_last_owner() {
-    let (mut cluster, [seed, watcher, owner]) = cluster_with_owner();
+    let (mut cluster, [seed, watcher, owner]) = cluster_with_owner(&LONG_TIMEOUTS);
     wait_until("the owner's gauge", || get(owner, "/metrics").2.contains("_shards_held{group=\"jobs\"} 4\n"));
     assert!(get(seed, "/metrics").2.contains("coterie_shard_group_shards_unowned{group=\"jobs\"} 0\n"));
     let path = format!("{OWNERS}?epoch={}", json(seed, OWNERS)["epoch"]);
@@ -56,7 +56,8 @@ fn long_polls_and_metrics_show_the_death_of_the_last_owner() {
 
 #[test]
 fn recovery_grants_every_shard_again_under_a_higher_token() {
-    let (mut cluster, [seed, watcher, _]) = cluster_with_owner();
+    // Long timeouts would also lengthen the wait with which a recovery starts.
+    let (mut cluster, [seed, watcher, _]) = cluster_with_owner(&[]);
     let highest = tokens(seed).into_iter().max().unwrap();
     let text = status(cluster.socket(0));
     let id: String =

@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use crate::{Observed, program};
 
+/// The benchmarks that no release has, and that therefore have no released keys.
+const UNRELEASED: [&str; 1] = ["shard-group"];
+
 /// Runs a benchmark, which must succeed, and returns its output.
 pub fn text_results(args: &[&str]) -> String {
     let output = Command::new(program()).arg("bench").args(args).output().unwrap();
@@ -26,7 +29,9 @@ pub fn json_results(args: &[&str]) -> Vec<Value> {
         let name = result["name"].as_str().unwrap().trim().replace(',', "");
         observed.add_json(&format!("{} [{name}]", args[0]), result);
     }
-    observed.assert_covers("bench.txt", &format!("{} ", args[0]));
+    if !UNRELEASED.contains(&args[0]) {
+        observed.assert_covers("bench.txt", &format!("{} ", args[0]));
+    }
     results
 }
 

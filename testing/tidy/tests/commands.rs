@@ -13,6 +13,7 @@ const RUNNERS: &[(&str, &str)] = &[
     (".ci/run", "#!/usr/bin/env bash"),
     (".ci/full", "#!/usr/bin/env bash"),
     ("cargo build", "cargo test --workspace"),
+    ("cargo coterie$", "cli/tests/page/newcomer.py"),
     ("cargo check", "cargo check --locked"),
     ("cargo install --git", "cargo install --git \"file://$PWD\" coterie-cli"),
     ("cargo install --locked cargo-deb --version 3.8.0", "cargo install --locked cargo-deb --version 3.8.0"),
