@@ -93,7 +93,7 @@ pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs)
     match campaigns {
         _ if undo => {}
         Some(campaigns) if resign => {
-            wait_for_successors(&seed, member.id, &campaigns, &clock, timeout).await?
+            wait_for_successors(&seed, member.id, &campaigns, &clock, timeout).await?;
         }
         Some(campaigns) if campaigns.is_empty() => {}
         Some(campaigns) => {

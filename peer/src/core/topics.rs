@@ -126,7 +126,7 @@ impl Topics {
         let mut has_diverged = false;
         for Subscription { current, sessions, .. } in self.0.values_mut() {
             let copies = sessions.values_mut().filter(|copy| copy.state.is_some());
-            if copies.fold(false, |is_due, copy| std::mem::take(&mut copy.is_check_due) || is_due) {
+            if copies.map(|copy| std::mem::take(&mut copy.is_check_due)).max() == Some(true) {
                 let newest =
                     sessions.values().filter_map(|copy| copy.state.clone()).max_by_key(|it| it.epoch);
                 has_diverged |= std::mem::replace(current, newest) != *current;

@@ -32,10 +32,10 @@ impl Peer {
         let (cx, topics) = (&mut self.cx, &mut self.topics);
         match (kind, result) {
             (RecordKind::ShardGroups, Ok(refused)) => {
-                self.shard_groups.handle_committed(cx, topics, sequence, refused)
+                self.shard_groups.handle_committed(cx, topics, sequence, refused);
             }
             (RecordKind::ShardGroups, Err(rejection)) => {
-                self.shard_groups.handle_rejected(cx, topics, sequence, &rejection)
+                self.shard_groups.handle_rejected(cx, topics, sequence, &rejection);
             }
         }
     }

@@ -317,7 +317,7 @@ impl Seed {
                 self.sessions.send(&mut self.cx, session, SessionMessage::SeedsChanged(Ok(())));
             }
             (ForwardedRequest::Own(request), answer) => {
-                self.answer_own_request(session, request.action, answer)
+                self.answer_own_request(session, request.action, answer);
             }
             (ForwardedRequest::Upgrade(_), answer) => {
                 let answer = match answer {

@@ -49,7 +49,7 @@ impl Candidacies {
                 self.open.insert(id, OpenCandidacy { peer, group, has_joined: false, has_withdrawn: false });
             }
             Observed::Withdrawing { id } => {
-                drop(self.open.entry(id).and_modify(|it| it.has_withdrawn = true))
+                self.open.entry(id).and_modify(|it| it.has_withdrawn = true);
             }
             Observed::CandidacyChanged { id, event } => self.handle_event(id, event),
             Observed::ShardsReleased { id, shards } => {
@@ -81,7 +81,7 @@ impl Candidacies {
             }
             CandidacyEvent::Lost(_) => {
                 held.for_each(|it| {
-                    it.lost_with = Some(self.deadlines.get(&it.member).copied().unwrap_or_default())
+                    it.lost_with = Some(self.deadlines.get(&it.member).copied().unwrap_or_default());
                 });
             }
             CandidacyEvent::Withdrawn | CandidacyEvent::Stopped | CandidacyEvent::Rejected(_) => {

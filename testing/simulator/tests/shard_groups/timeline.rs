@@ -138,7 +138,7 @@ impl Timeline {
                 self.pushes.push((at, peer));
             }
             Observed::Warned { by: Host::Peer(peer), text } => {
-                self.warnings.push((at, peer, text.to_owned()))
+                self.warnings.push((at, peer, text.to_owned()));
             }
             _ => {}
         }
