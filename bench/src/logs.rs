@@ -29,15 +29,24 @@ pub fn wait(
 }
 
 /// Polls `found` until it returns a value. The timeout error includes `description`.
-pub(super) fn poll_until<T>(description: &str, mut found: impl FnMut() -> Option<T>) -> Result<T, String> {
+pub(super) fn poll_until<T>(description: &str, found: impl FnMut() -> Option<T>) -> Result<T, String> {
+    poll_within(STEP_TIME_MAX, description, found)
+}
+
+/// Like `poll_until`, with another `timeout`.
+pub(super) fn poll_within<T>(
+    timeout: Duration,
+    description: &str,
+    mut found: impl FnMut() -> Option<T>,
+) -> Result<T, String> {
     let clock = Clock::start();
     loop {
         sleep_thread(POLL_INTERVAL);
         if let Some(it) = found() {
             return Ok(it);
         }
-        if clock.now() >= Instant::START + STEP_TIME_MAX {
-            return Err(format!("timed out after {STEP_TIME_MAX:?} waiting for {description}"));
+        if clock.now() >= Instant::START + timeout {
+            return Err(format!("timed out after {timeout:?} waiting for {description}"));
         }
     }
 }

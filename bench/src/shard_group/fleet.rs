@@ -20,6 +20,9 @@ use crate::{Series, logs};
 /// The file to which all workers append their reports.
 const REPORTS: &str = "reports.txt";
 
+/// The timeout for an even balance. kazoo locks each shard in turn, which can take over 30 s on a busy machine.
+const BALANCE_TIME_MAX: Duration = Duration::from_secs(180);
+
 /// The workers of one group. Dropping it kills them.
 pub(super) struct Fleet<'a> {
     directory: &'a Path,
@@ -116,14 +119,15 @@ impl<'a> Fleet<'a> {
     /// code started.
     fn wait_for_balance(&mut self, absent: Option<usize>) -> Result<Timestamp, Failure> {
         let workers: BTreeSet<usize> = (0..self.workers.len()).filter(|it| Some(*it) != absent).collect();
-        let result = logs::poll_until("one owner for each shard and an even balance", || {
-            let read = self.reports.lines().iter().try_for_each(|line| {
-                let report =
-                    serde_json::from_str(line).map_err(|e| format!("invalid report {line:?}: {e}"))?;
-                self.ownerships.apply(report)
+        let result =
+            logs::poll_within(BALANCE_TIME_MAX, "one owner for each shard and an even balance", || {
+                let read = self.reports.lines().iter().try_for_each(|line| {
+                    let report =
+                        serde_json::from_str(line).map_err(|e| format!("invalid report {line:?}: {e}"))?;
+                    self.ownerships.apply(report)
+                });
+                read.map(|()| self.ownerships.balanced_since(&workers)).transpose()
             });
-            read.map(|()| self.ownerships.balanced_since(&workers)).transpose()
-        });
         let since = result.and_then(|since| since).map_err(Failure::running)?;
         self.ownerships.check().map_err(Failure::running)?;
         Ok(since)
