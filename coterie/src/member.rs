@@ -1,6 +1,6 @@
 //! The handle to a member that runs in this process.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,11 +56,17 @@ pub(crate) struct Feeds {
     pub(crate) messages: Feed<Delivery>,
     /// Tag updates that the seeds rejected, each with the reason.
     pub(crate) rejections: Feed<(Tags, String)>,
+    /// Held while a view and its changes are published, so that no reader subscribes between the two.
+    pub(crate) publishing: std::sync::Mutex<()>,
     /// Serializes tag updates. A second request would replace the first, whose caller would never see its tags.
     pub(crate) set_tags_lock: Mutex<()>,
 }
 
 impl Feeds {
+    pub(crate) fn lock_publishing(&self) -> MutexGuard<'_, ()> {
+        self.publishing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn end(&self) {
         self.changes.end();
         self.messages.end();
@@ -203,6 +209,7 @@ impl LocalMember {
     /// To miss no change, call this method before [`view`](Self::view). The first changes may then already be part of
     /// that view.
     pub fn changes(&self) -> Changes {
+        let _publishing = self.feeds.lock_publishing();
         Changes::new(self.view().cluster(), self.feeds.changes.subscribe())
     }
 

@@ -88,6 +88,7 @@ pub(crate) async fn run_member(
         changes: Feed::new(),
         messages: Feed::new(),
         rejections: Feed::new(),
+        publishing: std::sync::Mutex::default(),
         set_tags_lock: Mutex::default(),
     });
     let mut forwarder = EventForwarder {
@@ -197,7 +198,8 @@ impl EventForwarder {
         let mut view = View::clone(&self.view.borrow());
         let applied = view.apply(epoch, changes.to_vec());
         let view = Arc::new(view);
-        // Publish the view first, so that a reader that subscribes and then reads the view misses nothing.
+        let _publishing = self.feeds.lock_publishing();
+        // Publish the view first, so that a reader finds each change in the view.
         self.view.send_replace(Arc::clone(&view));
         let change = |epoch, event| ViewChange { epoch, event, view: Arc::clone(&view) };
         if std::mem::take(&mut self.has_skipped) {
@@ -212,6 +214,7 @@ impl EventForwarder {
     async fn catch_up(&mut self) {
         let Some(status) = self.handle.status().await else { return };
         let view = Arc::new(status.view);
+        let _publishing = self.feeds.lock_publishing();
         self.view.send_replace(Arc::clone(&view));
         let is_reset = std::mem::replace(&mut self.epoch_resets, status.epoch_resets) != status.epoch_resets;
         let event = if is_reset { ViewEvent::EpochsReset } else { ViewEvent::Missed };
