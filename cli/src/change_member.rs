@@ -83,10 +83,7 @@ pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs)
         _ => MemberChange::Draining(!undo),
     };
     // An idle member releases its shards at once, so count them first.
-    let shards = match change {
-        MemberChange::Drain { .. } => Some(OwnedShards::read(&seed, member.id).await?),
-        MemberChange::Draining(_) | MemberChange::Tags(_) => None,
-    };
+    let shards = if undo { None } else { Some(OwnedShards::read(&seed, member.id).await?) };
     let campaigns = request(&seed.auth_for(&status.seed)?, &member, change).await?;
     let clock = Clock::start();
     print(&format!("{address} is {}", if undo { "not draining" } else { "draining" }))?;
