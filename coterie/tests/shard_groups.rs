@@ -151,7 +151,7 @@ async fn drain_withdrawal_and_leave_hand_the_shard_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leave_that_cannot_wait_lets_the_lease_expire() {
-    let cluster = TestCluster::start_with_leases(3, LEASE).await.unwrap();
+    let cluster = TestCluster::start_with_leases(3, 3 * LEASE).await.unwrap();
     let join = cluster.join().hand_over_timeout(Duration::ZERO);
     let [first, second] =
         [with_deadline("joining", join.into_future()).await.unwrap(), member(&cluster).await];

@@ -296,7 +296,9 @@ class Extension:
         if message["kind"] != SHARD_GROUPS.name:
             return
         if error := _error(message):
-            self.candidacies.on_unsupported(error)
+            # The rejection of an earlier update may precede an upgrade.
+            if self.candidacies.sender.is_current(message["sequence"]):
+                self.candidacies.on_unsupported(error)
         else:
             refused = {it["number"]: None if it["reason"] == "ended" else _error(it) for it in message["refused"]}
             self.candidacies.on_committed(message["sequence"], refused)

@@ -66,6 +66,10 @@ class RecordSender:
     def mark_changed(self) -> None:
         self._is_changed = True
 
+    def is_current(self, sequence: int) -> bool:
+        """Returns whether the update with `sequence` has the record's latest state."""
+        return sequence == self._sequence and not self._is_changed
+
     def confirm(self, sequence: int) -> bool:
         """Records that the update with `sequence` is committed. Returns False if the member has sent no such update."""
         if sequence == self._sequence:

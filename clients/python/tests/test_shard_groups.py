@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import threading
+import time
 
 from support import ClusterTest, FaultTest, until, wait_until, within_deadline
 from test_member import DEADLINE, ROOT, first
@@ -120,6 +121,8 @@ class BlockingTest(ClusterTest):
         def process_one(index, _token):
             working.add(index)
             stop.wait(DEADLINE)
+            # Otherwise 256 threads would compete with the member for the interpreter.
+            time.sleep(0.05)
 
         member = self.join()
         own, names = member.id(), {"threading": threading, "member": member, "process_one": process_one}
