@@ -1,7 +1,7 @@
 //! Sends a record that this peer owns, until the seeds have committed its latest state.
 //!
-//! One update is in flight at a time, and the changes made meanwhile share the next. An application that changes its
-//! record in a loop therefore stays below the seeds' rate limit, which death reports need too.
+//! The changes made while an update is in flight share the next one, and updates are paced. An application that changes
+//! its record in a loop therefore stays below the seeds' rate limit, which death reports need too.
 
 use std::time::Duration;
 
@@ -34,6 +34,11 @@ impl RecordSender {
     /// Makes an update with a new sequence number due.
     pub(crate) fn mark_changed(&mut self) {
         self.is_changed = true;
+    }
+
+    /// Lets the next update go without waiting for the answer to the one before it.
+    pub(crate) fn expedite(&mut self) {
+        self.in_flight.take_if(|_| self.is_changed);
     }
 
     /// Returns the sequence number of the first update that will contain a change made now.

@@ -96,6 +96,10 @@ impl ShardGroups {
                 self.sender.mark_changed();
             }
         }
+        // No further release is expected, so waiting for the update in flight would only add a commit to the move.
+        if self.candidacies.get(&id).is_some_and(|it| !it.has_requests()) {
+            self.sender.expedite();
+        }
     }
 
     /// Interrupts the candidacies if the application still holds the shard whose lease it has found expired.

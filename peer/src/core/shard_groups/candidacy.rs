@@ -81,6 +81,11 @@ impl OwnCandidacy {
         self.submitted.as_ref().is_some_and(|it| it.held.get(&shard) == Some(&token))
     }
 
+    /// Returns whether the application holds a shard whose release is requested.
+    pub(super) fn has_requests(&self) -> bool {
+        self.submitted.as_ref().is_some_and(|it| !it.requested.is_empty())
+    }
+
     /// Returns a shard that the application has kept for at least `time` since the request to release it.
     pub(super) fn requested_for(&self, now: Instant, time: Duration) -> Option<u32> {
         let mut requested = self.submitted.as_ref()?.requested.iter();
