@@ -199,3 +199,21 @@ impl Services {
         self.committed = None;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_final_rejection_of_the_current_update_counts() {
+        let mut services = Services { sequence: 2, ..Services::default() };
+        for (sequence, reason, counts) in [
+            (1, RejectReason::Limit, false),
+            (2, RejectReason::NoQuorum, false),
+            (2, RejectReason::Limit, true),
+        ] {
+            services.handle_rejected(Instant::START, sequence, reason.into());
+            assert_eq!(services.rejection().is_some(), counts, "{reason:?} of update {sequence}");
+        }
+    }
+}

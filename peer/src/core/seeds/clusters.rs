@@ -259,6 +259,16 @@ mod tests {
     }
 
     #[test]
+    fn wait_for_a_majority_restarts_after_the_last_session() {
+        let mut clusters = clusters();
+        clusters.record_claim(at(0), SeedSlot(0), OTHERS, None);
+        clusters.reset_majority_wait();
+        clusters.record_claim(at(5_000), SeedSlot(0), OTHERS, None);
+        let to_join = |ms| clusters.to_join(at(ms), slots(&[0]).into_iter(), 3);
+        assert_eq!([to_join(7_999), to_join(8_000)], [None, Some(OTHERS)]);
+    }
+
+    #[test]
     fn member_follows_majority_after_quorum_timeout() {
         let mut clusters = clusters();
         clusters.record_own_quorum(at(1_000));
