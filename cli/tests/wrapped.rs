@@ -19,6 +19,14 @@ use tokio::runtime::Runtime;
 
 use crate::common::{ClusterLogs, TestCluster, became_true, command, wait_until};
 
+/// Waits until a script's grandchild has set its traps and runs `sleep`, or has ended. Its ID is printed before that.
+pub(crate) fn wait_for_traps(grandchild: i32) {
+    wait_until("the grandchild's traps", || {
+        let stat = std::fs::read_to_string(format!("/proc/{grandchild}/stat"));
+        stat.ok().is_none_or(|stat| stat.contains("(sleep)") || stat.contains(") Z "))
+    });
+}
+
 /// Starts a grandchild that ignores signals, and prints both process IDs. Then runs until a line arrives on stdin, and
 /// exits with the status that the line holds.
 const SERVE: &str = "(trap '' TERM INT HUP USR1; exec sleep 100) & echo run $$ $!
@@ -121,7 +129,9 @@ impl Peer {
         self.wait_for("stdout", "run ");
         let stdout = self.read("stdout");
         let ids = stdout.lines().find_map(|line| line.strip_prefix("run ")).unwrap();
-        ids.split(' ').map(|id| id.parse().unwrap()).collect()
+        let ids: Vec<i32> = ids.split(' ').map(|id| id.parse().unwrap()).collect();
+        wait_for_traps(ids[1]);
+        ids
     }
 
     fn is_group_dead(&self) -> bool {

@@ -130,7 +130,9 @@ impl Wrapper {
     fn wait_for_run(&self, index: usize) -> Run {
         let has_run = became_true(|| self.runs().len() > index);
         assert!(has_run, "no run {index}: {}\nstderr: {}", self.read("log"), self.read("stderr"));
-        self.runs()[index]
+        let run = self.runs()[index];
+        crate::wrapped::wait_for_traps(run.grandchild);
+        run
     }
 
     fn id(&self) -> Pid {
