@@ -18,6 +18,8 @@ pub(super) struct ShardsKept {
     before: LoggedGroups,
     /// The member whose candidacies that entry ends, because it has had no lease.
     lapsed: Option<MemberId>,
+    /// Whether that entry is a revocation. It ends a member as a leave does, but against its will.
+    is_revocation: bool,
     /// Whether the seeds were restored or recovered in this run.
     has_other_history: bool,
     /// Whether a seed has run with `--lease`, or an application has reported an expired lease.
@@ -32,7 +34,8 @@ fn is_logged(holding: &Holding, groups: &LoggedGroups) -> bool {
 impl ShardsKept {
     fn check_entry(&self, index: u64, truth: &Truth) -> Result<(), String> {
         let has_failed = |member| {
-            self.lapsed == Some(member) || truth.removal_of(member).is_some_and(|(_, it)| it != Ending::Left)
+            self.lapsed == Some(member)
+                || truth.removal_of(member).is_some_and(|(_, it)| it != Ending::Left || self.is_revocation)
         };
         let is_taken = |it: &&Holding| is_logged(it, &self.before) && !is_logged(it, truth.shard_groups());
         match self.candidacies.held().filter(is_taken).find(|it| !has_failed(it.member)) {
@@ -74,6 +77,7 @@ impl Invariant for ShardsKept {
         match *observed {
             Observed::Committing { payload, .. } => {
                 self.before.clone_from(truth.shard_groups());
+                self.is_revocation = matches!(payload, Payload::Entry(Entry { body: Body::Revoke(_), .. }));
                 self.lapsed = match payload {
                     Payload::Entry(Entry { body: Body::Lapse { lapse, .. }, .. }) => Some(lapse.member),
                     _ => None,
