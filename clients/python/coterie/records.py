@@ -66,6 +66,11 @@ class RecordSender:
     def mark_changed(self) -> None:
         self._is_changed = True
 
+    def expedite(self) -> None:
+        """Lets the next update go without waiting for the answer to the one before it."""
+        if self._is_changed:
+            self._in_flight = None
+
     def is_current(self, sequence: int) -> bool:
         """Returns whether the update with `sequence` has the record's latest state."""
         return sequence == self._sequence and not self._is_changed

@@ -118,18 +118,33 @@ class RulesTest(unittest.TestCase):
                 self.seeds.free(shard for shard, _ in released)
             self.assertEqual(sizes, [1_024, 1_024, 452])
 
+    async def release_three_without_answers(self, requested):
+        """Releases three of the `requested` shards, 10 ms apart. Returns each update's time, number and releases."""
+        shards = await self.own(*range(requested))
+        for shard in shards:
+            self.seeds.request(shard.index)
+        await settle()
+        self.seeds.answers, self.seeds.updates = False, []
+        for shard in shards[:3]:
+            shard.release()
+            await settle()
+        await asyncio.sleep(1)
+        start = self.seeds.updates[0][0]
+        sent = [(round(at - start, 2), number, len(it[0]["released"])) for at, number, it in self.seeds.updates]
+        shards[-1].release()
+        return sent
+
     @simulated
     async def test_changes_share_the_update_after_an_unanswered_one(self):
         async with await self.start():
-            shards = await self.own(0, 1, 2)
-            self.seeds.answers, self.seeds.updates = False, []
-            for shard in shards:
-                shard.release()
-                await settle()
-            await asyncio.sleep(1)
-            start = self.seeds.updates[0][0]
-            sent = [(round(at - start, 2), number, len(it[0]["released"])) for at, number, it in self.seeds.updates]
+            sent = await self.release_three_without_answers(requested=4)
             self.assertEqual(sent, [(0, 2, 1), (0.2, 3, 3), (0.4, 3, 3), (0.8, 3, 3)])
+
+    @simulated
+    async def test_last_requested_release_does_not_wait_for_the_answer(self):
+        async with await self.start():
+            sent = await self.release_three_without_answers(requested=3)
+            self.assertEqual(sent, [(0, 2, 1), (0.02, 3, 3), (0.22, 3, 3), (0.62, 3, 3)])
 
     @simulated
     async def test_endless_releases_are_paced(self):

@@ -74,6 +74,9 @@ class Candidacies:
         self._lost.pop(shard, None)
         if shard.submission.release(shard):
             self.sender.mark_changed()
+        # No further release is expected, so waiting for the update in flight would only add a commit to the move.
+        if not shard.submission.requested:
+            self.sender.expedite()
         shard.wake()
 
     # ---- the seeds ----

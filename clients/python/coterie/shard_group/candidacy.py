@@ -119,7 +119,7 @@ class OwnCandidacy:
         submission, self.submission = self.submission, None
         if submission is None:
             return []
-        held, submission.held = list(submission.held.values()), {}
+        held, submission.held, submission.requested = list(submission.held.values()), {}, {}
         for shard in held:
             shard.end(reason)
             shard.wake()
