@@ -1,0 +1,76 @@
+"""Real nodes serve shard groups during an outage as docs/concepts/outages.md states."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+import urllib.error
+import urllib.request
+
+from support import FaultTest, until
+from test_member import DEADLINE
+
+GROUP = "/v1/shard-groups/jobs"
+OWNERS = f"{GROUP}/owners"
+
+
+def get(port, path):
+    """Returns the status and the body. The status is None if nothing listens."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with opener.open(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE) as response:
+            return response.status, json.load(response)
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, None
+    except OSError:
+        return None, None
+
+
+def served_token(port):
+    status, body = get(port, OWNERS)
+    return status == 200 and body["owners"] and body["owners"][0]["owner"] and body["owners"][0]["owner"]["token"]
+
+
+class OutageTest(FaultTest):
+    async def served(self, port, token):
+        async def read():
+            while await asyncio.to_thread(served_token, port) != token:
+                await asyncio.sleep(0.05)
+
+        await asyncio.wait_for(read(), DEADLINE)
+
+    async def test_owners_are_kept_while_cut_off_and_current_after_a_restore(self):
+        self.set("clusters.FOLLOW_AFTER", 0.5)
+        nodes = self.nodes(1)
+        (seed,), peer_port, seed_port = nodes.running, nodes._reserve_port(), nodes._reserve_port()
+        nodes.peer("--http", str(peer_port))
+        member = await self.join(nodes.seeds)
+        group = member.shard_group("jobs", 1)
+        candidacy, watch = await group.join(DEADLINE), await group.watch(DEADLINE)
+        async with await candidacy.next(DEADLINE) as shard:
+            await self.served(peer_port, shard.token)
+            await asyncio.to_thread(nodes._ask, "backup", "save", "cluster.backup", "--config", str(nodes.config))
+            seed.kill()
+            seed.wait()
+            await until(lambda: not member._sessions, "the end of the session")
+            self.assertEqual(await asyncio.to_thread(get, peer_port, GROUP), (503, None))
+            self.assertEqual(await asyncio.to_thread(served_token, peer_port), shard.token)
+            self.assertEqual((shard.is_owner(), watch.current().shard_owner(0).token), (True, shard.token))
+
+            shutil.rmtree(directory := seed.args[-1])
+            options = ("--address", nodes.seeds[0], "--data-dir", directory)
+            await asyncio.to_thread(nodes._ask, "backup", "restore", "cluster.backup", *options)
+            # The long failure timeout makes the seed's rejoin period outlast the test.
+            command = [*seed.args, "--http", str(seed_port), "--failure-timeout", "20s"]
+            with self.assertLogs("coterie", "WARNING"):
+                quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+                nodes.running.append(subprocess.Popen(command, cwd=nodes.directory.name, **quiet))
+                self.assertEqual(await shard.lost(DEADLINE), "cluster_changed")
+        async with await candidacy.next(DEADLINE) as again:
+            self.assertGreater(again.token, shard.token)
+            await self.served(peer_port, again.token)
+            _, body = await asyncio.to_thread(get, peer_port, GROUP)
+            self.assertEqual([it["incarnation"] for it in body["candidates"]], [member.id().incarnation])
+            for path in (GROUP, OWNERS):
+                self.assertEqual(await asyncio.to_thread(get, seed_port, path), (503, None))
