@@ -6,7 +6,7 @@ use coterie_common::message::{Roster, SeedStatus, SessionMessage};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::shard_group::GroupSummary;
-use coterie_common::{Catalog, Leaders, Version};
+use coterie_common::{Catalog, Leaders, PendingCatalog, Version};
 
 use crate::seed_client::AnySeed;
 
@@ -35,18 +35,22 @@ pub(crate) async fn observe_with_groups(
 /// Requests a snapshot. The seed then pushes later changes on `session`, and `leaders` is the last that it has sent.
 pub(crate) async fn observe(session: &mut Observer, linearizable: bool) -> Result<Snapshot, Failure> {
     // The services precede the view, but only if a member has ever advertised any.
-    let mut services = None;
+    let mut services = PendingCatalog::default();
     let is_view = |message| match message {
         SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
         SessionMessage::Catalog(update) => {
-            services = Some(update);
+            services.handle_catalog(update);
+            None
+        }
+        SessionMessage::Instances(instances) => {
+            services.handle_instances(instances);
             None
         }
         _ => None,
     };
     let roster = session.request(SessionMessage::Observe { linearizable }, is_view).await?;
     let mut catalog = Catalog::default();
-    if let Some(services) = services {
+    if let Some(services) = services.take() {
         catalog.apply(&services, &roster.view());
     }
     // The leaders follow the view, but only if an election was ever held. The status arrives after them.

@@ -91,8 +91,9 @@ pub use proof::Proof;
 pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use service::{
-    Advertisement, Availability, Catalog, CatalogUpdate, Instance, InvalidServiceName, Service, ServiceError,
-    ServiceUpdate, check_service_name,
+    Advertisement, Availability, Catalog, CatalogUpdate, Endpoint, Health, Instance, InvalidServiceName,
+    MemberInstances, PendingCatalog, Service, ServiceError, ServiceInstance, ServiceUpdate, check_instances,
+    check_service_name,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Token, TokenId};

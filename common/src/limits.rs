@@ -393,3 +393,18 @@ pub const SERVICES_PER_MEMBER_MAX: usize = 32;
 ///
 /// An instance takes up to 68 bytes and a member up to 42, so the whole catalog fits in [`MESSAGE_BYTES_MAX`].
 pub const INSTANCES_MAX: usize = MEMBERS_MAX;
+
+/// The maximum length of a registered instance's ID, in bytes.
+pub const INSTANCE_ID_BYTES_MAX: usize = 255;
+
+/// The maximum size of one registered instance with its tags and metadata, in bytes.
+pub const INSTANCE_BYTES_MAX: usize = 8 << 10;
+
+/// The maximum number of registered instances of one member.
+pub const INSTANCES_PER_MEMBER_MAX: usize = 128;
+
+/// The maximum size of one member's registered instances, in bytes. Each change of health sends all of them.
+pub const INSTANCE_BYTES_PER_MEMBER_MAX: usize = 64 << 10;
+
+/// The maximum size of all registered instances, in bytes. With 42 bytes per member, they fit in [`MESSAGE_BYTES_MAX`].
+pub const ALL_INSTANCE_BYTES_MAX: usize = 2_000_000;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::shard_group::{self, Candidacy, ShardChanges, ShardTable};
-use crate::{Epoch, MemberId, RejectReason, Rejection, Version};
+use crate::{Epoch, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances};
 
 /// A kind of record. A member has at most one record of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -25,16 +25,18 @@ use crate::{Epoch, MemberId, RejectReason, Rejection, Version};
 pub enum RecordKind {
     /// A member's candidacies in shard groups. Each group is a topic.
     ShardGroups,
+    /// A member's instances of services. They are published in the catalog, so this kind has no topics.
+    Instances,
 }
 
 impl RecordKind {
     /// Every kind.
-    pub const ALL: [RecordKind; 1] = [RecordKind::ShardGroups];
+    pub const ALL: [RecordKind; 2] = [RecordKind::ShardGroups, RecordKind::Instances];
 
     /// Returns the first cluster version that has this kind.
     pub fn version(self) -> Version {
         match self {
-            RecordKind::ShardGroups => Version::FIFTH,
+            RecordKind::ShardGroups | RecordKind::Instances => Version::FIFTH,
         }
     }
 
@@ -42,6 +44,15 @@ impl RecordKind {
     pub fn name(self) -> &'static str {
         match self {
             RecordKind::ShardGroups => "shard groups",
+            RecordKind::Instances => "instances",
+        }
+    }
+
+    /// Returns whether the seeds grant something through topics of this kind, which needs a lease.
+    pub fn has_topics(self) -> bool {
+        match self {
+            RecordKind::ShardGroups => true,
+            RecordKind::Instances => false,
         }
     }
 }
@@ -52,6 +63,8 @@ impl RecordKind {
 pub enum Record {
     /// The member's candidacies, in ascending order of their numbers.
     ShardGroups(Vec<Candidacy>),
+    /// The member's instances, in ascending order of their IDs. The number of an item is its position, from 0.
+    Instances(Vec<ServiceInstance>),
 }
 
 impl Record {
@@ -59,6 +72,7 @@ impl Record {
     pub fn kind(&self) -> RecordKind {
         match self {
             Record::ShardGroups(_) => RecordKind::ShardGroups,
+            Record::Instances(_) => RecordKind::Instances,
         }
     }
 
@@ -66,6 +80,8 @@ impl Record {
     pub fn check(&self) -> Result<(), Rejection> {
         match self {
             Record::ShardGroups(candidacies) => shard_group::check_candidacies(candidacies),
+            Record::Instances(instances) => check_instances(instances)
+                .map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string())),
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The services that members advertise, and their health.
 //!
-//! The seeds keep one [`Advertisement`] for each member. A change to it advances the view's epoch, so the [`Catalog`]
-//! is a function of the view: all nodes with the same view have the same catalog.
+//! The seeds keep one [`Advertisement`] and one list of [`ServiceInstance`]s for each member. A change to either advances
+//! the view's epoch, so the [`Catalog`] is a function of the view: all nodes with the same view have the same catalog.
 
 mod catalog;
+mod instance;
+mod pending;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +17,8 @@ use crate::limits::{SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
 pub use catalog::{Availability, Catalog, Instance};
+pub use instance::{Endpoint, Health, MemberInstances, ServiceInstance, check_instances};
+pub use pending::PendingCatalog;
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -110,6 +114,17 @@ pub struct CatalogUpdate {
     /// The last committed update of each member that the message concerns, ordered by member. Members that the
     /// message removes are not listed.
     pub members: Vec<Arc<ServiceUpdate>>,
+    /// The instances of each member whose instances the message concerns, ordered by member. The encoding of this type is
+    /// released, so they travel in a message of their own. [`PendingCatalog`] puts both together.
+    #[serde(skip)]
+    pub instances: Vec<Arc<MemberInstances>>,
+}
+
+impl CatalogUpdate {
+    /// Creates an update that concerns no registered instance.
+    pub fn new(epoch: Epoch, members: Vec<Arc<ServiceUpdate>>) -> Self {
+        CatalogUpdate { epoch, members, instances: Vec::new() }
+    }
 }
 
 /// Checks the name of a service. It must be one lower-case DNS label.
@@ -140,10 +155,10 @@ impl fmt::Display for InvalidServiceName {
 
 impl std::error::Error for InvalidServiceName {}
 
-/// The reason why an advertisement is not committed.
+/// The reason why an advertisement or an instance is not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceError {
-    /// A name or a port is invalid.
+    /// A name, a port or another field is invalid.
     Invalid(String),
     /// The member has too many services, or the cluster has too many instances.
     Limit(String),

@@ -462,7 +462,7 @@ fn fourth_version() -> Vec<Message> {
     let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
     let update = ServiceUpdate { member: id(6001), sequence: 4, advertisement };
-    let catalog = Arc::new(CatalogUpdate { epoch: Epoch(9), members: vec![Arc::new(update.clone())] });
+    let catalog = Arc::new(CatalogUpdate::new(Epoch(9), vec![Arc::new(update.clone())]));
     let services = own(OwnAction::Services(update));
     let forwarded = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(services.clone()) };
     let request = |change| Message::Link(LinkMessage::ChangeRequest(change));

@@ -205,7 +205,7 @@ fn pushes() -> Vec<(Message, Value)> {
                 {"jobs": {"ip": "10.0.0.1", "port": 2, "incarnation": 3, "number": 4, "token": 5}}}),
         ),
         (
-            SessionMessage::Catalog(Arc::new(CatalogUpdate { epoch: Epoch(6), members })),
+            SessionMessage::Catalog(Arc::new(CatalogUpdate::new(Epoch(6), members))),
             json!({"type": "COTERIE_CATALOG", "epoch": 6, "more": false, "members": [{"ip": "10.0.0.1", "port": 2,
                 "incarnation": 3, "sequence": 1, "services": {"web": {"port": 80, "healthy": true}}, "draining": false}]}),
         ),

@@ -9,6 +9,7 @@ mod election;
 mod error;
 pub mod evidence;
 mod feed;
+mod instances;
 mod join;
 mod member;
 mod messages;
@@ -31,7 +32,8 @@ pub use coterie_common::message::ClusterId;
 pub use coterie_common::metric::{Metrics, Sample};
 pub use coterie_common::network::NetworkKind;
 pub use coterie_common::service::{
-    Advertisement, Catalog, Instance, InvalidServiceName, Service, check_service_name,
+    Advertisement, Catalog, Endpoint, Health, Instance, InvalidServiceName, Service, ServiceInstance,
+    check_service_name,
 };
 pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};

@@ -43,7 +43,7 @@ impl LocalMember {
     ///
     /// # Errors
     ///
-    /// - [`Error::Usage`] if the name is invalid or the port is 0.
+    /// - [`Error::Usage`] if the name is invalid or is the ID of a [registered](Self::register) instance, or the port is 0.
     /// - [`Error::Limit`] if this member would have more than 32 services, or the cluster more than 25,000 instances.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 4.
     /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
@@ -121,9 +121,16 @@ impl LocalMember {
     }
 
     async fn wait_for_services(&self) -> Result<(), Error> {
+        self.wait_for_commit(self.services().committed()).await
+    }
+
+    pub(crate) async fn wait_for_commit(
+        &self,
+        committed: impl Future<Output = Result<(), ServiceError>>,
+    ) -> Result<(), Error> {
         tokio::select! {
             biased;
-            result = self.services().committed() => result.map_err(to_error),
+            result = committed => result.map_err(to_error),
             slept = self.sleep(COMMIT_TIMEOUT) => {
                 slept?;
                 let reason =
@@ -134,7 +141,7 @@ impl LocalMember {
     }
 }
 
-fn to_error(error: ServiceError) -> Error {
+pub(crate) fn to_error(error: ServiceError) -> Error {
     match error {
         ServiceError::Invalid(detail) => Error::Usage(detail),
         ServiceError::Limit(detail) => Error::Limit(detail),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Catalog, KnownLeaders, View};
+use coterie_common::{Catalog, KnownLeaders, PendingCatalog, View};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -77,10 +77,11 @@ async fn follow_session(
     leaders.send_replace(first_leaders.unwrap_or_default().into());
     let mut cluster = None;
     // The services of the next view message. The catalog is always published before that view.
-    let mut services = None;
+    let mut services = PendingCatalog::default();
     let mut handle_message = |session: &Observer, message| match message {
         SessionMessage::Cluster(id) => cluster = id,
-        SessionMessage::Catalog(update) => services = Some(update),
+        SessionMessage::Instances(instances) => services.handle_instances(instances),
+        SessionMessage::Catalog(update) => services.handle_catalog(update),
         SessionMessage::Whole { roster, .. } => {
             let view = roster.view().with_cluster(cluster);
             let mut whole = Catalog::default();

@@ -145,6 +145,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Leaders { .. }
         | SessionMessage::CampaignsUpdated { .. }
         | SessionMessage::Catalog(_)
+        | SessionMessage::Instances(_)
         | SessionMessage::ServicesRejected { .. }
         | SessionMessage::ClusterVersion(_)
         | SessionMessage::Upgrade(_)

@@ -35,8 +35,8 @@ use crate::record::{RecordAnswer, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
 use crate::shard_group::GroupSummary;
 use crate::{
-    Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId, Past,
-    PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
+    Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId,
+    MemberInstances, Past, PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -261,6 +261,10 @@ pub enum SessionMessage {
     ShardGroupsRequest,
     /// Seed: answers `ShardGroupsRequest`.
     ShardGroups(Vec<GroupSummary>),
+    /// Seed: carries the registered instances that belong to the next `Catalog` on this session, if there are any.
+    ///
+    /// Below this version, `Catalog` itself lists the instances that an advertisement can express.
+    Instances(Arc<[Arc<MemberInstances>]>),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -328,6 +332,7 @@ impl SessionMessage {
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
             SessionMessage::Outages(_)
             | SessionMessage::ShardGroupsRequest
+            | SessionMessage::Instances(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),

@@ -1,10 +1,10 @@
-//! A node's copy of all advertisements, indexed by service.
+//! A node's copy of all advertisements and registered instances, indexed by service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Advertisement, CatalogUpdate};
+use super::{Advertisement, CatalogUpdate, Endpoint, ServiceInstance};
 use crate::{Epoch, MemberId, View};
 
 /// One member's instance of a service.
@@ -44,37 +44,141 @@ pub struct Availability<'a> {
 }
 
 /// The services of all current members.
+///
+/// The methods that return an [`Endpoint`] list every instance. Those that return an [`Instance`] or an [`Advertisement`]
+/// list what these types can express: for each member and service, one port at the member's IP address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     /// The epoch of the view at which the catalog last changed, or 0 if no member has ever advertised anything. All
     /// nodes with the same epoch have the same catalog.
     pub epoch: Epoch,
-    /// No advertisement is empty.
-    members: BTreeMap<MemberId, Arc<Advertisement>>,
-    /// Each service has an instance. Copies of a catalog share the services that have not changed.
+    /// Each member has an instance or is draining.
+    members: BTreeMap<MemberId, Arc<MemberServices>>,
+    /// Each service has an endpoint. Copies of a catalog share the services that have not changed.
     services: BTreeMap<String, Arc<Instances>>,
 }
 
-/// The instances of one service, ordered by member.
+/// The two records of one member, and what follows from them.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct MemberServices {
+    advertised: Advertisement,
+    registered: Vec<Arc<ServiceInstance>>,
+    /// `advertised` with the registered instances that it can express. `None` if there are no registered instances.
+    combined: Option<Advertisement>,
+    /// Ordered by ID. A registered instance hides an advertised service whose name is its ID.
+    endpoints: Vec<Endpoint>,
+}
+
+impl MemberServices {
+    fn new(member: MemberId, advertised: Advertisement, registered: Vec<Arc<ServiceInstance>>) -> Self {
+        let plain =
+            advertised.services.iter().filter(|(name, _)| registered.iter().all(|it| it.id != **name));
+        let plain = plain.map(|(name, it)| {
+            Arc::new(ServiceInstance::new(name, it.port).with_health(it.is_healthy.into()))
+        });
+        let mut endpoints: Vec<Endpoint> = plain
+            .chain(registered.iter().cloned())
+            .map(|instance| Endpoint { member, instance, is_member_draining: advertised.is_draining })
+            .collect();
+        endpoints.sort_by(|a, b| a.instance.id.cmp(&b.instance.id));
+        let combined =
+            (!registered.is_empty()).then(|| advertised.clone().with_instances(member, &registered));
+        MemberServices { advertised, registered, combined, endpoints }
+    }
+
+    fn advertisement(&self) -> &Advertisement {
+        self.combined.as_ref().unwrap_or(&self.advertised)
+    }
+
+    fn endpoints<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
+        self.endpoints.iter().filter(move |endpoint| endpoint.instance.service == service)
+    }
+
+    fn instance(&self, member: MemberId, service: &str) -> Option<Instance> {
+        let Advertisement { services, is_draining } = self.advertisement();
+        let service = services.get(service)?;
+        Some(Instance {
+            member,
+            port: service.port,
+            is_healthy: service.is_healthy,
+            is_draining: *is_draining,
+        })
+    }
+}
+
+/// The instances of one service, ordered by member and then by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Instances {
     all: Vec<Instance>,
     available: Vec<Instance>,
+    endpoints: Vec<Endpoint>,
+    available_endpoints: Vec<Endpoint>,
+}
+
+impl Instances {
+    /// Replaces the entries of `member`.
+    fn replace(&mut self, member: MemberId, service: &str, new: &MemberServices) {
+        let instance = new.instance(member, service);
+        splice(&mut self.all, member, |it| it.member, instance);
+        splice(&mut self.available, member, |it| it.member, instance.filter(Instance::is_available));
+        splice(&mut self.endpoints, member, |it| it.member, new.endpoints(service).cloned());
+        let available = new.endpoints(service).filter(|it| it.is_available()).cloned();
+        splice(&mut self.available_endpoints, member, |it| it.member, available);
+    }
+}
+
+/// Replaces the items of `member` in a list that is ordered by member.
+fn splice<T>(
+    list: &mut Vec<T>,
+    member: MemberId,
+    member_of: fn(&T) -> MemberId,
+    new: impl IntoIterator<Item = T>,
+) {
+    let start = list.partition_point(|item| member_of(item) < member);
+    let end = list.partition_point(|item| member_of(item) <= member);
+    list.splice(start..end, new);
 }
 
 impl Catalog {
-    /// Returns the names of the services that have an instance, in alphabetical order.
+    /// Returns the names of the services that have an endpoint, in alphabetical order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.services.keys().map(String::as_str)
     }
 
-    /// Returns all instances of `service`, whatever their health, ordered by member.
+    /// Returns all endpoints of `service`, whatever their health, ordered by member and then by ID.
+    pub fn endpoints(&self, service: &str) -> &[Endpoint] {
+        self.services.get(service).map_or(&[], |instances| &instances.endpoints)
+    }
+
+    /// Returns the endpoints of `service` that should get requests, ordered by member and then by ID. The call reads an
+    /// index, and does not scan the endpoints.
+    pub fn available_endpoints(&self, service: &str) -> &[Endpoint] {
+        self.services.get(service).map_or(&[], |instances| &instances.available_endpoints)
+    }
+
+    /// Returns the endpoints of `member`, ordered by ID.
+    pub fn endpoints_of(&self, member: MemberId) -> &[Endpoint] {
+        self.members.get(&member).map_or(&[], |services| &services.endpoints)
+    }
+
+    /// Returns whether `service` has the same endpoints in both catalogs. If one catalog results from the other, an
+    /// unchanged service takes constant time.
+    #[doc(hidden)]
+    pub fn has_same_endpoints(&self, other: &Catalog, service: &str) -> bool {
+        match (self.services.get(service), other.services.get(service)) {
+            (Some(ours), Some(theirs)) => Arc::ptr_eq(ours, theirs) || ours.endpoints == theirs.endpoints,
+            (ours, theirs) => ours.is_none() && theirs.is_none(),
+        }
+    }
+
+    /// Returns one instance of `service` per member, whatever its health, ordered by member.
+    /// [`endpoints`](Self::endpoints) also lists a member's further instances, and those at other addresses.
     pub fn instances(&self, service: &str) -> impl Iterator<Item = Instance> + use<'_> {
         self.services.get(service).into_iter().flat_map(|instances| instances.all.iter().copied())
     }
 
-    /// Returns the instances of `service` that are healthy and not draining, ordered by member. The call reads an
-    /// index, and does not scan the instances.
+    /// Returns those [`instances`](Self::instances) of `service` that are healthy and not draining, ordered by member. The
+    /// call reads an index, and does not scan the instances.
     pub fn available(&self, service: &str) -> &[Instance] {
         self.services.get(service).map_or(&[], |instances| &instances.available)
     }
@@ -85,8 +189,8 @@ impl Catalog {
     pub fn availability<'a>(&'a self, lost: &'a [String]) -> Vec<Availability<'a>> {
         let counts = self.services.iter().map(|(service, instances)| Availability {
             service,
-            available: instances.available.len(),
-            total: instances.all.len(),
+            available: instances.available_endpoints.len(),
+            total: instances.endpoints.len(),
         });
         let lost = lost.iter().filter(|service| !self.services.contains_key(*service));
         let lost = lost.map(|service| Availability { service, available: 0, total: 0 });
@@ -95,61 +199,87 @@ impl Catalog {
         counts
     }
 
-    /// Returns the advertisement of `member`, or `None` if it has no service and is not draining.
+    /// Returns the advertisement of `member`, or `None` if it has no [instance](Self::instances) and is not draining.
     pub fn of(&self, member: MemberId) -> Option<&Advertisement> {
-        self.members.get(&member).map(AsRef::as_ref)
+        self.members.get(&member).map(|services| services.advertisement()).filter(|it| !it.is_empty())
     }
 
-    /// Replaces or removes the advertisement of `member` in this copy. It does not change the epoch.
+    /// Returns the advertisement that `member` has sent, without its registered instances, unless it is empty.
+    #[doc(hidden)]
+    pub fn advertised_by(&self, member: MemberId) -> Option<&Advertisement> {
+        self.members.get(&member).map(|services| &services.advertised).filter(|it| !it.is_empty())
+    }
+
+    /// Returns the instances that `member` has registered, ordered by ID.
+    #[doc(hidden)]
+    pub fn registered_by(&self, member: MemberId) -> &[Arc<ServiceInstance>] {
+        self.members.get(&member).map_or(&[], |services| &services.registered)
+    }
+
+    /// Replaces or removes all services of `member` in this copy. It does not change the epoch.
     pub fn set(&mut self, member: MemberId, advertisement: Option<Advertisement>) {
-        for name in self.members.remove(&member).iter().flat_map(|old| old.services.keys()) {
-            let Some(instances) = self.services.get_mut(name).map(Arc::make_mut) else { continue };
-            remove(&mut instances.all, member);
-            remove(&mut instances.available, member);
-            if instances.all.is_empty() {
+        self.replace(member, advertisement.unwrap_or_default(), Vec::new());
+    }
+
+    /// Replaces the registered instances of `member` in this copy. It does not change the epoch.
+    #[doc(hidden)]
+    pub fn set_instances(&mut self, member: MemberId, mut instances: Vec<ServiceInstance>) {
+        instances.sort();
+        let advertised = self.advertised_by(member).cloned().unwrap_or_default();
+        self.replace(member, advertised, instances.into_iter().map(Arc::new).collect());
+    }
+
+    fn replace(
+        &mut self,
+        member: MemberId,
+        advertised: Advertisement,
+        registered: Vec<Arc<ServiceInstance>>,
+    ) {
+        let old = self.members.remove(&member).unwrap_or_default();
+        let new = MemberServices::new(member, advertised, registered);
+        let names: BTreeSet<&str> =
+            old.endpoints.iter().chain(&new.endpoints).map(|it| it.instance.service.as_str()).collect();
+        for name in names {
+            if old.endpoints(name).eq(new.endpoints(name))
+                && old.instance(member, name) == new.instance(member, name)
+            {
+                continue;
+            }
+            let instances = Arc::make_mut(self.services.entry(name.to_owned()).or_default());
+            instances.replace(member, name, &new);
+            if instances.endpoints.is_empty() {
                 self.services.remove(name);
             }
         }
-        let Some(new) = advertisement.filter(|new| !new.is_empty()) else { return };
-        for (name, service) in &new.services {
-            let instance = Instance {
-                member,
-                port: service.port,
-                is_healthy: service.is_healthy,
-                is_draining: new.is_draining,
-            };
-            let instances = Arc::make_mut(self.services.entry(name.clone()).or_default());
-            insert(&mut instances.all, instance);
-            if instance.is_available() {
-                insert(&mut instances.available, instance);
-            }
+        if !new.endpoints.is_empty() || new.advertised.is_draining {
+            self.members.insert(member, Arc::new(new));
         }
-        self.members.insert(member, Arc::new(new));
     }
 
     /// Applies the `update` that came with the changes that led to `view`. For a whole view, start from an empty
     /// catalog.
     #[doc(hidden)]
     pub fn apply(&mut self, update: &CatalogUpdate, view: &View) {
-        self.epoch = update.epoch;
         let removed: Vec<MemberId> =
             self.members.keys().copied().filter(|id| view.get(*id).is_none()).collect();
         for member in removed {
             self.set(member, None);
         }
-        for update in update.members.iter().filter(|update| view.get(update.member).is_some()) {
-            self.set(update.member, Some(update.advertisement.clone()));
-        }
+        self.merge(update, |member| view.get(member).is_some());
     }
-}
 
-fn insert(instances: &mut Vec<Instance>, instance: Instance) {
-    instances.insert(instances.partition_point(|other| other.member < instance.member), instance);
-}
-
-fn remove(instances: &mut Vec<Instance>, member: MemberId) {
-    if let Ok(index) = instances.binary_search_by_key(&member, |instance| instance.member) {
-        instances.remove(index);
+    /// Applies the records in `update` whose member `is_member`.
+    #[doc(hidden)]
+    pub fn merge(&mut self, update: &CatalogUpdate, is_member: impl Fn(MemberId) -> bool) {
+        self.epoch = update.epoch;
+        for update in update.members.iter().filter(|update| is_member(update.member)) {
+            let registered = self.registered_by(update.member).to_vec();
+            self.replace(update.member, update.advertisement.clone(), registered);
+        }
+        for update in update.instances.iter().filter(|update| is_member(update.member)) {
+            let advertised = self.advertised_by(update.member).cloned().unwrap_or_default();
+            self.replace(update.member, advertised, update.instances.clone());
+        }
     }
 }
 

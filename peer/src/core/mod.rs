@@ -13,6 +13,7 @@
 //! failure      detectors, suspicions, juries, probes           reads membership and overlay
 //! gossip       broadcasts sent and received                    reads membership and overlay
 //! elections    this peer's campaigns, and the known leaders
+//! instances    the instances that this peer registers
 //! services     this peer's advertisement, and the catalog
 //! topics       subscriptions, and the state that the seeds push
 //! shard_groups this peer's candidacies and shards              changes topics
@@ -34,6 +35,7 @@ mod effect;
 mod elections;
 mod failure;
 mod gossip;
+mod instances;
 mod membership;
 mod overlay;
 mod record_sender;
@@ -62,12 +64,14 @@ pub use effect::{
     Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
     DialFailure, Effect, Input, LossReason, SeedSlot,
 };
+pub use instances::InstanceErrors;
 
 use context::Context;
 use demo::Demo;
 use elections::Elections;
 use failure::FailureDetection;
 use gossip::Gossip;
+use instances::Instances;
 use membership::Membership;
 use overlay::Overlay;
 use rejoin::Rejoin;
@@ -87,6 +91,7 @@ pub struct Peer {
     gossip: Gossip,
     elections: Elections,
     services: Services,
+    instances: Instances,
     topics: Topics,
     shard_groups: ShardGroups,
     /// Until when a requested stop waits for the application to release its shards.
@@ -114,6 +119,7 @@ impl Peer {
             gossip: Gossip::default(),
             elections: Elections::default(),
             services: Services::default(),
+            instances: Instances::default(),
             topics: Topics::default(),
             shard_groups: ShardGroups::default(),
             stop_deadline: None,
@@ -170,8 +176,11 @@ impl Peer {
         let rejoin = if is_member { self.rejoin.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
         let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
-        let requests =
-            self.elections_deadline().min(self.services_deadline()).min(self.shard_groups_deadline());
+        let requests = self
+            .elections_deadline()
+            .min(self.services_deadline())
+            .min(self.instances_deadline())
+            .min(self.shard_groups_deadline());
         own.min(modules).min(demo).min(rejoin).min(warnings).min(requests)
     }
 
@@ -236,6 +245,11 @@ impl Peer {
     /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.
     pub fn services_outcome(&self) -> Option<Result<(), ServiceError>> {
         self.services.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
+    }
+
+    /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
+    pub fn instances_outcome(&self) -> Option<InstanceErrors> {
+        self.instances.outcome(self.member())
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

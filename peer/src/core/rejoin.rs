@@ -37,6 +37,7 @@ struct FormerMember {
     id: MemberId,
     run_id: RunId,
     has_advertisement: bool,
+    has_instances: bool,
 }
 
 impl Rejoin {
@@ -53,8 +54,12 @@ impl Rejoin {
     /// Starts withholding, because the seeds no longer continue `view`. `keeps_view` is false if the peer discards it.
     pub(crate) fn handle_new_history(&mut self, view: &View, catalog: &Catalog, keeps_view: bool) {
         let members = view.members().map(|member| {
-            let has_advertisement = catalog.of(member.id).is_some();
-            (member.id.address, FormerMember { id: member.id, run_id: member.life, has_advertisement })
+            let has_advertisement = catalog.advertised_by(member.id).is_some();
+            let has_instances = !catalog.registered_by(member.id).is_empty();
+            (
+                member.id.address,
+                FormerMember { id: member.id, run_id: member.life, has_advertisement, has_instances },
+            )
         });
         let former = self.0.take().map_or_else(|| Some(members.collect()), |wait| wait.former);
         let stale_epoch = keeps_view.then_some(view.epoch);
@@ -116,7 +121,9 @@ impl Wait {
         let is_back = |former: &FormerMember| {
             view.at(former.id.address).is_some_and(|member| {
                 let must_rejoin = self.is_reset && member.life == former.run_id && member.life != RunId::NONE;
-                !must_rejoin && (!former.has_advertisement || catalog.of(member.id).is_some())
+                !must_rejoin
+                    && (!former.has_advertisement || catalog.advertised_by(member.id).is_some())
+                    && (!former.has_instances || !catalog.registered_by(member.id).is_empty())
             })
         };
         self.former.as_ref().is_some_and(|former| former.values().all(is_back))

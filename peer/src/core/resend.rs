@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use coterie_common::{Backoff, Instant};
 
+/// The delay before a rejected update is resent (a guess). The cluster may have capacity by then.
+pub(crate) const REJECTED_RESEND: Duration = Duration::from_secs(60);
+
 /// The initial and maximum delay before a resend. The first covers a seed that has not applied this member's join yet.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 

@@ -8,19 +8,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coterie_common::{
-    Advertisement, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, RejectReason, Rejection,
-    ServiceUpdate, View,
+    Advertisement, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, PendingCatalog,
+    RejectReason, Rejection, ServiceUpdate, View,
 };
 
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
-use crate::core::resend::Resend;
-
-/// The delay before a rejected update is resent (a guess). The cluster may have capacity by then.
-const REJECTED_RESEND: Duration = Duration::from_secs(60);
+use crate::core::resend::{REJECTED_RESEND, Resend};
 
 /// This peer's part in service discovery.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +33,7 @@ pub(crate) struct Services {
     resend: Resend,
     catalog: Arc<Catalog>,
     /// The services that belong to the next view message of each session.
-    pending: BTreeMap<SeedSlot, Arc<CatalogUpdate>>,
+    pending: BTreeMap<SeedSlot, PendingCatalog>,
 }
 
 impl Services {
@@ -47,14 +43,14 @@ impl Services {
         &self.catalog
     }
 
-    /// Keeps the services that belong to the next view message from `seed`.
-    pub(crate) fn handle_catalog(&mut self, seed: SeedSlot, update: Arc<CatalogUpdate>) {
-        self.pending.insert(seed, update);
+    /// Returns the services that belong to the next view message from `seed`, to add to them.
+    pub(crate) fn pending(&mut self, seed: SeedSlot) -> &mut PendingCatalog {
+        self.pending.entry(seed).or_default()
     }
 
     /// Removes and returns the services that `seed` has sent since its last view message.
     pub(crate) fn take_pending(&mut self, seed: SeedSlot) -> Option<Arc<CatalogUpdate>> {
-        self.pending.remove(&seed)
+        self.pending.remove(&seed)?.take()
     }
 
     /// Returns an empty update if `changes` remove a member that has services. A correct seed sends one itself, but the
@@ -62,11 +58,11 @@ impl Services {
     pub(crate) fn implied_update(&self, epoch: Epoch, changes: &[Change]) -> Option<Arc<CatalogUpdate>> {
         let removes_services = |change: &Change| match &change.event {
             Event::Left(id) | Event::Died(id, _) | Event::Replaced { old: id, .. } => {
-                self.catalog.of(*id).is_some()
+                self.catalog.of(*id).is_some() || !self.catalog.endpoints_of(*id).is_empty()
             }
             Event::Joined(_) | Event::Updated(_) => false,
         };
-        changes.iter().any(removes_services).then(|| Arc::new(CatalogUpdate { epoch, members: Vec::new() }))
+        changes.iter().any(removes_services).then(|| Arc::new(CatalogUpdate::new(epoch, Vec::new())))
     }
 
     /// Applies the services that came with the changes that led to `view`. Returns whether they show a new update from
@@ -84,11 +80,14 @@ impl Services {
         true
     }
 
-    /// Returns whether `whole`, a seed's catalog for `view`, has other advertisements than this peer's.
+    /// Returns whether `whole`, a seed's catalog for `view`, has other advertisements or instances than this peer's.
     pub(crate) fn differs_from(&self, whole: &CatalogUpdate, view: &View) -> bool {
         let mut theirs = Catalog::default();
         theirs.apply(whole, view);
-        view.members().any(|member| theirs.of(member.id) != self.catalog.of(member.id))
+        view.members().any(|member| {
+            theirs.of(member.id) != self.catalog.of(member.id)
+                || theirs.endpoints_of(member.id) != self.catalog.endpoints_of(member.id)
+        })
     }
 
     /// Replaces the catalog with the services that came with the whole `view`.

@@ -197,7 +197,7 @@ impl Log {
     pub(super) fn catalog_since(&self, previous: Epoch) -> SessionMessage {
         let updated = self.services.iter().filter(|(port, _)| self.members[port].updated > previous);
         let members = updated.map(|(_, update)| Arc::clone(update)).collect();
-        SessionMessage::Catalog(Arc::new(CatalogUpdate { epoch: self.epoch, members }))
+        SessionMessage::Catalog(Arc::new(CatalogUpdate::new(self.epoch, members)))
     }
 
     pub(super) fn view(&self) -> Vec<SessionMessage> {

@@ -3,9 +3,10 @@
 //! The catalog has no service without an instance. This list is not replicated, so a seed that restarts forgets it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::{Advertisement, Epoch, Instant};
+use coterie_common::{Advertisement, Epoch, Instant, ServiceInstance};
 
 use super::registry::Registry;
 
@@ -24,10 +25,18 @@ pub(super) struct LostServices {
 }
 
 impl LostServices {
-    /// Records the death of a member with this advertisement. A draining member was out of service on purpose.
-    pub(super) fn record_death(&mut self, now: Instant, advertisement: &Advertisement) {
+    /// Records the death of a member with these services. What was draining was out of service on purpose.
+    pub(super) fn record_death(
+        &mut self,
+        now: Instant,
+        advertisement: &Advertisement,
+        registered: &[Arc<ServiceInstance>],
+    ) {
         if !advertisement.is_draining {
-            self.died_at.extend(advertisement.services.keys().map(|service| (service.clone(), now)));
+            let registered = registered.iter().filter(|it| !it.is_draining).map(|it| &it.service);
+            self.died_at.extend(
+                advertisement.services.keys().chain(registered).map(|service| (service.clone(), now)),
+            );
             self.searched = None;
         }
     }
@@ -40,10 +49,11 @@ impl LostServices {
     ) -> impl Iterator<Item = &String> + use<'_> {
         self.died_at.retain(|_, at| now.since(*at) < KEPT_FOR);
         if !self.died_at.is_empty() && self.searched.replace(registry.epoch()) != Some(registry.epoch()) {
-            for update in registry.whole_catalog().iter().flat_map(|whole| &whole.members) {
-                for service in update.advertisement.services.keys() {
-                    self.died_at.remove(service);
-                }
+            let whole = registry.whole_catalog().unwrap_or_default();
+            let advertised = whole.members.iter().flat_map(|it| it.advertisement.services.keys());
+            let registered = whole.instances.iter().flat_map(|it| &it.instances).map(|it| &it.service);
+            for service in advertised.chain(registered) {
+                self.died_at.remove(service);
             }
             while self.died_at.len() > SERVICES_MAX {
                 self.died_at.pop_last();
@@ -64,9 +74,9 @@ mod tests {
         let services = (0..300).map(|port| (format!("s{port}"), Service { port, is_healthy: true }));
         let advertisement = Advertisement { services: services.collect(), is_draining: false };
         let (mut lost, registry) = (LostServices::default(), Registry::default());
-        lost.record_death(Instant::START, &Advertisement { is_draining: true, ..advertisement.clone() });
+        lost.record_death(Instant::START, &Advertisement { is_draining: true, ..advertisement.clone() }, &[]);
         assert_eq!(lost.poll(Instant::START, &registry).count(), 0);
-        lost.record_death(Instant::START, &advertisement);
+        lost.record_death(Instant::START, &advertisement, &[]);
         assert_eq!(lost.poll(Instant::START + KEPT_FOR / 2, &registry).count(), SERVICES_MAX);
         assert_eq!(lost.poll(Instant::START + KEPT_FOR, &registry).count(), 0);
     }

@@ -151,9 +151,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
         leader_active_gauge(&leaders, &outages.leaders_without_grant),
     ];
     let mut catalog = Catalog::default();
-    for update in core.registry().whole_catalog().iter().flat_map(|whole| &whole.members) {
-        catalog.set(update.member, Some(update.advertisement.clone()));
-    }
+    catalog.merge(&core.registry().whole_catalog().unwrap_or_default(), |_| true);
     let services =
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
     let groups = core.serves_view().then(|| shard_group_gauges(&core.shard_groups())).into_iter().flatten();

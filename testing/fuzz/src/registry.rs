@@ -145,8 +145,11 @@ fn check_elections(before: &Registry, after: &Registry, is_rejected: bool) {
 fn check_shard_groups(before: &Registry, after: &Registry) {
     for summary in after.records().shard_groups().summaries(Timestamp::default()) {
         let topic = Topic::shard_group(&summary.name);
-        let (previous, TopicChanges::ShardGroup(changes)) =
-            after.records().changes(&topic, Some(before.records().epoch(&topic)));
+        let Some((previous, TopicChanges::ShardGroup(changes))) =
+            after.records().changes(&topic, Some(before.records().epoch(&topic)))
+        else {
+            panic!("{topic:?} is no topic")
+        };
         let mut table = if previous.is_some() {
             before.records().shard_groups().table(&topic.name)
         } else {

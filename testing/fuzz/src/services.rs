@@ -42,7 +42,7 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
         _ => Event::Updated(Arc::new(Member { updated: epoch, ..Member::clone(member) })),
     };
     let members = (0..stream.below(3)).map(|_| Arc::new(update(stream, other))).collect();
-    let catalog = SessionMessage::Catalog(Arc::new(CatalogUpdate { epoch, members }));
+    let catalog = SessionMessage::Catalog(Arc::new(CatalogUpdate::new(epoch, members)));
     let changes =
         SessionMessage::Changes { previous: view.epoch, epoch, changes: vec![Change { epoch, event }] };
     match stream.below(8) {

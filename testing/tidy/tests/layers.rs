@@ -6,7 +6,7 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 25] = [
+const LAYERS: [(&str, &[&str]); 26] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -14,6 +14,7 @@ const LAYERS: [(&str, &[&str]); 25] = [
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
     ("peer/src/core/elections", &["context", "resend"]),
     ("peer/src/core/services", &["context", "resend"]),
+    ("peer/src/core/instances", &["context", "record_sender", "resend"]),
     ("peer/src/core/record_sender", &["resend"]),
     ("peer/src/core/topics", &[]),
     ("peer/src/core/shard_groups", &["context", "record_sender", "topics"]),

@@ -63,6 +63,15 @@ fn encode_lists(message: &SessionMessage) -> Option<Vec<Vec<u8>>> {
             &json!({"type": "COTERIE_CATALOG", "epoch": catalog.epoch}),
             [List::new("members", catalog.members.iter().map(|update| JsonServices::new(update)))],
         ),
+        SessionMessage::Instances(members) => split(
+            &json!({"type": "COTERIE_INSTANCES"}),
+            [List::new(
+                "members",
+                members.iter().map(|it| {
+                    with_id(json!({"sequence": it.sequence, "instances": it.instances}), it.member)
+                }),
+            )],
+        ),
         SessionMessage::Topic(update) => topic(update),
         _ => return None,
     })

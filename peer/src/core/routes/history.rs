@@ -106,6 +106,7 @@ impl Peer {
         let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
         if delta.is_some() {
             self.services.replace(&mut self.cx, services, self.membership.view());
+            self.instances.handle_whole_catalog(&mut self.cx, services, self.membership.view().epoch);
         }
         if let Some(delta) = delta.as_ref().filter(|_| had_view) {
             delta.changes().iter().for_each(|change| self.count_change(change));
@@ -154,6 +155,7 @@ impl Peer {
         self.seeds.forget_history();
         self.membership.forget_view(&mut self.cx);
         self.services.forget_history();
+        self.instances.forget_history();
         self.gossip.reset_epochs(self.membership.run_id());
     }
 }

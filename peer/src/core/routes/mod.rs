@@ -8,6 +8,7 @@
 
 mod elections;
 mod history;
+mod instances;
 mod membership;
 mod neighbours;
 mod records;
@@ -102,6 +103,7 @@ impl Peer {
                 }
                 self.services.set(advertisement);
             }
+            Input::SetInstances(instances) => self.instances.set(instances),
             Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),
@@ -135,6 +137,7 @@ impl Peer {
         }
         self.poll_elections();
         self.poll_services();
+        self.poll_instances();
         self.poll_rejoin();
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.poll_suspicions();

@@ -37,6 +37,7 @@ impl Peer {
             (RecordKind::ShardGroups, Err(rejection)) => {
                 self.shard_groups.handle_rejected(cx, topics, sequence, &rejection);
             }
+            (RecordKind::Instances, result) => self.instances.handle_answer(cx.now, sequence, result),
         }
     }
 

@@ -131,8 +131,12 @@ impl Peer {
                 if version >= Version::FOURTH {
                     self.services.handle_upgraded();
                 }
+                if version >= Version::FIFTH {
+                    self.instances.handle_upgraded();
+                }
             }
-            SessionMessage::Catalog(update) => self.services.handle_catalog(seed, update),
+            SessionMessage::Instances(instances) => self.services.pending(seed).handle_instances(instances),
+            SessionMessage::Catalog(update) => self.services.pending(seed).handle_catalog(update),
             SessionMessage::ServicesRejected { sequence, rejection } => {
                 self.services.handle_rejected(self.cx.now, sequence, rejection);
             }
@@ -206,6 +210,9 @@ impl Peer {
         }
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
+        if let Some(update) = &services {
+            self.instances.handle_catalog(&mut self.cx, update, epoch);
+        }
         if let Some(update) = services
             && self.services.apply(&mut self.cx, &update, self.membership.view())
         {
@@ -314,6 +321,7 @@ impl Peer {
         }
         self.membership.follow_cluster(&mut self.cx, cluster);
         self.services.forget_history();
+        self.instances.forget_history();
         self.seeds.restart_sessions(&mut self.cx);
         self.gossip.clear();
     }

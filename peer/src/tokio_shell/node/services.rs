@@ -1,26 +1,35 @@
 //! The application's handle to this peer's services and to the catalog, and the node's end of it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::{Advertisement, Catalog, ServiceError};
+use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instances};
 use tokio::sync::watch;
 
-use crate::core::{Input, Peer};
+use crate::core::{Input, InstanceErrors, Peer};
 
-/// The advertisement that the application wants.
+/// The services that the application wants.
 #[derive(Clone, Debug, Default)]
 struct Desired {
-    /// The number of changes so far.
-    revision: u64,
+    revisions: Revisions,
     advertisement: Advertisement,
+    /// The registered instances, by ID.
+    instances: BTreeMap<String, ServiceInstance>,
 }
 
-/// The state of the last revision that the core has received.
+/// The number of changes so far to each of the two records.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Revisions {
+    advertisement: u64,
+    instances: u64,
+}
+
+/// The state of the last revisions that the core has received. A result is `None` until the seeds have decided.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Progress {
-    revision: u64,
-    /// `None` until the seeds have committed or rejected the revision.
-    outcome: Option<Result<(), ServiceError>>,
+    revisions: Revisions,
+    advertisement: Option<Result<(), ServiceError>>,
+    instances: Option<InstanceErrors>,
 }
 
 /// The application's end: it changes this peer's advertisement and reads the catalog.
@@ -50,19 +59,56 @@ impl Services {
     ///
     /// If the result is invalid or the peer has stopped, returns the reason and changes nothing.
     pub fn update(&self, change: impl FnOnce(&mut Advertisement)) -> Result<(), ServiceError> {
+        self.modify(|desired| {
+            let mut advertisement = desired.advertisement.clone();
+            change(&mut advertisement);
+            advertisement.check()?;
+            check_ids(&advertisement, &desired.instances)?;
+            desired.revisions.advertisement += u64::from(advertisement != desired.advertisement);
+            desired.advertisement = advertisement;
+            Ok(())
+        })
+    }
+
+    /// Returns the desired registered instances by ID, which may not be committed yet.
+    pub fn desired_instances(&self) -> BTreeMap<String, ServiceInstance> {
+        self.desired.borrow().instances.clone()
+    }
+
+    /// Changes the desired registered instances, as [`update`](Self::update) changes the advertisement. The key of an
+    /// instance must be its ID.
+    ///
+    /// # Errors
+    ///
+    /// If the result is invalid or the peer has stopped, returns the reason and changes nothing.
+    pub fn update_instances(
+        &self,
+        change: impl FnOnce(&mut BTreeMap<String, ServiceInstance>),
+    ) -> Result<(), ServiceError> {
+        self.modify(|desired| {
+            let mut instances = desired.instances.clone();
+            change(&mut instances);
+            check_instances(instances.values())?;
+            check_ids(&desired.advertisement, &instances)?;
+            desired.revisions.instances += u64::from(instances != desired.instances);
+            desired.instances = instances;
+            Ok(())
+        })
+    }
+
+    /// Runs `change`, and wakes the node if it has raised a revision.
+    fn modify(
+        &self,
+        change: impl FnOnce(&mut Desired) -> Result<(), ServiceError>,
+    ) -> Result<(), ServiceError> {
         if self.desired.is_closed() {
             return Err(ServiceError::Stopped);
         }
         let mut result = Ok(());
         self.desired.send_if_modified(|desired| {
-            let mut advertisement = desired.advertisement.clone();
-            change(&mut advertisement);
-            result = advertisement.check();
-            let is_changed = result.is_ok() && advertisement != desired.advertisement;
-            if is_changed {
-                *desired = Desired { revision: desired.revision + 1, advertisement };
-            }
-            is_changed
+            let before = desired.revisions;
+            result = change(desired);
+            desired.revisions != before
         });
         result
     }
@@ -74,19 +120,51 @@ impl Services {
     /// Returns the reason if the seeds reject the advertisement or the peer stops. After a rejection, the peer retries
     /// when the cluster is upgraded, and otherwise once a minute.
     pub async fn committed(&self) -> Result<(), ServiceError> {
-        let revision = self.desired.borrow().revision;
+        let revision = self.desired.borrow().revisions.advertisement;
         let mut progress = self.progress.clone();
-        let decided = progress.wait_for(|it| it.revision >= revision && it.outcome.is_some()).await;
-        decided.ok().and_then(|progress| progress.outcome.clone()).unwrap_or(Err(ServiceError::Stopped))
+        let decided = progress
+            .wait_for(|it| it.revisions.advertisement >= revision && it.advertisement.is_some())
+            .await;
+        decided.ok().and_then(|progress| progress.advertisement.clone()).unwrap_or(Err(ServiceError::Stopped))
+    }
+
+    /// Waits without a time limit until the seeds have decided about the desired instances, or later ones. If `id` is not
+    /// among them, its removal is then committed.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the seeds refuse the instance `id` or the peer stops. The peer retries as it does for an
+    /// advertisement.
+    pub async fn instance_committed(&self, id: &str) -> Result<(), ServiceError> {
+        let revision = self.desired.borrow().revisions.instances;
+        let mut progress = self.progress.clone();
+        let decided =
+            progress.wait_for(|it| it.revisions.instances >= revision && it.instances.is_some()).await;
+        let errors =
+            decided.ok().and_then(|progress| progress.instances.clone()).ok_or(ServiceError::Stopped)?;
+        errors.get(id).cloned().map_or(Ok(()), Err)
     }
 }
 
-/// The node's end: it turns changes of the desired advertisement into inputs, and publishes the core's results.
+/// Checks that no instance has the ID of an advertised service, which is its name.
+fn check_ids(
+    advertisement: &Advertisement,
+    instances: &BTreeMap<String, ServiceInstance>,
+) -> Result<(), ServiceError> {
+    match advertisement.services.keys().find(|name| instances.contains_key(*name)) {
+        Some(name) => Err(ServiceError::Invalid(format!(
+            "the ID {name:?} would name both an advertised service and a registered instance; use another ID"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The node's end: it turns changes of the desired services into inputs, and publishes the core's results.
 #[derive(Debug)]
 pub(super) struct ServiceChannels {
     desired: watch::Receiver<Desired>,
-    /// The last revision that the core has received.
-    revision: u64,
+    /// The last revisions that the core has received.
+    revisions: Revisions,
     progress: watch::Sender<Progress>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
 }
@@ -98,17 +176,27 @@ impl ServiceChannels {
         let progress = watch::channel(Progress::default());
         let catalog = watch::channel(None);
         (
-            ServiceChannels { desired: desired.1, revision: 0, progress: progress.0, catalog: catalog.0 },
+            ServiceChannels {
+                desired: desired.1,
+                revisions: Revisions::default(),
+                progress: progress.0,
+                catalog: catalog.0,
+            },
             Services { desired: desired.0, progress: progress.1, catalog: catalog.1 },
         )
     }
 
-    /// Waits for the next change of the desired advertisement. The caller must pass it to the core at once.
+    /// Waits for the next change of the desired services. The caller must pass it to the core at once.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        self.desired.changed().await.ok()?;
-        let Desired { revision, advertisement } = self.desired.borrow_and_update().clone();
-        self.revision = revision;
-        Some(Input::SetServices(advertisement))
+        let desired = self.desired.wait_for(|desired| desired.revisions != self.revisions).await.ok()?;
+        // The advertisement goes first, because it may drain the instances.
+        Some(if desired.revisions.advertisement == self.revisions.advertisement {
+            self.revisions.instances = desired.revisions.instances;
+            Input::SetInstances(desired.instances.values().cloned().collect())
+        } else {
+            self.revisions.advertisement = desired.revisions.advertisement;
+            Input::SetServices(desired.advertisement.clone())
+        })
     }
 
     /// Publishes the state of `core`. Call it before the effects of a step, so that the catalog precedes the view.
@@ -118,7 +206,11 @@ impl ServiceChannels {
         {
             self.catalog.send_replace(Some(Arc::clone(catalog)));
         }
-        let progress = Progress { revision: self.revision, outcome: core.services_outcome() };
+        let progress = Progress {
+            revisions: self.revisions,
+            advertisement: core.services_outcome(),
+            instances: core.instances_outcome(),
+        };
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);
         }

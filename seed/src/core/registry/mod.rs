@@ -16,6 +16,7 @@ mod bars;
 mod check;
 mod elections;
 mod encoding;
+mod instances;
 mod records;
 mod reusable;
 mod revocations;
@@ -36,6 +37,7 @@ use coterie_common::message::{
     BallotId, Candidate, ClusterId, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
     TagUpdate, Vote,
 };
+use coterie_common::record::Record;
 use coterie_common::{
     Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
     MemberId, Past, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
@@ -247,6 +249,8 @@ impl Registry {
         }
         match &request.action {
             OwnAction::Leave(id) => {
+                // A revocation also ends a member as `Left`, but only this removal is planned.
+                self.drop_records(index, *id, true);
                 let ended = self.remove_member(id.address, Epoch(index), Ending::Left);
                 assert_eq!(ended, Some(*id), "removed the wrong member");
                 changes.push(Change { epoch: Epoch(index), event: Event::Left(*id) });
@@ -257,10 +261,15 @@ impl Registry {
             OwnAction::Campaigns(update) => {
                 self.elections.update(index, update).map_or_else(Applied::Rejected, |()| Applied::Updated)
             }
-            OwnAction::Record(update) => self
-                .records
-                .update(index, &member, update)
-                .map_or_else(Applied::Rejected, |()| Applied::Updated),
+            OwnAction::Record(update) => {
+                let result = match update.record {
+                    Record::Instances(_) => self.update_instances(index, &member, update, changes),
+                    Record::ShardGroups(_) => {
+                        self.records.update(index, &member, update, self.services.count())
+                    }
+                };
+                result.map_or_else(Applied::Rejected, |()| Applied::Updated)
+            }
         }
     }
 
@@ -344,10 +353,15 @@ impl Registry {
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
         self.elections.remove_member(epoch.0, member.id);
-        self.services.remove_member(epoch.0, member.id);
-        self.records.remove_member(epoch.0, member.id, ending);
+        self.drop_records(epoch.0, member.id, false);
         self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
+    }
+
+    /// Drops the services and other records of `member`, if it still has any.
+    fn drop_records(&mut self, index: u64, member: MemberId, is_planned: bool) {
+        self.services.remove_member(index, member, self.records.instances());
+        self.records.remove_member(index, member, is_planned);
     }
 
     // ---- queries ----

@@ -6,45 +6,53 @@ use std::collections::BTreeMap;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::record::{Record, RecordKind, RecordUpdate, Refusals, Topic, TopicChanges};
-use coterie_common::{Ending, Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
+use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
 
+use super::instances::Instances;
 use super::shard_groups::ShardGroups;
 
 /// The name of the snapshot's section with the sequence numbers.
 const SEQUENCES: &str = "record sequences";
 
 /// The replicated state that results from one kind of record. `index` is always that of the entry being applied.
+///
+/// The defaults suit a kind without topics.
 pub(super) trait RecordStore {
-    /// Replaces the record of `member`. The record is of this kind, valid, and newer than the last one.
-    fn update(&mut self, index: u64, member: &Member, record: &Record);
-
-    /// Drops the record of a member that the entry has removed.
-    fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending);
+    /// Drops the record of a member that the entry has removed. `is_planned` is true only for the member's own leave.
+    fn remove_member(&mut self, index: u64, member: MemberId, is_planned: bool);
 
     /// Ends whatever `member` may hold only with a lease.
-    fn end_leased(&mut self, index: u64, member: MemberId);
+    fn end_leased(&mut self, _index: u64, _member: MemberId) {}
 
     /// Returns the members that hold something which [`end_leased`](Self::end_leased) would end.
-    fn lease_holders(&self) -> Vec<MemberId>;
+    fn lease_holders(&self) -> Vec<MemberId> {
+        Vec::new()
+    }
 
     /// Completes an entry that was proposed at `at`. It runs once per entry, after all other calls.
-    fn finish_entry(&mut self, index: u64, at: Timestamp);
+    fn finish_entry(&mut self, _index: u64, _at: Timestamp) {}
 
     /// Prepares the state for a successor cluster that starts at `index`.
-    fn continue_at(&mut self, index: u64);
+    fn continue_at(&mut self, _index: u64) {}
 
     /// Returns the refused items of the record of `member`.
     fn refusals(&self, member: MemberId) -> Refusals;
 
     /// Returns the epoch of the topic `name`. It never falls, even if the topic ceases to exist.
-    fn epoch(&self, name: &str) -> Epoch;
+    fn epoch(&self, _name: &str) -> Epoch {
+        Epoch(0)
+    }
 
     /// Returns the changes of the topic `name` after `since`, and the epoch from which they start. That is `None` if they
     /// start from an empty state.
-    fn changes(&self, name: &str, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges);
+    fn changes(&self, _name: &str, _since: Option<Epoch>) -> Option<(Option<Epoch>, TopicChanges)> {
+        None
+    }
 
     /// Returns a log event for each topic that has changed after `since`, with its epoch.
-    fn events(&self, since: Epoch) -> Vec<(Epoch, EventLine)>;
+    fn events(&self, _since: Epoch) -> Vec<(Epoch, EventLine)> {
+        Vec::new()
+    }
 
     /// Checks that some log could have produced this state.
     fn check(&self, has_record: &dyn Fn(MemberId) -> bool) -> Result<(), String>;
@@ -62,18 +70,21 @@ pub struct Records {
     /// The sequence number of the last update of each record. Only current members have records.
     sequences: BTreeMap<(MemberId, RecordKind), u64>,
     shard_groups: ShardGroups,
+    instances: Instances,
 }
 
 impl Records {
     fn store(&self, kind: RecordKind) -> &dyn RecordStore {
         match kind {
             RecordKind::ShardGroups => &self.shard_groups,
+            RecordKind::Instances => &self.instances,
         }
     }
 
     fn store_mut(&mut self, kind: RecordKind) -> &mut dyn RecordStore {
         match kind {
             RecordKind::ShardGroups => &mut self.shard_groups,
+            RecordKind::Instances => &mut self.instances,
         }
     }
 
@@ -82,26 +93,37 @@ impl Records {
         &self.shard_groups
     }
 
-    /// Applies an update of `member`. An invalid or outdated update changes nothing.
+    pub(super) fn instances(&self) -> &Instances {
+        &self.instances
+    }
+
+    /// Applies an update of `member`. An invalid or outdated update changes nothing. `advertised` is the number of
+    /// services in all advertisements.
     pub(super) fn update(
         &mut self,
         index: u64,
         member: &Member,
         update: &RecordUpdate,
+        advertised: usize,
     ) -> Result<(), Rejection> {
         update.record.check()?;
         if !self.has_applied(update) {
             let kind = update.record.kind();
             self.sequences.insert((member.id, kind), update.sequence);
-            self.store_mut(kind).update(index, member, &update.record);
+            match &update.record {
+                Record::ShardGroups(candidacies) => self.shard_groups.update(index, member, candidacies),
+                Record::Instances(instances) => {
+                    self.instances.update(index, member.id, update.sequence, instances, advertised);
+                }
+            }
         }
         Ok(())
     }
 
-    pub(super) fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending) {
+    pub(super) fn remove_member(&mut self, index: u64, member: MemberId, is_planned: bool) {
         for kind in RecordKind::ALL {
             if self.sequences.remove(&(member, kind)).is_some() {
-                self.store_mut(kind).remove_member(index, member, ending);
+                self.store_mut(kind).remove_member(index, member, is_planned);
             }
         }
     }
@@ -118,9 +140,12 @@ impl Records {
         RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).continue_at(index));
     }
 
-    /// Returns the sequence numbers of the records of `member`.
+    /// Returns the sequence numbers of those records of `member` through which it may hold something.
     pub(super) fn sequences_of(&self, member: MemberId) -> impl Iterator<Item = u64> {
-        RecordKind::ALL.into_iter().filter_map(move |kind| self.sequences.get(&(member, kind)).copied())
+        RecordKind::ALL
+            .into_iter()
+            .filter(|kind| kind.has_topics())
+            .filter_map(move |kind| self.sequences.get(&(member, kind)).copied())
     }
 
     /// Returns whether `update`, or a later one, is applied.
@@ -144,8 +169,8 @@ impl Records {
     }
 
     /// Returns the changes of `topic` after `since`, and the epoch from which they start. That is `None` if they start from
-    /// an empty state.
-    pub fn changes(&self, topic: &Topic, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges) {
+    /// an empty state. Returns `None` for a kind without topics.
+    pub fn changes(&self, topic: &Topic, since: Option<Epoch>) -> Option<(Option<Epoch>, TopicChanges)> {
         self.store(topic.kind).changes(&topic.name, since)
     }
 

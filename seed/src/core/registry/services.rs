@@ -1,4 +1,4 @@
-//! The services that members advertise.
+//! The catalog: the services that members advertise, and the instances that they register.
 //!
 //! Each accepted update is also a view change, so sessions receive it with the view's own pushes.
 
@@ -6,18 +6,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::limits::INSTANCES_MAX;
+use coterie_common::record::RecordUpdate;
 use coterie_common::{
-    CatalogUpdate, Change, Epoch, Event, Member, MemberId, RejectReason, Rejection, ServiceUpdate,
+    CatalogUpdate, Change, Epoch, Event, Member, MemberId, MemberInstances, RejectReason, Rejection,
+    ServiceInstance, ServiceUpdate,
 };
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
+use super::instances::{Instances, is_same_target};
 use crate::core::entry::Applied;
 
 /// The replicated state of the services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Services {
-    /// The index of the entry that last changed `records`.
+    /// The index of the entry that last changed `records` or the registered instances.
     epoch: Epoch,
     /// The index of the last update that made an instance unavailable.
     withdrawn: Epoch,
@@ -36,16 +39,25 @@ struct Record {
 
 impl Services {
     /// Replaces a member's record with the update from the entry at `index`. A rejected update changes nothing.
-    fn replace(&mut self, index: u64, update: &ServiceUpdate) -> Result<(), Rejection> {
+    fn replace(
+        &mut self,
+        index: u64,
+        update: &ServiceUpdate,
+        registered: &Instances,
+    ) -> Result<(), Rejection> {
         let new = &update.advertisement;
         new.check().map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()))?;
         let old = self.records.get(&update.member).map(|record| &record.update.advertisement);
         let instances = self.instances - old.map_or(0, |old| old.services.len()) + new.services.len();
-        if instances > INSTANCES_MAX {
+        if instances + registered.count() > INSTANCES_MAX {
             let detail = format!("the cluster would exceed the limit of {INSTANCES_MAX} service instances");
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
-        if old.is_some_and(|old| old.available().any(|before| new.available().all(|after| after != before))) {
+        let starts_drain = new.is_draining && !old.is_some_and(|old| old.is_draining);
+        if (starts_drain && registered.of(update.member).is_some())
+            || old
+                .is_some_and(|old| old.available().any(|before| new.available().all(|after| after != before)))
+        {
             self.withdrawn = Epoch(index);
         }
         self.epoch = Epoch(index);
@@ -55,11 +67,17 @@ impl Services {
     }
 
     /// Removes the services of a member that the entry at `index` has removed.
-    pub(super) fn remove_member(&mut self, index: u64, member: MemberId) {
-        if let Some(record) = self.records.remove(&member) {
-            self.instances -= record.update.advertisement.services.len();
+    pub(super) fn remove_member(&mut self, index: u64, member: MemberId, registered: &Instances) {
+        let record = self.records.remove(&member);
+        self.instances -= record.as_ref().map_or(0, |record| record.update.advertisement.services.len());
+        if record.is_some() || registered.of(member).is_some() {
             self.epoch = Epoch(index);
         }
+    }
+
+    /// Returns the number of services in all advertisements.
+    pub(super) fn count(&self) -> usize {
+        self.instances
     }
 
     /// Continues under a new cluster ID at `index`. The lost seeds may have announced later epochs than this one.
@@ -82,13 +100,52 @@ impl Registry {
         if self.has_applied_services(update) {
             return Applied::Updated;
         }
-        if let Err(rejection) = self.services.replace(index, update) {
+        if let Err(rejection) = self.services.replace(index, update, self.records.instances()) {
             return Applied::Rejected(rejection);
         }
+        self.mark_updated(index, member, changes);
+        Applied::Updated
+    }
+
+    /// Applies a record of instances of `member`, unless a later one is applied.
+    pub(super) fn update_instances(
+        &mut self,
+        index: u64,
+        member: &Member,
+        update: &RecordUpdate,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        if self.records.has_applied(update) {
+            return Ok(());
+        }
+        let before = self.registered_by(member.id).to_vec();
+        self.records.update(index, member, update, self.services.count())?;
+        let after = self.registered_by(member.id);
+        let stays =
+            |old: &ServiceInstance| after.iter().any(|new| new.is_available() && is_same_target(old, new));
+        if before.iter().any(|old| old.is_available() && !stays(old)) {
+            self.services.withdrawn = Epoch(index);
+        }
+        self.services.epoch = Epoch(index);
+        self.mark_updated(index, member, changes);
+        Ok(())
+    }
+
+    /// Makes a change of the services of `member` a view change.
+    fn mark_updated(&mut self, index: u64, member: &Member, changes: &mut Vec<Change>) {
         let updated = Arc::new(Member { updated: Epoch(index), ..member.clone() });
         self.members.insert(member.id.address, Arc::clone(&updated));
         changes.push(Change { epoch: Epoch(index), event: Event::Updated(updated) });
-        Applied::Updated
+    }
+
+    /// Returns the registered instances of `member`, with the epoch at which they were committed.
+    pub fn instances_of(&self, member: MemberId) -> Option<(Epoch, &Arc<MemberInstances>)> {
+        self.records.instances().of(member)
+    }
+
+    /// Returns the registered instances of `member`.
+    pub fn registered_by(&self, member: MemberId) -> &[Arc<ServiceInstance>] {
+        self.instances_of(member).map_or(&[], |(_, record)| &record.instances)
     }
 
     /// Returns whether `update` or a later one of its member is applied.
@@ -110,7 +167,8 @@ impl Registry {
     pub fn whole_catalog(&self) -> Option<CatalogUpdate> {
         let Services { epoch, records, .. } = &self.services;
         let members = records.values().map(|record| Arc::clone(&record.update)).collect();
-        (*epoch > Epoch(0)).then_some(CatalogUpdate { epoch: *epoch, members })
+        let instances = self.records.instances().all().map(|(_, record)| Arc::clone(record)).collect();
+        (*epoch > Epoch(0)).then_some(CatalogUpdate { epoch: *epoch, members, instances })
     }
 
     /// Returns the services that belong to `changes`, which lead from `previous` to the current view. Returns `None` if
@@ -124,9 +182,33 @@ impl Registry {
             Event::Left(_) | Event::Died(..) => None,
         };
         let updated: BTreeSet<MemberId> = changes.iter().filter_map(updated_member).collect();
-        let records = updated.into_iter().filter_map(|member| self.services_of(member));
-        let members = records.filter(|(epoch, _)| *epoch > previous).map(|(_, update)| Arc::clone(update));
-        Some(CatalogUpdate { epoch, members: members.collect() })
+        Some(CatalogUpdate {
+            epoch,
+            members: changed_since(previous, updated.iter().filter_map(|member| self.services_of(*member))),
+            instances: changed_since(
+                previous,
+                updated.iter().filter_map(|member| self.instances_of(*member)),
+            ),
+        })
+    }
+
+    /// Returns `update` for a client below version 5. The advertisements then include the instances that they can express.
+    pub fn catalog_for_older_clients(&self, update: &CatalogUpdate) -> CatalogUpdate {
+        let members =
+            update.members.iter().map(|it| it.member).chain(update.instances.iter().map(|it| it.member));
+        let combine = |member: MemberId| match (self.services_of(member), self.registered_by(member)) {
+            (Some((_, own)), []) => Arc::clone(own),
+            (own, registered) => {
+                let (sequence, advertised) =
+                    own.map(|(_, own)| (own.sequence, own.advertisement.clone())).unwrap_or_default();
+                Arc::new(ServiceUpdate {
+                    member,
+                    sequence,
+                    advertisement: advertised.with_instances(member, registered),
+                })
+            }
+        };
+        CatalogUpdate::new(update.epoch, members.collect::<BTreeSet<_>>().into_iter().map(combine).collect())
     }
 
     /// Checks that the records are valid, belong to members, and are no newer than the view.
@@ -140,8 +222,13 @@ impl Registry {
             }
             record.update.advertisement.check().map_err(|error| format!("{id}: {error}"))?;
         }
+        for (committed, record) in self.records.instances().all() {
+            if self.member(record.member).is_none_or(|member| committed > member.updated.min(*epoch)) {
+                return Err(format!("the instances of {} do not match the view", record.member));
+            }
+        }
         let actual: usize = records.values().map(|record| record.update.advertisement.services.len()).sum();
-        if actual != *instances || actual > INSTANCES_MAX {
+        if actual != *instances || actual + self.records.instances().count() > INSTANCES_MAX {
             Err(format!("wrong number of service instances: stored {instances}, actual {actual}"))
         } else if withdrawn > epoch || *epoch > self.epoch {
             Err(format!("the services are newer than the view at epoch {}", self.epoch))
@@ -149,6 +236,13 @@ impl Registry {
             Ok(())
         }
     }
+}
+
+fn changed_since<'a, T: 'a>(
+    previous: Epoch,
+    records: impl Iterator<Item = (Epoch, &'a Arc<T>)>,
+) -> Vec<Arc<T>> {
+    records.filter(|(epoch, _)| *epoch > previous).map(|(_, record)| Arc::clone(record)).collect()
 }
 
 #[cfg(test)]

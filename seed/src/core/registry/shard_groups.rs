@@ -8,10 +8,10 @@ use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
-use coterie_common::record::{Record, Refusals, TopicChanges};
+use coterie_common::record::{Refusals, TopicChanges};
 use coterie_common::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
 use coterie_common::shards::member_hash;
-use coterie_common::{Ending, Epoch, EventLine, Member, MemberId, RejectReason, Rejection, Timestamp};
+use coterie_common::{Epoch, EventLine, Member, MemberId, RejectReason, Rejection, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::records::RecordStore;
@@ -129,8 +129,9 @@ fn check_capacity<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> R
     Err(Rejection::new(RejectReason::Limit, detail))
 }
 
-impl RecordStore for ShardGroups {
-    fn update(&mut self, index: u64, member: &Member, Record::ShardGroups(candidacies): &Record) {
+impl ShardGroups {
+    /// Replaces the candidacies of `member` with those of a valid record.
+    pub(super) fn update(&mut self, index: u64, member: &Member, candidacies: &[Candidacy]) {
         for id in self.ids_of(member.id) {
             if candidacies.iter().all(|candidacy| candidacy.number != id.number) {
                 self.unlist(index, id, false);
@@ -149,9 +150,11 @@ impl RecordStore for ShardGroups {
             }
         }
     }
+}
 
-    fn remove_member(&mut self, index: u64, member: MemberId, ending: Ending) {
-        self.ids_of(member).into_iter().for_each(|id| self.unlist(index, id, ending != Ending::Left));
+impl RecordStore for ShardGroups {
+    fn remove_member(&mut self, index: u64, member: MemberId, is_planned: bool) {
+        self.ids_of(member).into_iter().for_each(|id| self.unlist(index, id, !is_planned));
     }
 
     fn end_leased(&mut self, index: u64, member: MemberId) {
@@ -182,11 +185,11 @@ impl RecordStore for ShardGroups {
         self.groups.get(name).map_or(self.last_removal, Group::epoch)
     }
 
-    fn changes(&self, name: &str, since: Option<Epoch>) -> (Option<Epoch>, TopicChanges) {
+    fn changes(&self, name: &str, since: Option<Epoch>) -> Option<(Option<Epoch>, TopicChanges)> {
         let group = self.groups.get(name);
         let since = since.filter(|since| group.is_some_and(|group| group.existed_at(*since)));
         let changes = group.map_or_else(ShardChanges::default, |group| group.changes(since));
-        (since, TopicChanges::ShardGroup(changes))
+        Some((since, TopicChanges::ShardGroup(changes)))
     }
 
     fn events(&self, since: Epoch) -> Vec<(Epoch, EventLine)> {

@@ -139,6 +139,12 @@ impl Seed {
         {
             return update.line(epoch);
         }
+        if let Event::Updated(member) = &change.event
+            && let Some((epoch, instances)) = self.registry.instances_of(member.id)
+            && epoch == change.epoch
+        {
+            return instances.line(epoch);
+        }
         let (line, id) = match &change.event {
             Event::Joined(new) | Event::Replaced { new, .. } => {
                 (EventLine::new("REGISTERED").with("peer", new.id.address), new.id)

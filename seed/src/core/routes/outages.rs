@@ -23,8 +23,13 @@ impl Seed {
         if let Body::Deaths(deaths) = body
             && self.leadership.is_new_entry(index)
         {
-            for (_, update) in deaths.iter().filter_map(|death| self.registry.services_of(death.dead)) {
-                self.lost_services.record_death(self.cx.now, &update.advertisement);
+            for dead in deaths.iter().map(|death| death.dead) {
+                let advertised = self.registry.services_of(dead).map(|(_, it)| it.advertisement.clone());
+                self.lost_services.record_death(
+                    self.cx.now,
+                    &advertised.unwrap_or_default(),
+                    self.registry.registered_by(dead),
+                );
             }
         }
     }

@@ -67,8 +67,12 @@ impl Seed {
             // The member was removed first.
             (OwnAction::Record(update), Ok(())) if !self.registry.records().has_applied(&update) => return,
             (OwnAction::Record(update), result) => {
-                self.push_topics();
                 let kind = update.record.kind();
+                if kind.has_topics() {
+                    self.push_topics();
+                } else {
+                    self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
+                }
                 let result = result.map(|()| self.registry.records().refusals(update.member, kind));
                 SessionMessage::RecordUpdated(RecordAnswer { kind, sequence: update.sequence, result })
             }
@@ -77,7 +81,8 @@ impl Seed {
     }
 
     pub(super) fn handle_subscribe(&mut self, id: SessionId, topic: Topic) {
-        if check_name(&topic.name).is_err() || !self.sessions.subscribe(id, topic) {
+        if !topic.kind.has_topics() || check_name(&topic.name).is_err() || !self.sessions.subscribe(id, topic)
+        {
             let reason =
                 format!("a session may subscribe to at most {SUBSCRIPTIONS_MAX} topics with valid names");
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));

@@ -165,6 +165,7 @@ impl Seed {
             | SessionMessage::Leaders { .. }
             | SessionMessage::CampaignsUpdated { .. }
             | SessionMessage::Catalog(_)
+            | SessionMessage::Instances(_)
             | SessionMessage::ServicesRejected { .. }
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgraded(_)

@@ -1,9 +1,10 @@
 //! Sends the part of the catalog that belongs to a view or to view changes, directly before that message.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Change, Epoch};
+use coterie_common::{CatalogUpdate, Change, Epoch, Version};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -13,7 +14,7 @@ use crate::core::registry::Registry;
 impl Sessions {
     /// Sends the services that belong to a whole view.
     pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, id: SessionId) {
-        self.send_catalog(cx, &[id], registry.whole_catalog());
+        self.send_catalog(cx, registry, &[id], registry.whole_catalog());
     }
 
     /// Sends the services that belong to `changes`, which lead from `previous` to the current view.
@@ -25,14 +26,32 @@ impl Sessions {
         previous: Epoch,
         changes: &[Change],
     ) {
-        self.send_catalog(cx, to, registry.catalog_since(previous, changes));
+        self.send_catalog(cx, registry, to, registry.catalog_since(previous, changes));
     }
 
-    fn send_catalog(&self, cx: &mut Context, to: &[SessionId], update: Option<CatalogUpdate>) {
-        let Some(update) = update else { return };
-        let message = SessionMessage::Catalog(Arc::new(update));
-        for id in to.iter().filter(|id| self.version(**id) >= message.version()) {
-            self.send(cx, *id, message.clone());
+    fn send_catalog(
+        &self,
+        cx: &mut Context,
+        registry: &Registry,
+        to: &[SessionId],
+        update: Option<CatalogUpdate>,
+    ) {
+        let Some(mut update) = update else { return };
+        let at = |versions: RangeInclusive<Version>| {
+            to.iter().copied().filter(move |id| versions.contains(&self.version(*id)))
+        };
+        let mut older = None;
+        for id in at(Version::FOURTH..=Version::FOURTH) {
+            let update = older.get_or_insert_with(|| Arc::new(registry.catalog_for_older_clients(&update)));
+            self.send(cx, id, SessionMessage::Catalog(Arc::clone(update)));
+        }
+        let instances: Arc<[_]> = std::mem::take(&mut update.instances).into();
+        let update = Arc::new(update);
+        for id in at(Version::FIFTH..=Version(u8::MAX)) {
+            if !instances.is_empty() {
+                self.send(cx, id, SessionMessage::Instances(Arc::clone(&instances)));
+            }
+            self.send(cx, id, SessionMessage::Catalog(Arc::clone(&update)));
         }
     }
 }

@@ -63,8 +63,9 @@ impl Sessions {
     pub(crate) fn push_topics(&mut self, cx: &mut Context, registry: &Registry) {
         for (topic, (sent, sessions)) in &mut self.subscriptions.started {
             let epoch = registry.records().epoch(topic);
-            if epoch != *sent {
-                let message = push(cx, registry, topic, Some(std::mem::replace(sent, epoch)));
+            if epoch != *sent
+                && let Some(message) = push(cx, registry, topic, Some(std::mem::replace(sent, epoch)))
+            {
                 sessions.iter().for_each(|to| cx.emit(Effect::Send { to: *to, message: message.clone() }));
             }
         }
@@ -81,7 +82,7 @@ impl Sessions {
             })
         };
         for (to, topic) in waiting.extract_if(.., is_due).collect::<Vec<_>>() {
-            let message = push(cx, registry, &topic, None);
+            let Some(message) = push(cx, registry, &topic, None) else { continue };
             cx.emit(Effect::Send { to, message });
             let epoch = registry.records().epoch(&topic);
             started.entry(topic).or_insert((epoch, BTreeSet::new())).1.insert(to);
@@ -89,10 +90,10 @@ impl Sessions {
     }
 }
 
-fn push(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Message {
-    let (previous, changes) = registry.records().changes(topic, since);
+fn push(cx: &Context, registry: &Registry, topic: &Topic, since: Option<Epoch>) -> Option<Message> {
+    let (previous, changes) = registry.records().changes(topic, since)?;
     let epoch = registry.records().epoch(topic);
     let needs_lease = !cx.config.lease.is_zero();
     let update = TopicUpdate { topic: topic.clone(), previous, epoch, needs_lease, changes };
-    Message::Session(SessionMessage::Topic(Arc::new(update)))
+    Some(Message::Session(SessionMessage::Topic(Arc::new(update))))
 }

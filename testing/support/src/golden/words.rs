@@ -227,7 +227,7 @@ pub fn service_update(words: Words<'_>) -> ServiceUpdate {
 pub fn catalog_update(words: Words<'_>) -> CatalogUpdate {
     let members =
         words.0.split(|word| *word == "&").skip(1).map(|part| Arc::new(service_update(Words(part))));
-    CatalogUpdate { epoch: Epoch(number(words.at(0))), members: members.collect() }
+    CatalogUpdate::new(Epoch(number(words.at(0))), members.collect())
 }
 
 pub fn show_catalog_update(update: &CatalogUpdate) -> String {

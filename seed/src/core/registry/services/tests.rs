@@ -62,7 +62,7 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
             advertisement: advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
         };
         // This skips the signature, which would dominate the test's run time.
-        registry.services.replace(last.incarnation.0, &update).unwrap();
+        registry.services.replace(last.incarnation.0, &update, &Instances::default()).unwrap();
     }
     let applied = advertise(&mut registry, member, 2, advertisement(2, true));
     assert!(
@@ -83,7 +83,7 @@ fn largest_catalog_fits_one_message() {
         sequence: u64::MAX,
         advertisement: advertisement(INSTANCES_MAX.div_ceil(MEMBERS_MAX), true),
     });
-    let whole = CatalogUpdate { epoch: Epoch(u64::MAX), members: vec![update; MEMBERS_MAX] };
+    let whole = CatalogUpdate::new(Epoch(u64::MAX), vec![update; MEMBERS_MAX]);
     let bytes = to_bytes(&Message::Session(SessionMessage::Catalog(Arc::new(whole)))).len();
     assert!(bytes < MESSAGE_BYTES_MAX, "{bytes}");
 }
@@ -96,9 +96,9 @@ fn snapshot_and_successor_keep_services_and_restore_drops_them() {
     assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
     let successor = successor_of(registry.clone(), seed.clone(), 100);
-    assert_eq!(successor.whole_catalog(), Some(CatalogUpdate { epoch: Epoch(100), members }));
+    assert_eq!(successor.whole_catalog(), Some(CatalogUpdate::new(Epoch(100), members)));
     let restored = restored_from(registry, seed, 100, Timestamp::default());
-    assert_eq!(restored.whole_catalog(), Some(CatalogUpdate { epoch: Epoch(100), members: Vec::new() }));
+    assert_eq!(restored.whole_catalog(), Some(CatalogUpdate::new(Epoch(100), Vec::new())));
 }
 
 #[test]

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
 use coterie_common::shard_group::Owner;
-use coterie_common::{Address, Certainty, Incarnation, RunId, Tags, Wire};
+use coterie_common::{Address, Incarnation, RunId, Tags, Wire};
 
 use super::*;
 
@@ -42,7 +42,7 @@ impl Log {
         let epoch = self.store.epoch("jobs");
         assert!(Some(epoch) >= self.subscriber.0, "the epoch fell");
         if self.subscriber.0 != Some(epoch) {
-            match self.store.changes("jobs", self.subscriber.0.replace(epoch)) {
+            match self.store.changes("jobs", self.subscriber.0.replace(epoch)).unwrap() {
                 (None, TopicChanges::ShardGroup(all)) => self.subscriber.1 = ShardTable::new(&all),
                 (Some(_), TopicChanges::ShardGroup(changes)) => self.subscriber.1.apply(&changes),
             }
@@ -51,12 +51,11 @@ impl Log {
     }
 
     fn update(&mut self, port: u16, candidacies: Vec<Candidacy>) {
-        self.entry(|store, index| store.update(index, &member(port), &Record::ShardGroups(candidacies)));
+        self.entry(|store, index| store.update(index, &member(port), &candidacies));
     }
 
     fn kill(&mut self, port: u16) {
-        let ending = Ending::Died(Certainty::of([]));
-        self.entry(|store, index| store.remove_member(index, member(port).id, ending));
+        self.entry(|store, index| store.remove_member(index, member(port).id, false));
     }
 
     fn release(&mut self, port: u16, shard: u32, token: u64) {
@@ -232,7 +231,7 @@ fn other_count_is_refused_until_the_group_is_empty() {
 #[test]
 fn only_a_failed_group_stays_and_only_for_an_hour() {
     let mut log = Log::balanced(2, 1);
-    log.entry(|store, index| store.remove_member(index, member(1).id, Ending::Left));
+    log.entry(|store, index| store.remove_member(index, member(1).id, true));
     assert_eq!(log.store.summaries(log.now), []);
 
     let mut log = Log::balanced(2, 1);
@@ -247,7 +246,7 @@ fn only_a_failed_group_stays_and_only_for_an_hour() {
 
 /// Applies an update without the checks of `Log`, which are slow for large groups. Returns the details of the refusals.
 fn refusals(store: &mut ShardGroups, port: u16, candidacies: Vec<Candidacy>) -> Vec<String> {
-    store.update(u64::from(port), &member(port), &Record::ShardGroups(candidacies));
+    store.update(u64::from(port), &member(port), &candidacies);
     store.refusals(member(port).id).into_iter().map(|(_, rejection)| rejection.detail).collect()
 }
 

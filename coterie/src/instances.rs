@@ -1,0 +1,112 @@
+//! This member's registered instances: services with an ID, an address, tags, metadata and a weight.
+
+use coterie_common::{Health, ServiceInstance};
+
+use crate::error::Error;
+use crate::member::LocalMember;
+use crate::services::to_error;
+
+impl LocalMember {
+    /// Registers `instance`. It replaces any instance of this member with the same ID.
+    ///
+    /// Unlike [`advertise`](Self::advertise), this allows several instances of a service, also at other addresses. The
+    /// seeds remove them together with this member, and the member registers them again whenever it rejoins. The call
+    /// waits until this member's [`catalog`](Self::catalog) shows the change, for at most 10 s.
+    ///
+    /// ```no_run
+    /// # async fn example(member: coterie::LocalMember) -> Result<(), coterie::Error> {
+    /// let canary = coterie::ServiceInstance::new("web", 8001).with_id("web-2").with_tag("canary").with_weight(5);
+    /// member.register(canary).await?;
+    /// for endpoint in member.catalog().available_endpoints("web") {
+    ///     println!("{} {:?}", endpoint.authority(), endpoint.instance.tags);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Usage`] if a field is invalid, or the ID is the name of a service that this member advertises.
+    /// - [`Error::Limit`] if the instance, this member's instances or the cluster's would exceed a limit.
+    /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.
+    /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
+    /// - [`Error::Ended`] if this member has stopped.
+    ///
+    /// After `NeedsUpgrade` or `Unsure`, the member keeps the change and commits it as soon as it can. After the other
+    /// errors, it keeps the instance that had the ID before, if there was one.
+    ///
+    /// # Cancellation
+    ///
+    /// After its first poll, the change continues even if the future is dropped.
+    pub async fn register(&self, instance: ServiceInstance) -> Result<(), Error> {
+        let id = &instance.id;
+        let mut before = None;
+        self.services()
+            .update_instances(|own| before = own.insert(id.clone(), instance.clone()))
+            .map_err(to_error)?;
+        let result = self.wait_for_instance(id).await;
+        if matches!(result, Err(Error::Limit(_))) {
+            let restored = self.services().update_instances(|own| {
+                // Another call may have replaced the instance meanwhile.
+                if own.get(id) == Some(&instance) {
+                    own.remove(id);
+                    own.extend(before.map(|before| (id.clone(), before)));
+                }
+            });
+            restored.map_err(to_error)?;
+        }
+        result
+    }
+
+    /// Sets the health of this member's registered instance `id`. A call that changes nothing sends nothing.
+    ///
+    /// The call waits, and can be cancelled, as [`register`](Self::register) describes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Usage`] if this member has no such instance, and otherwise as [`register`](Self::register).
+    pub async fn set_instance_health(&self, id: &str, health: Health) -> Result<(), Error> {
+        self.change_instance(id, |instance| instance.health = health).await
+    }
+
+    /// Starts or ends maintenance mode for this member's registered instance `id` alone.
+    ///
+    /// The call waits, and can be cancelled, as [`register`](Self::register) describes.
+    ///
+    /// # Errors
+    ///
+    /// As [`set_instance_health`](Self::set_instance_health).
+    pub async fn set_instance_draining(&self, id: &str, is_draining: bool) -> Result<(), Error> {
+        self.change_instance(id, |instance| instance.is_draining = is_draining).await
+    }
+
+    /// Removes this member's registered instance `id`. It is not an error if there is none.
+    ///
+    /// The call waits, and can be cancelled, as [`register`](Self::register) describes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unsure`] or [`Error::Ended`], as for [`register`](Self::register).
+    pub async fn deregister(&self, id: &str) -> Result<(), Error> {
+        self.services().update_instances(|own| _ = own.remove(id)).map_err(to_error)?;
+        self.wait_for_instance(id).await
+    }
+
+    async fn change_instance(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut ServiceInstance),
+    ) -> Result<(), Error> {
+        let mut is_registered = false;
+        let updated =
+            self.services().update_instances(|own| is_registered = own.get_mut(id).map(change).is_some());
+        updated.map_err(to_error)?;
+        if !is_registered {
+            return Err(Error::Usage(format!("this member has no instance {id:?}; register it first")));
+        }
+        self.wait_for_instance(id).await
+    }
+
+    async fn wait_for_instance(&self, id: &str) -> Result<(), Error> {
+        self.wait_for_commit(self.services().instance_committed(id)).await
+    }
+}

@@ -1,0 +1,190 @@
+//! The instances that this peer registers.
+//!
+//! An update is complete when a seed has answered it and the catalog shows it. The answer carries the refusals. The
+//! catalog lets the application read its own change, and reveals when the seeds have lost it.
+
+use std::collections::BTreeMap;
+
+use coterie_common::record::{Record, RecordUpdate, Refusals};
+use coterie_common::{
+    CatalogUpdate, Epoch, Instant, MemberId, RejectReason, Rejection, ServiceError, ServiceInstance,
+};
+
+use crate::core::context::Context;
+use crate::core::record_sender::RecordSender;
+use crate::core::resend::REJECTED_RESEND;
+
+/// The error of each instance that the seeds have not accepted, by ID.
+pub type InstanceErrors = BTreeMap<String, ServiceError>;
+
+/// This peer's record of instances.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Instances {
+    /// Ordered by ID.
+    desired: Vec<ServiceInstance>,
+    sender: RecordSender,
+    /// The member ID under which an update was last sent. The seeds have no instances of any later one.
+    sent_as: Option<MemberId>,
+    /// The sequence number that the catalog shows for `sent_as`.
+    shown: u64,
+    /// The highest sequence number that a seed has answered as committed, with its refusals.
+    answer: Option<(u64, Refusals)>,
+    /// The result of `desired` under `sent_as`, once it is known.
+    outcome: Option<InstanceErrors>,
+    /// When to send `desired` again, because it was not accepted completely.
+    retry_at: Option<Instant>,
+    /// Whether a seed has rejected an update for the cluster's version. Another seed may have committed an earlier one.
+    awaits_upgrade: bool,
+}
+
+impl Instances {
+    /// Replaces the desired instances. The shell has checked them.
+    pub(crate) fn set(&mut self, instances: Vec<ServiceInstance>) {
+        if instances != self.desired {
+            self.desired = instances;
+            self.restart();
+        }
+    }
+
+    fn restart(&mut self) {
+        self.outcome = None;
+        self.retry_at = None;
+        self.sender.mark_changed();
+    }
+
+    /// Returns whether an update was sent under the ID `me`.
+    pub(crate) fn has_sent_as(&self, me: MemberId) -> bool {
+        self.sent_as == Some(me)
+    }
+
+    /// Returns the errors of the desired instances of `me`, or `None` while the seeds have not decided.
+    pub(crate) fn outcome(&self, me: Option<MemberId>) -> Option<InstanceErrors> {
+        match me.filter(|me| self.has_sent_as(*me)) {
+            Some(_) => self.outcome.clone(),
+            None => self.desired.is_empty().then(InstanceErrors::default),
+        }
+    }
+
+    /// Returns an error of the last outcome, if there is one.
+    pub(crate) fn first_error(&self) -> Option<&ServiceError> {
+        self.outcome.as_ref()?.values().next()
+    }
+
+    /// Handles the part of the catalog that came with the view at `epoch`.
+    pub(crate) fn handle_catalog(&mut self, cx: &mut Context, update: &CatalogUpdate, epoch: Epoch) {
+        let own = update.instances.iter().find(|it| Some(it.member) == self.sent_as);
+        if let Some(own) = own.filter(|own| own.sequence != self.shown) {
+            self.shown = own.sequence;
+            cx.log(own.line(epoch));
+            self.complete(cx.now);
+        }
+    }
+
+    /// Handles the catalog that came with a whole view. After a recovery, it may lack a committed update.
+    pub(crate) fn handle_whole_catalog(
+        &mut self,
+        cx: &mut Context,
+        update: Option<&CatalogUpdate>,
+        epoch: Epoch,
+    ) {
+        let own =
+            update.and_then(|update| update.instances.iter().find(|it| Some(it.member) == self.sent_as));
+        if own.map_or(0, |own| own.sequence) < self.shown {
+            self.shown = 0;
+            self.restart();
+        }
+        if let Some(update) = update {
+            self.handle_catalog(cx, update, epoch);
+        }
+    }
+
+    /// Handles a seed's answer to the update with `sequence`. A temporary failure is left to the next resend.
+    pub(crate) fn handle_answer(&mut self, now: Instant, sequence: u64, result: Result<Refusals, Rejection>) {
+        match result {
+            Ok(refused) => {
+                let is_newer = self.answer.as_ref().is_none_or(|(last, _)| *last < sequence);
+                if is_newer && sequence < self.sender.next_sequence() {
+                    self.answer = Some((sequence, refused));
+                    self.complete(now);
+                }
+            }
+            Err(rejection)
+                if self.sender.is_current(sequence) && rejection.reason == RejectReason::BadRequest =>
+            {
+                self.reject(now, &rejection);
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Completes the answered update, if the catalog shows it.
+    fn complete(&mut self, now: Instant) {
+        let Some((sequence, refused)) = self.answer.as_ref().filter(|(sequence, _)| *sequence <= self.shown)
+        else {
+            return;
+        };
+        self.sender.confirm(*sequence);
+        if self.sender.is_current(*sequence) {
+            let errors = refused.iter().filter_map(|(position, rejection)| {
+                let instance = self.desired.get(usize::try_from(*position).ok()?)?;
+                Some((instance.id.clone(), rejection.into()))
+            });
+            self.set_outcome(now, errors.collect());
+        }
+    }
+
+    /// Rejects all desired instances of `me`, because no connected seed supports them.
+    pub(crate) fn handle_unsupported(&mut self, now: Instant, me: MemberId, rejection: &Rejection) {
+        if self.outcome(Some(me)).is_none() {
+            self.sent_as = Some(me);
+            self.reject(now, rejection);
+        }
+    }
+
+    fn reject(&mut self, now: Instant, rejection: &Rejection) {
+        self.sender.cancel();
+        self.awaits_upgrade = true;
+        let errors = self.desired.iter().map(|instance| (instance.id.clone(), rejection.into()));
+        self.set_outcome(now, errors.collect());
+    }
+
+    fn set_outcome(&mut self, now: Instant, errors: InstanceErrors) {
+        self.retry_at = (!errors.is_empty()).then(|| now + REJECTED_RESEND);
+        self.outcome = Some(errors);
+    }
+
+    /// Handles a seed's announcement that the cluster version supports instances.
+    pub(crate) fn handle_upgraded(&mut self) {
+        if std::mem::take(&mut self.awaits_upgrade) {
+            self.restart();
+        }
+    }
+
+    /// Returns when the next update of `me` is due, or `Instant::NEVER` if the seeds have the desired instances.
+    pub(crate) fn deadline(&self, me: MemberId) -> Instant {
+        if self.has_sent_as(me) {
+            self.sender.deadline().min(self.retry_at.unwrap_or(Instant::NEVER))
+        } else if self.desired.is_empty() {
+            Instant::NEVER
+        } else {
+            Instant::START
+        }
+    }
+
+    /// Returns the attempt number and the update of `me`. Call it when the deadline has passed.
+    pub(crate) fn next_update(&mut self, now: Instant, me: MemberId) -> (usize, RecordUpdate) {
+        if self.sent_as.replace(me) != Some(me) {
+            self.shown = 0;
+            self.restart();
+        } else if self.retry_at.take_if(|at| now >= *at).is_some() {
+            self.sender.mark_changed();
+        }
+        self.sender.next_update(now, me, || Record::Instances(self.desired.clone()))
+    }
+
+    /// Forgets the updates sent, because the seeds have another history in which member IDs may repeat.
+    pub(crate) fn forget_history(&mut self) {
+        self.sent_as = None;
+        self.shown = 0;
+    }
+}

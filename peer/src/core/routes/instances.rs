@@ -1,0 +1,42 @@
+//! Connects this peer's record of instances to the membership and the sessions.
+
+use coterie_common::message::OwnAction;
+use coterie_common::record::RecordKind;
+use coterie_common::{Instant, MemberId};
+
+use crate::core::Peer;
+
+const KIND: RecordKind = RecordKind::Instances;
+
+impl Peer {
+    /// Sends the record if it is due, and warns while the seeds refuse a part of it.
+    pub(super) fn poll_instances(&mut self) {
+        if let Some(me) = self.member_for_instances().filter(|me| self.cx.now >= self.instances.deadline(*me))
+        {
+            let seeds = self.seeds.supporting(KIND.version());
+            if !seeds.is_empty() {
+                let (attempt, update) = self.instances.next_update(self.cx.now, me);
+                self.send_own_request(&seeds, attempt, OwnAction::Record(update));
+            } else if let Some(rejection) = self.unsupported(KIND) {
+                self.instances.handle_unsupported(self.cx.now, me, &rejection);
+            }
+        }
+        let reason = self.instances.first_error().map(ToString::to_string);
+        self.cx.set_warning("an instance of this peer is not registered", reason);
+    }
+
+    /// Returns this peer's ID, if it may send its instances.
+    ///
+    /// A draining peer that has just joined first commits its drain. Its instances would otherwise get requests.
+    fn member_for_instances(&self) -> Option<MemberId> {
+        let me = self.membership.id().filter(|_| self.membership.is_member())?;
+        let awaits_drain = self.services.is_draining() && !self.services.is_committed(Some(me));
+        (!awaits_drain || self.instances.has_sent_as(me)).then_some(me)
+    }
+
+    /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.
+    pub(in crate::core) fn instances_deadline(&self) -> Instant {
+        let deadline = self.member_for_instances().map_or(Instant::NEVER, |me| self.instances.deadline(me));
+        self.deadline_of_update(deadline, KIND.version())
+    }
+}
