@@ -9,6 +9,7 @@ from .blocking import Election, Features, Leadership, ShardEvents
 from .catalog import Catalog, Instance
 from .elections import Leader
 from .errors import DeadlineError, ForkedError, LeftError, RejectedError, UnsupportedError
+from .instances import Endpoint, Health, ServiceInstance
 from .loop_thread import LoopThread
 from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
 from .seed_list import read_seeds
@@ -22,6 +23,7 @@ __all__ = [
     "LeftError", "Member", "MemberId", "Message", "RejectedError", "ShardEvent", "ShardEvents", "Shards",
     "UnsupportedError", "View", "join", "read_seeds",
     "Candidacy", "OwnerChanges", "Shard", "ShardGroup", "ShardOwner", "ShardOwners",
+    "Endpoint", "Health", "ServiceInstance",
 ]
 
 

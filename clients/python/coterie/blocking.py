@@ -10,6 +10,7 @@ from . import aio, features
 from .catalog import Catalog
 from .elections import Leader
 from .features import COMMIT_TIMEOUT
+from .instances import Health, ServiceInstance
 from .loop_thread import LoopThread, StoppedError
 from .shard_group.blocking import ShardGroup
 from .shards import ShardEvent, Shards
@@ -111,6 +112,22 @@ class Features:
     def set_draining(self, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Sets maintenance mode, in which none of this member's services is available, and waits for the commit."""
         self._run(self._member.set_draining(draining, timeout))
+
+    def register(self, instance: ServiceInstance, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Registers an instance in place of any with the same ID, and waits until the seeds have committed it."""
+        self._run(self._member.register(instance, timeout))
+
+    def set_instance_health(self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Makes a registered instance `healthy`, `degraded` or `unhealthy`, and waits for the commit."""
+        self._run(self._member.set_instance_health(id, health, timeout))
+
+    def set_instance_draining(self, id: str, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets maintenance mode for one registered instance, and waits for the commit."""
+        self._run(self._member.set_instance_draining(id, draining, timeout))
+
+    def deregister(self, id: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Removes a registered instance, if this member has one with this ID, and waits for the commit."""
+        self._run(self._member.deregister(id, timeout))
 
 
 class Election:

@@ -13,10 +13,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from . import lease, process, signing, tasks, wire
-from .catalog import Advertisement
+from .catalog import records_of
 from .elections import Elections, Leader
 from .errors import RejectedError, UnsupportedError
 from .options import Options
+from .own_instances import KIND as INSTANCES
+from .own_instances import OwnInstances
 from .own_state import OwnServices, OwnTags
 from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, PINGS_PER_LEASE, VERSION, Check, PushSession
 from .records import RecordKind
@@ -77,6 +79,7 @@ class Extension:
         self.candidacies = Candidacies(self.topics, self.lease)
         self.tags = OwnTags(options.tags)
         self.services = OwnServices()
+        self.instances = OwnInstances()
         self.own: MemberId | None = None
         """This member's ID, or None while it is not a member."""
         self.hand_over_until: float | None = None
@@ -156,6 +159,7 @@ class Extension:
         self.own = None
         self.elections.on_all_ended(reason)
         self.candidacies.on_removed(reason)
+        self.instances.on_removed()
         self.topics.restart(keeps_states=reason == "removed")
         self.lease.clear()
         self.signal.notify()
@@ -167,7 +171,9 @@ class Extension:
             self.on_removed("removed")
             self.own = own
             self.services.send_again()
-        self.services.on_catalog(self.sync.catalog.advertisements.get(own, Advertisement()).sequence)
+        records = records_of(self.sync.catalog, own)
+        self.services.on_catalog(records.advertised.sequence)
+        self.instances.on_catalog(records.registered)
         self.poll_soon()
 
     def on_cluster_changed(self) -> None:
@@ -265,6 +271,8 @@ class Extension:
             session.requested_interval = message["ms"] / 1000
         elif kind == "CLUSTER_VERSION":
             session.cluster_version = int(message["version"])
+            if session.cluster_version >= INSTANCES.version:
+                self.instances.on_upgraded()
         elif kind == "LEASE":
             self.lease_time = session.lease_time = max(message["ms"] / 1000, lease.LEASE_RANGE[0])
             if self.own is not None and session.trusted_at is not None and not self.is_leaving:
@@ -279,8 +287,10 @@ class Extension:
             self.elections.on_answer(message["sequence"], _error(message))
         elif kind == "TOPIC":
             self.topics.on_push(session, message)
-        elif kind == "RECORD_UPDATED":
-            self._on_record_answer(message)
+        elif kind == "RECORD_UPDATED" and message["kind"] == SHARD_GROUPS.name:
+            self._on_candidacies_answer(message)
+        elif kind == "RECORD_UPDATED" and message["kind"] == INSTANCES.name:
+            self._on_instances_answer(message)
         elif kind == "SERVICES_REJECTED" and (error := _error(message)):
             # The other reasons are temporary, and the request is repeated anyway.
             if message["reason"] in ("limit", "bad_request"):
@@ -292,9 +302,15 @@ class Extension:
                 self.lease.discard(session.seed)
             self.sync.on_message(session, message)
 
-    def _on_record_answer(self, message: wire.Json) -> None:
-        if message["kind"] != SHARD_GROUPS.name:
-            return
+    def _on_instances_answer(self, message: wire.Json) -> None:
+        if (error := _error(message)) is None:
+            refused = {it["number"]: refusal for it in message["refused"] if (refusal := _error(it))}
+            self.instances.on_committed(message["sequence"], refused)
+        # The other reasons are temporary, and the update is repeated anyway.
+        elif message["reason"] == "bad_request":
+            self.instances.on_rejected(message["sequence"], error)
+
+    def _on_candidacies_answer(self, message: wire.Json) -> None:
         if error := _error(message):
             # The rejection of an earlier update may precede an upgrade.
             if self.candidacies.sender.is_current(message["sequence"]):
@@ -348,6 +364,7 @@ class Extension:
         if (own := self.own) is not None:
             self._poll_elections(own)
             deadlines.append(self._poll_requests(own))
+            deadlines.append(self._poll_instances(own))
         deadlines.append(self._poll_shard_groups())
         if self.has_quorum():
             deadlines.append(self.sync.clusters.quorum_until)
@@ -392,6 +409,23 @@ class Extension:
         if self.own is not None and sessions:
             due_at = candidacies.poll_update(self.own, lambda request, attempt: self._send(request, attempt, sessions))
         return min(due_at, candidacies.lost_until())
+
+    def awaits_drain(self) -> bool:
+        """Returns whether the instances must wait for the commit of a drain, so that they get no requests before it."""
+        if self.own is None or not self.services.is_draining:
+            return False
+        records = records_of(self.sync.catalog, self.own)
+        # If the seeds reject the drain, the instances in the catalog must still be able to become unhealthy.
+        return not records.advertised.is_draining and not (self.services.error and records.registered.instances)
+
+    def _poll_instances(self, own: MemberId) -> float:
+        """Sends the record of instances if it is due, and returns when to repeat."""
+        if self.instances.errors is None and (error := self.unsupported(INSTANCES)):
+            self.instances.on_unsupported(error)
+        sessions = [session for session in self.sync.trusted() if session.version >= INSTANCES.version]
+        if not sessions or self.is_leaving or self.awaits_drain():
+            return math.inf
+        return self.instances.poll_update(own, lambda request, attempt: self._send(request, attempt, sessions))
 
     def _poll_requests(self, own: MemberId) -> float:
         """Sends the requests that are due, and returns when the next one is. Without a session they wait for one."""

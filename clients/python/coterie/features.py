@@ -5,12 +5,16 @@ from __future__ import annotations
 import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
 
 from .catalog import Catalog, Service
 from .elections import Campaign, Leader
-from .errors import DeadlineError, LeftError, UnsupportedError
+from .errors import DeadlineError, LeftError, RejectedError, UnsupportedError
 from .extension import Extension
+from .instance_checks import check_instance, check_limits
+from .instances import Health, ServiceInstance
 from .options import check_name, check_service, check_tags
+from .own_instances import KIND as INSTANCES
 from .process import Lifetime
 from .push_session import EXTENSION_VERSION
 from .shard_group.aio import ShardGroup
@@ -24,6 +28,17 @@ COMMIT_TIMEOUT = 10.0
 
 SERVICES_MAX = 32
 """The maximum number of services of one member."""
+
+
+def _id_conflict(name: str) -> ValueError:
+    return ValueError(
+        f"the ID {name!r} would name both an advertised service and a registered instance; use another ID"
+    )
+
+
+def _check_id_type(instance_id: str) -> None:
+    if not isinstance(instance_id, str):
+        raise TypeError(f"invalid ID {instance_id!r}: pass a string, such as `instance.id`")
 
 
 class Features:
@@ -166,6 +181,8 @@ class Features:
         """Advertises a service that listens at `port` on this member's IP address, and waits for the commit."""
         own = self._require_running("`advertise`").services
         check_service(name, port)
+        if name in self._extension.instances.desired:
+            raise _id_conflict(name)
         if name not in own.services and len(own.services) >= SERVICES_MAX:
             raise ValueError(f"cannot advertise {name}: a member can advertise at most {SERVICES_MAX} services")
         await self._set_services({**own.services, name: Service(port, bool(healthy))}, own.is_draining, timeout)
@@ -196,6 +213,71 @@ class Features:
         await self._commit("the services", lambda: own.confirmed >= sequence or own.error, timeout)
         if own.error is not None and own.confirmed < sequence:
             raise own.error
+
+    # ---- instances ----
+
+    async def register(self, instance: ServiceInstance, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Registers an instance in place of any with the same ID, and waits until the seeds have committed it.
+
+        After a `DeadlineError`, or an `UnsupportedError` that asks for `coterie upgrade`, the member keeps retrying in
+        the background. After the other errors it keeps the instance that had the ID before, if there was one.
+        """
+        extension = self._require_running("`register`", INSTANCES.version)
+        own = extension.instances
+        check_instance(instance)
+        check_limits({**own.desired, instance.id: instance}.values())
+        if instance.id in extension.services.services:
+            raise _id_conflict(instance.id)
+        before = own.desired.get(instance.id)
+        try:
+            await self._put_instance(instance.id, instance, timeout)
+        except RejectedError:
+            # Another call may have replaced the instance meanwhile.
+            if own.desired.get(instance.id) == instance:
+                own.put(instance.id, before)
+                extension.poll()
+            raise
+
+    async def set_instance_health(self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Makes a registered instance `healthy`, `degraded` or `unhealthy`, and waits for the commit."""
+        instance = replace(self._own_instance("`set_instance_health`", id), health=health)
+        check_instance(instance)
+        await self._put_instance(id, instance, timeout)
+
+    async def set_instance_draining(self, id: str, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Sets maintenance mode for one registered instance, and waits for the commit."""
+        instance = replace(self._own_instance("`set_instance_draining`", id), is_draining=draining)
+        await self._put_instance(id, instance, timeout)
+
+    async def deregister(self, id: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
+        """Removes a registered instance, if this member has one with this ID, and waits for the commit."""
+        self._require_running("`deregister`", INSTANCES.version)
+        _check_id_type(id)
+        await self._put_instance(id, None, timeout)
+
+    def _own_instance(self, what: str, instance_id: str) -> ServiceInstance:
+        own = self._require_running(what, INSTANCES.version).instances
+        _check_id_type(instance_id)
+        if instance_id not in own.desired:
+            raise ValueError(f"this member has no instance {instance_id!r}; call `register` first")
+        return own.desired[instance_id]
+
+    async def _put_instance(self, instance_id: str, instance: ServiceInstance | None, timeout: float | None) -> None:
+        extension, own = self._extension, self._extension.instances
+        own.put(instance_id, instance)
+        sequence = own.sequence
+
+        def is_decided() -> bool:
+            return own.is_decided(instance_id, sequence)
+
+        def error() -> Exception | None:
+            if is_decided():
+                return own.error(instance_id)
+            return extension.services.error if instance is not None and extension.awaits_drain() else None
+
+        await self._commit(f"instance {instance_id!r}", lambda: is_decided() or error(), timeout)
+        if (found := error()) is not None:
+            raise found
 
 
 class Election:

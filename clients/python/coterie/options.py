@@ -70,11 +70,15 @@ def check_name(what: str, name: str) -> None:
         )
 
 
-def check_service(name: str, port: int) -> None:
+def check_service_name(name: str) -> None:
     if not isinstance(name, str) or not re.fullmatch(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", name):
         raise ValueError(
             f"invalid service name {name!r}: use 1 to 63 lower-case ASCII letters, digits and '-', and start and end "
             "with a letter or a digit"
         )
+
+
+def check_service(name: str, port: int) -> None:
+    check_service_name(name)
     if type(port) is not int or not 1 <= port <= 65535:
         raise ValueError(f"invalid port {port!r}: pass an integer from 1 to 65535")

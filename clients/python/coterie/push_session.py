@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from . import lease, session, wire
-from .catalog import Advertisement
+from .catalog import CatalogUpdate
 from .history import Roster
-from .view import MemberId
 
 VERSION = 5
 """The protocol version that the client announces."""
@@ -37,7 +36,7 @@ class Check:
 
     roster: Roster
     """The members in the seed's admission."""
-    advertisements: dict[MemberId, Advertisement]
+    services: CatalogUpdate
     epoch: int
     """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
     leaders_epoch: int
@@ -84,8 +83,8 @@ class PushSession(session.Session):
         self.requested_interval = 0.0
         self.lease_time = 0.0
         """The length of the seed's leases in seconds, or 0 if it has offered none."""
-        self.advertisements: dict[MemberId, Advertisement] = {}
-        """The entries of the `CATALOG` that belongs to the next view or changes."""
+        self.services = CatalogUpdate()
+        """The part of the catalog that belongs to the next view or changes."""
         self.leaders: wire.Json = {"epoch": 0, "needs_lease": False, "elections": {}}
 
     def announce(self, cluster: str | None, has_short_timeouts: bool, wants_lease: bool) -> None:

@@ -5,24 +5,16 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NoReturn
 
 from . import wire
 from .history import Details, Roster
+from .read_only import ReadOnlyDict
 from .signing import parse_id
 from .view import Change, MemberId, View
 
 
-class _Tags(dict[str, str]):
-    """Read-only tags. A mapping proxy would keep programs from pickling or copying a view."""
-
-    def _reject(self, *_: object, **__: object) -> NoReturn:
-        raise TypeError("the tags in a view are read-only; copy them with `dict`")
-
-    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _reject
-
-    def __reduce__(self) -> tuple[type[_Tags], tuple[dict[str, str]]]:
-        return _Tags, (dict(self),)
+class _Tags(ReadOnlyDict):
+    """The tags of a member. Pickled views refer to this name."""
 
 
 def _details(member: wire.Json) -> Details:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from .catalog import Catalog
+from .catalog import Catalog, records_of
 from .history import Roster
 from .view import Change, MemberId, View
 
@@ -28,7 +28,8 @@ PERIOD_MAX = 60.0
 class _Awaited:
     member: MemberId
     run_id: int
-    has_advertisement: bool
+    records: set[str]
+    """The kinds of its records in the catalog."""
 
 
 class RejoinHold:
@@ -72,14 +73,14 @@ class RejoinHold:
         view, roster, catalog = self._live
         self.is_holding = True
         self._awaited = {
-            address: _Awaited(member, roster.others.get(address, (0, 0))[1], _has_advertisement(catalog, member))
+            address: _Awaited(member, roster.others.get(address, (0, 0))[1], _record_kinds(catalog, member))
             for address, member in view.members.items()
         }
 
     def _has_returned(self, awaited: _Awaited) -> bool:
         view, roster, catalog = self._live
         member = view.members.get(awaited.member.address)
-        if member is None or (awaited.has_advertisement and not _has_advertisement(catalog, member)):
+        if member is None or not awaited.records <= _record_kinds(catalog, member):
             return False
         return not (self._needs_new_run_ids and awaited.run_id and roster.others[member.address][1] == awaited.run_id)
 
@@ -113,6 +114,8 @@ def _has_departed(awaited: _Awaited, change: Change) -> bool:
     return change.what == "died"
 
 
-def _has_advertisement(catalog: Catalog, member: MemberId) -> bool:
-    advertisement = catalog.advertisements.get(member)
-    return advertisement is not None and (bool(advertisement.services) or advertisement.is_draining)
+def _record_kinds(catalog: Catalog, member: MemberId) -> set[str]:
+    """Returns the kinds of the member's records that are not empty. The seeds commit each kind separately."""
+    records = records_of(catalog, member)
+    kinds = {"advertisement"} if records.advertised.services or records.advertised.is_draining else set()
+    return kinds | {"instances"} if records.registered.instances else kinds

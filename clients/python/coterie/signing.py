@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from . import wire
 from .catalog import Service
+from .instances import HEALTH_VALUES, ServiceInstance
 from .records import Record
 from .view import MemberId
 
@@ -35,8 +36,7 @@ def leave(member: MemberId) -> Request:
 
 
 def set_tags(member: MemberId, after: int, tags: Mapping[str, str]) -> Request:
-    # Python orders strings by code point, which is also the order of their UTF-8 bytes.
-    body = _number(after) + _list([_text(key) + _text(tags[key]) for key in sorted(tags)])
+    body = _number(after) + _pairs(tags)
     return _request("COTERIE_SET_TAGS", 1, member, {"after": after, "tags": dict(tags)}, body)
 
 
@@ -74,6 +74,19 @@ def candidacies(items: Sequence[wire.Json]) -> bytes:
     return _list([encode(item) for item in items])
 
 
+def instances(items: Sequence[ServiceInstance]) -> bytes:
+    """Returns the signed bytes of a record of instances."""
+    return _list([instance(item) for item in items])
+
+
+def instance(item: ServiceInstance) -> bytes:
+    """Returns the signed bytes of one instance. Their length is the size that counts against the limits."""
+    address = b"\0" if item.address is None else b"\1" + _text(item.address)
+    head = _text(item.id) + _text(item.service) + _number(item.port) + address
+    state = _number(item.weight) + _number(HEALTH_VALUES.index(item.health)) + bytes([item.is_draining])
+    return head + _list([_text(tag) for tag in item.tags]) + _pairs(item.metadata) + state
+
+
 def _request(kind: str, variant: int, member: MemberId, fields: wire.Json, body: bytes) -> Request:
     host, port = wire.split(member.address)
     ip = ipaddress.ip_address(host)
@@ -91,6 +104,11 @@ def _number(value: int) -> bytes:
 def _text(text: str) -> bytes:
     encoded = text.encode()
     return _number(len(encoded)) + encoded
+
+
+def _pairs(pairs: Mapping[str, str]) -> bytes:
+    # Python orders strings by code point, which is also the order of their UTF-8 bytes.
+    return _list([_text(key) + _text(pairs[key]) for key in sorted(pairs)])
 
 
 def _list(items: list[bytes]) -> bytes:

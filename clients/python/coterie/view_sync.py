@@ -22,8 +22,9 @@ from dataclasses import replace
 from typing import Protocol
 
 from . import clusters, pushes, wire
-from .catalog import Advertisement, Catalog, parse_advertisements
+from .catalog import Catalog, CatalogUpdate, parse_advertisements, records_of, restrict
 from .history import History, Roster
+from .instances import parse_registrations
 from .push_session import Check, PushSession
 from .seed_table import SeedTable
 from .session import Session
@@ -61,12 +62,6 @@ class Listener(Protocol):
     def topic_epochs(self) -> Mapping[tuple[str, str], int]: ...
     def on_history_read(self, session: PushSession, check: Check) -> None: ...
     def on_cluster_changed(self) -> None: ...
-
-
-def _advertised(advertisements: Mapping[MemberId, Advertisement], member: MemberId) -> tuple[object, bool]:
-    """Returns the services of `member` and whether it drains."""
-    advertisement = advertisements.get(member)
-    return (advertisement.services, advertisement.is_draining) if advertisement else ({}, False)
 
 
 class ViewSync:
@@ -114,11 +109,13 @@ class ViewSync:
         finally:
             self._next_catalog = None
             if kind in ("COTERIE_ADMITTED", "COTERIE_VIEW", "COTERIE_CHANGES"):
-                session.advertisements = {}
+                session.services = CatalogUpdate()
 
     def _dispatch(self, kind: str, session: PushSession, message: wire.Json) -> None:
-        if kind == "COTERIE_CATALOG":
-            session.advertisements = parse_advertisements(message)
+        if kind == "COTERIE_INSTANCES":
+            session.services = replace(session.services, registrations=parse_registrations(message))
+        elif kind == "COTERIE_CATALOG":
+            session.services = replace(session.services, advertisements=parse_advertisements(message))
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
             session.cluster = str(message["cluster"])
         elif kind == "COTERIE_ADMITTED":
@@ -223,18 +220,18 @@ class ViewSync:
             history.on_diverged()
 
         if is_new and (history.has_diverged or not held.epoch):
-            self._take(session, roster, session.advertisements)
+            self._take(session, roster, session.services)
             self._trust(session)
         elif is_new:
             # A join needs no read, because it was written to the log. The changes say how the missing members ended.
-            self._catch_up(session, Check(roster, session.advertisements, epoch=0, leaders_epoch=0))
+            self._catch_up(session, Check(roster, session.services, epoch=0, leaders_epoch=0))
         elif session.opened_at <= self._vouched_at and self._can_apply_changes():
             if roster.epoch > held.epoch:
                 session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
             self._trust(session)
         elif session.trusted_at is None:
             epochs = self._listener.leaders_epoch(), self._listener.topic_epochs()
-            session.check = Check(roster, session.advertisements, held.epoch, *epochs)
+            session.check = Check(roster, session.services, held.epoch, *epochs)
             session.connection.say("COTERIE_CONFIRM", id_fields(own))
 
     def _contradicts(self, session: PushSession, roster: Roster) -> bool:
@@ -244,9 +241,10 @@ class ViewSync:
             return True
         if roster.details is None or held.details is None or roster.is_far_from(held):
             return False
-        # Two histories can commit different advertisements of a member at one epoch. Their views are then equal.
+        # Two histories can commit different services of a member at one epoch. Their views are then equal.
+        theirs = session.services.apply(Catalog())
         return any(
-            _advertised(session.advertisements, member) != _advertised(self.catalog.advertisements, member)
+            records_of(theirs, member) != records_of(self.catalog, member)
             for address, member in self._host._view.members.items()
             if roster.details.get(address) == held.details.get(address)
         )
@@ -284,7 +282,7 @@ class ViewSync:
                 return self._on_diverged(session, check.roster.epoch)
             history.on_diverged()
         if history.is_joining:
-            self._take(session, check.roster, check.advertisements, message["changes"])
+            self._take(session, check.roster, check.services, message["changes"])
         self._trust(session)
 
     def _check_view(self, session: PushSession, check: Check, roster: Roster, ended: list[wire.Json]) -> None:
@@ -296,7 +294,7 @@ class ViewSync:
                 return self._on_diverged(session, roster.epoch)
             history.on_diverged()
         if history.is_joining or roster.epoch > held.epoch or not self._can_apply_changes():
-            self._take(session, roster, session.advertisements, ended)
+            self._take(session, roster, session.services, ended)
         if self._can_apply_changes():
             self._trust(session)
         else:
@@ -326,8 +324,7 @@ class ViewSync:
 
     def update_catalog(self, view: View) -> None:
         """Call it before `view` becomes current, so that the catalog is never older than the view."""
-        entries = (self._next_catalog or self.catalog).advertisements
-        self.catalog = Catalog(view.epoch, {member: it for member, it in entries.items() if member in view})
+        self.catalog = restrict(self._next_catalog or self.catalog, view)
 
     def _on_view(self, session: PushSession, message: wire.Json, own: MemberId) -> None:
         roster, check, ended = pushes.parse_roster(message, own), session.check, list(message.get("ended", ()))
@@ -339,20 +336,20 @@ class ViewSync:
         elif check is not None:
             self._check_view(session, check, roster, ended)
         else:
-            self._take(session, roster, session.advertisements, ended)
+            self._take(session, roster, session.services, ended)
 
     def _take(
         self,
         session: PushSession,
         roster: Roster,
-        advertisements: dict[MemberId, Advertisement],
+        services: CatalogUpdate,
         ended: Iterable[wire.Json] = (),
     ) -> None:
         """Replaces the view by a whole one. `ended` has the changes that removed its missing members."""
         host = self._host
         if not host._history.has_diverged and roster.epoch > host._view.epoch:
             host._dead.update(pushes.find_deaths(host._view, roster, ended))
-        self._next_catalog = Catalog(roster.epoch, advertisements)
+        self._next_catalog = services.apply(Catalog())
         host._on_roster(session, roster, session.registered_at)
 
     def _on_changes(self, session: PushSession, message: wire.Json) -> None:
@@ -373,6 +370,6 @@ class ViewSync:
         # A shard may have had another owner within the batch.
         for view, is_complete in batch.steps:
             host._update_shards(view, is_complete)
-        self._next_catalog = Catalog(batch.view.epoch, {**self.catalog.advertisements, **session.advertisements})
+        self._next_catalog = session.services.apply(self.catalog)
         host._history.roster = batch.roster
         host._publish(batch.view, batch.changes, is_complete=True)

@@ -6,8 +6,9 @@ import unittest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from test_member import ROOT
 
-from coterie import signing
+from coterie import own_instances, signing
 from coterie.catalog import Service
+from coterie.instances import parse_instance
 from coterie.records import Record
 from coterie.run_key import RunKey
 from coterie.shard_group.table import KIND
@@ -23,6 +24,9 @@ def build(message):
     if message["type"] == "COTERIE_SET_SERVICES":
         services = {name: Service(it["port"], it["healthy"]) for name, it in message["services"].items()}
         return signing.set_services(member, message["sequence"], services, message["draining"])
+    if message["type"] == "COTERIE_SET_RECORD" and "instances" in message["record"]:
+        instances = {it["id"]: parse_instance(it) for it in reversed(message["record"]["instances"])}
+        return signing.set_record(member, message["sequence"], own_instances.record(instances))
     if message["type"] == "COTERIE_SET_RECORD":
         items = message["record"]["shard_groups"]
         return signing.set_record(member, message["sequence"], Record(KIND, items, signing.candidacies(items)))

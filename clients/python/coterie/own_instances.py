@@ -1,0 +1,138 @@
+"""The instances that a member registers. It sends them until they are committed, and again after a rejoin.
+
+An update is complete when a seed has answered it and the catalog shows it. The answer carries the refusals. The catalog
+lets the program read its own change, and reveals when the seeds have lost it.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Mapping
+
+from . import signing
+from .instances import Registration, ServiceInstance, to_json
+from .own_state import REJECTED_RETRY
+from .records import Record, RecordKind, RecordSender
+from .view import MemberId
+
+KIND = RecordKind("instances", variant=1, version=5)
+
+_log = logging.getLogger("coterie")
+
+
+def record(instances: Mapping[str, ServiceInstance]) -> Record:
+    # Python orders strings by code point, which is also the order of their UTF-8 bytes.
+    ordered = [instances[key] for key in sorted(instances)]
+    return Record(KIND, [to_json(instance) for instance in ordered], signing.instances(ordered))
+
+
+class OwnInstances:
+    def __init__(self) -> None:
+        self.desired: Mapping[str, ServiceInstance] = {}
+        self.sequence = 0
+        """The sequence number of the first update that has the desired instances."""
+        self.shown = Registration()
+        """This member's instances in the catalog."""
+        self.errors: Mapping[str, Exception] | None = {}
+        """The error of each desired instance that the seeds have not accepted, or None until they have decided."""
+        self._sender = RecordSender()
+        self._has_sent = False
+        """Whether the present incarnation has sent an update. Until then the seeds have no instance of it."""
+        self._answer: tuple[int, Mapping[int, Exception]] = (0, {})
+        """The highest sequence number that a seed has answered as committed, with the refusals by position."""
+        self._retry_at = math.inf
+        self._awaits_upgrade = False
+        self._logged: set[str] = set()
+        """The IDs of the refused instances, so that a retry does not repeat their warnings."""
+
+    # ---- the program ----
+
+    def put(self, instance_id: str, instance: ServiceInstance | None) -> None:
+        """Replaces or removes one instance. Repeating an instance that the seeds have refused tries it again."""
+        if instance != self.desired.get(instance_id) or self.error(instance_id) is not None:
+            others = {key: it for key, it in self.desired.items() if key != instance_id}
+            self.desired = others if instance is None else {**others, instance_id: instance}
+            self._restart()
+
+    def error(self, instance_id: str) -> Exception | None:
+        return (self.errors or {}).get(instance_id)
+
+    def is_decided(self, instance_id: str, sequence: int) -> bool:
+        """Returns whether the seeds have committed or refused an instance, as the update with `sequence` has it."""
+        desired = self.desired.get(instance_id)
+        if self.errors is not None or (desired is None and not self._has_sent):
+            return True
+        # While other instances keep changing, the answered update may never be the latest.
+        return self.shown.sequence >= sequence and self.shown.instances.get(instance_id) == desired
+
+    def _restart(self) -> None:
+        self._retry_at = math.inf
+        if self.desired or self._has_sent:
+            self.errors, self.sequence = None, self._sender.next_sequence
+            self._sender.mark_changed()
+        else:
+            self.errors = {}
+            self._sender.cancel()
+
+    # ---- the seeds ----
+
+    def on_removed(self) -> None:
+        """Starts again, because a new incarnation has no instances."""
+        self._has_sent, self.shown = False, Registration()
+        self._sender.cancel()
+        self._restart()
+
+    def on_catalog(self, shown: Registration) -> None:
+        """Records what the catalog shows. A recovered cluster may lack an update that was committed."""
+        before, self.shown = self.shown, shown
+        if shown.sequence < before.sequence:
+            self._restart()
+        elif shown.sequence > before.sequence:
+            self._complete()
+
+    def on_committed(self, sequence: int, refused: Mapping[int, Exception]) -> None:
+        if self._answer[0] < sequence < self._sender.next_sequence:
+            self._answer = sequence, refused
+            self._complete()
+
+    def _complete(self) -> None:
+        sequence, refused = self._answer
+        if sequence <= self.shown.sequence:
+            self._sender.confirm(sequence)
+            if self._sender.is_current(sequence):
+                self._decide({key: refused[at] for at, key in enumerate(sorted(self.desired)) if at in refused})
+
+    def on_rejected(self, sequence: int, error: Exception) -> None:
+        """Handles the answer of a cluster below version 5. That to an earlier update may precede an upgrade."""
+        if self._sender.is_current(sequence) and self._answer[0] < sequence:
+            self.on_unsupported(error)
+
+    def on_unsupported(self, error: Exception) -> None:
+        self._sender.cancel()
+        self._awaits_upgrade = True
+        self._decide(dict.fromkeys(self.desired, error))
+
+    def on_upgraded(self) -> None:
+        if self._awaits_upgrade:
+            self._awaits_upgrade = False
+            self._restart()
+
+    def _decide(self, errors: Mapping[str, Exception]) -> None:
+        if new := sorted(errors.keys() - self._logged):
+            _log.warning("instances of this member are not registered: %s: %s", new, errors[new[0]])
+        self.errors, self._logged = errors, set(errors)
+        self._retry_at = time.monotonic() + REJECTED_RETRY if errors else math.inf
+
+    # ---- time ----
+
+    def poll_update(self, own: MemberId, send: Callable[[signing.Request, int], None]) -> float:
+        """Sends the update if it is due, with its attempt number. Returns when the next one is."""
+        if time.monotonic() >= self._retry_at:
+            self._restart()
+        if time.monotonic() >= self._sender.due_at():
+            attempt, sequence, current = self._sender.take(lambda: record(self.desired))
+            self._has_sent = True
+            send(signing.set_record(own, sequence, current), attempt)
+        return min(self._sender.due_at(), self._retry_at)
