@@ -71,6 +71,15 @@ class RulesTest(unittest.TestCase):
             self.assertEqual(self.seeds.updates, [])
 
     @simulated
+    async def test_call_that_undoes_an_uncommitted_change_waits_for_its_own_commit(self):
+        async with await self.start() as member:
+            await member.register(web("a"))
+            self.seeds.pushes = False
+            for health in ("unhealthy", "healthy"):
+                with self.assertRaises(coterie.DeadlineError):
+                    await member.set_instance_health("a", health, 1)
+
+    @simulated
     async def test_temporary_failure_is_repeated(self):
         async with await self.start() as member:
             self.seeds.failure = "no_quorum"

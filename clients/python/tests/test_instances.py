@@ -91,6 +91,11 @@ class InstanceTest(ClusterTest):
 
 class SecureInstanceTest(InstanceTest):
     is_secure = True
+    # The lease is so long that no stall of the machine ends it.
+    seed_options = ("--lease", "60s")
+
+    def join(self):
+        return super().join(leases=True)
 
 
 class InterfaceTest(ClusterTest):

@@ -1,0 +1,34 @@
+"""Fills a real cluster with instances up to its limit. `.ci/full python` runs it, because it needs 32 members."""
+
+import asyncio
+from dataclasses import replace
+
+from support import FaultTest
+from test_instances import web
+from test_member import DEADLINE
+
+import coterie
+from coterie import signing
+
+
+class FullCatalogTest(FaultTest):
+    async def test_full_cluster_refuses_single_instances(self):
+        # The members only fill the catalog, so they need no links.
+        self.set("aio.LINKS", 0)
+        self.set("aio.SETTLE_TIMEOUT", 0)
+        nodes = self.nodes(1)
+        large = [web(str(number), tags=["a" * 7_984]) for number in range(8)]
+        self.assertEqual(len(signing.instance(large[0])), 8_000)
+        for _ in range(31):
+            member = await self.join(nodes.seeds)
+            await asyncio.gather(*(member.register(instance, DEADLINE) for instance in large))
+        member = await self.join(nodes.seeds)
+        with self.assertLogs("coterie", "WARNING"):
+            results = await asyncio.gather(*(member.register(it, DEADLINE) for it in large[:3]), return_exceptions=True)
+            self.assertEqual(results[:2], [None, None])
+            self.assertRegex(repr(results[2]), 'RejectedError.*instance "2" of web is refused.* 2000000 bytes')
+            with self.assertRaises(coterie.RejectedError):
+                await member.register(replace(large[0], metadata={"one": "more"}), DEADLINE)
+        await member.set_instance_health("0", "unhealthy", DEADLINE)
+        shown = [endpoint.instance for endpoint in member.catalog().endpoints_of(member.id())]
+        self.assertEqual(shown, [replace(large[0], health="unhealthy"), large[1]])
