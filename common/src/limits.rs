@@ -381,6 +381,13 @@ pub const RELEASE_WARNING_AFTER: Duration = Duration::from_secs(30);
 /// How long the seeds keep a shard group whose last candidate has failed, so that operators see its shards without owners.
 pub const EMPTY_GROUP_KEPT_FOR: Duration = Duration::from_secs(3_600);
 
+/// The default time without a renewal after which an HTTP client's candidate ends. It outlasts most pauses for garbage
+/// collection.
+pub const HTTP_CANDIDATE_TTL: Duration = Duration::from_secs(5);
+
+/// The times that an HTTP client may choose instead. They are those of a lease.
+pub const HTTP_CANDIDATE_TTL_RANGE: std::ops::RangeInclusive<Duration> = LEASE_RANGE;
+
 // ---- services ----
 
 /// The maximum length of a service's name, in bytes. It is that of a DNS label.

@@ -8,6 +8,7 @@
 //!
 //! A seed or peer implements `NodeApi`. `http::access` defines which HTTP clients may read and write.
 
+mod candidates;
 mod confirmed;
 mod cursor;
 pub mod dns;
@@ -27,6 +28,7 @@ mod versions;
 #[cfg(test)]
 use coterie_test_support as _;
 
+pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
 pub use confirmed::query_confirmation_times;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;

@@ -13,6 +13,7 @@ use coterie_common::{Catalog, KnownLeaders, Rejection};
 use tokio::sync::watch;
 
 use crate::Metric;
+use crate::candidates::CandidateApi;
 use crate::known::KnownMembers;
 
 /// A boxed future with a node's answer.
@@ -56,6 +57,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Changes a peer's own state and waits for the commit. Returns `None` for a seed, which has no such state.
     fn change_member(&self, _change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
+        None
+    }
+
+    /// Returns the candidates that a peer runs for HTTP clients, or `None` for a seed.
+    fn candidates(&self) -> Option<&dyn CandidateApi> {
         None
     }
 

@@ -78,7 +78,10 @@ impl BoundHttp {
         if let Some(listener) = self.api {
             let tls = self.tls.as_ref().map(Reloading::subscribe);
             let port = if tls.is_some() { Port::Https } else { Port::Http };
-            runtime.spawn(Server { port, tls, dispatcher: dispatcher.clone() }.run(tcp::adopt(listener)?));
+            let dispatcher = dispatcher.with_background(runtime.clone());
+            let connections = spawn_connections_thread()?;
+            let _inside = connections.enter();
+            connections.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         if let Some(listener) = self.monitor {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
@@ -196,6 +199,16 @@ fn spawn_integrations_thread() -> io::Result<Handle> {
     let runtime = new_runtime()?;
     let handle = runtime.handle().clone();
     spawn_thread("integrations", runtime, std::future::pending())?;
+    Ok(handle)
+}
+
+/// Starts the thread that reads and writes the connections to `--http`. It keeps the normal priority, because a client
+/// must stop its work if its renewal is late.
+fn spawn_connections_thread() -> io::Result<Handle> {
+    let runtime = new_runtime()?;
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new().name("http".to_owned());
+    thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
     Ok(handle)
 }
 

@@ -35,7 +35,7 @@ pub(super) const HELD_BACK: usize = 2;
 pub(super) const LEASE: &str = "3s";
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const SHARD_GROUP: &str = "--shard-group=jobs:4";
-const HTTP_TOKEN: &str = "secret";
+pub(super) const HTTP_TOKEN: &str = "secret";
 
 /// The protocol that a member speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

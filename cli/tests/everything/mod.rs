@@ -3,6 +3,7 @@
 //! The command line and the OpenAPI document decide which cases must exist. `fixture` describes the cluster.
 //! `cli/tests/with_python` runs the same cases with Python members in the cluster.
 
+mod candidates;
 mod changes;
 mod fixture;
 mod older_member;
@@ -93,6 +94,11 @@ const CASES: &[Case] = &[
     ("watch", changes::watch),
     ("GET /v1/events", changes::events),
     ("lead", changes::lead),
+    ("POST /v1/elections/{name}/candidates", candidates::campaign),
+    ("POST /v1/shard-groups/{name}/candidates", candidates::own_shards),
+    ("POST /v1/candidates/{id}/renew", candidates::renew),
+    ("POST /v1/candidates/{id}/release", candidates::release),
+    ("DELETE /v1/candidates/{id}", candidates::withdraw),
     ("token", changes::token),
     ("POST /v1/leave", changes::leave),
     ("revoke", changes::revoke),

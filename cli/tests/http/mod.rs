@@ -1,6 +1,7 @@
 //! Tests of the HTTP API and the hooks.
 
 mod backend;
+mod candidates;
 mod elections;
 mod hooks;
 mod listeners;
@@ -268,6 +269,8 @@ fn documented_http_requests_succeed() {
     let requests =
         include_str!("../../../docs/reference/http.md").lines().filter_map(|line| line.strip_prefix("| `"));
     let requests: Vec<&str> = requests.filter_map(|line| line.split('`').next()).collect();
+    // `documented_requests_of_candidates_succeed` sends these, because they need an open stream.
+    let requests: Vec<&str> = requests.into_iter().filter(|line| !line.contains("/candidates")).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
     let requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
     assert_eq!(requests.len(), 30);

@@ -18,8 +18,9 @@ fn openapi_document_is_valid() {
 fn responses_match_openapi_document() {
     let cluster = cluster(1, 2);
     let options = tempfile::NamedTempFile::new().unwrap();
-    // Shorten the long poll, which could otherwise wait for a minute.
-    std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n").unwrap();
+    // Shorten the long poll, which could otherwise wait for a minute. A candidate's stream ends with its `ttl`.
+    std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n\"query.ttl\" = \"200ms\"\n")
+        .unwrap();
     for at in [http_address(&cluster, 0), http_address(&cluster, 1)] {
         wait_until("both members", || member_count(at) == 2);
         assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");

@@ -32,6 +32,9 @@ use crate::http::tls;
 /// The maximum number of connections to `--http`. It allows for about 50 event streams and some scrapers.
 const API_CONNECTIONS_MAX: usize = 256;
 
+/// The number of further connections to `--http` for each candidate: one for its stream, and one for its requests.
+const CONNECTIONS_PER_CANDIDATE: usize = 2;
+
 /// The maximum number of connections to `--http-monitor`. Each carries one short request.
 const MONITOR_CONNECTIONS_MAX: usize = 64;
 
@@ -86,7 +89,7 @@ impl Server {
             loop {
                 while tasks.try_join_next().is_some() {}
                 open.retain(|connection| !connection.task.is_finished());
-                if open.len() < limit {
+                if open.len() < limit + self.candidate_connections() {
                     break;
                 }
                 let is_stalled = |connection: &Connection| {
@@ -103,6 +106,15 @@ impl Server {
             open.push_back(Connection { accepted: clock.now(), has_requested, task });
             // Let the task read its request before further connections can replace it.
             yield_now().await;
+        }
+    }
+
+    /// Returns by how much the candidates raise the limit, so that they take no connection from other clients.
+    fn candidate_connections(&self) -> usize {
+        if self.port == Port::Monitor {
+            0
+        } else {
+            CONNECTIONS_PER_CANDIDATE * self.dispatcher.candidate_count()
         }
     }
 

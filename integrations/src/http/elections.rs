@@ -102,7 +102,7 @@ pub(crate) struct ElectionQuery {
 #[derive(ToSchema)]
 #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$")]
 #[expect(dead_code, reason = "it describes a path parameter")]
-struct ElectionName(String);
+pub(crate) struct ElectionName(String);
 
 /// List the leaders of all elections
 ///
@@ -250,7 +250,7 @@ async fn respond(
 }
 
 /// Fails if a seed reports a cluster version without elections.
-async fn check_cluster_version(shared: &HttpState, view: &View) -> Result<(), Problem> {
+pub(crate) async fn check_cluster_version(shared: &HttpState, view: &View) -> Result<(), Problem> {
     if shared.node.leaders().borrow().announced.epoch > Epoch(0) {
         return Ok(());
     }

@@ -9,12 +9,13 @@
 //! queries the seeds through `seed_client` for history, evidence and status. Errors use the RFC 9457 format of
 //! `problem`.
 //!
-//! A slow client cannot block the node. The server runs in its own thread, limits its connections, and applies timeouts
+//! A slow client cannot block the node. The server runs in its own threads (`priority`), limits its connections, and applies timeouts
 //! to reads (`body`) and writes (`connections`).
 
 pub(crate) mod access;
 pub(crate) mod agreement;
 pub(crate) mod body;
+pub(crate) mod candidates;
 pub(crate) mod cluster_version;
 pub(crate) mod connections;
 pub(crate) mod deaths;
@@ -28,6 +29,7 @@ pub(crate) mod orders;
 pub(crate) mod overlay;
 pub(crate) mod own_state;
 pub(crate) mod phase;
+pub(crate) mod priority;
 pub(crate) mod problem;
 pub(crate) mod prometheus;
 pub(crate) mod proxies;

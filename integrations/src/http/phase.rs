@@ -9,9 +9,13 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::candidates::CandidateApi;
 use crate::http::access::Port;
+use crate::http::candidates::is_candidate_path;
+use crate::http::priority::respond_on;
 use crate::http::problem::Problem;
 use crate::http::proxies;
 use crate::http::server::{HEALTHY, make_routes};
@@ -42,17 +46,37 @@ pub(crate) struct Dispatcher {
     phase: watch::Receiver<Phase>,
     /// The first request builds the router, so that a node without clients does not spend memory on it.
     routes: Arc<OnceLock<Router>>,
+    /// The runtime of low priority, if the connections are served by another.
+    background: Option<Handle>,
 }
 
 impl Dispatcher {
     pub(crate) fn new(phase: watch::Receiver<Phase>) -> Self {
-        Dispatcher { phase, routes: Arc::default() }
+        Dispatcher { phase, routes: Arc::default(), background: None }
+    }
+
+    /// Returns a dispatcher that passes all requests to `background`, except those of candidates.
+    pub(crate) fn with_background(&self, background: Handle) -> Self {
+        Dispatcher { background: Some(background), ..self.clone() }
+    }
+
+    /// Returns the number of candidates that the node runs for HTTP clients.
+    pub(crate) fn candidate_count(&self) -> usize {
+        match &*self.phase.borrow() {
+            Phase::Running(state) => state.node.candidates().map_or(0, CandidateApi::count),
+            Phase::Opening | Phase::Waiting(_) => 0,
+        }
     }
 
     /// Answers a request that arrived at `port`.
     pub(crate) async fn respond(mut self, port: Port, mut request: Request) -> Response {
         proxies::normalize(&mut request);
-        let mut response = self.route(port, request).await;
+        let background = self.background.take().filter(|_| !is_candidate_path(request.uri().path()));
+        let handler = async move { self.route(port, request).await };
+        let mut response = match background {
+            Some(background) => respond_on(&background, handler).await,
+            None => handler.await,
+        };
         proxies::add_headers(response.headers_mut());
         response
     }

@@ -4,6 +4,8 @@ use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, Method};
 
+use crate::http::candidates::JSON_LINES;
+
 /// The paths at which a load balancer checks a node.
 const CHECKED_PATHS: [&str; 3] = ["/", "/health", "/ready"];
 
@@ -30,7 +32,7 @@ pub(crate) fn prefix(headers: &HeaderMap) -> Option<String> {
 
 /// Adds the headers that keep a proxy from caching, buffering or compressing a response.
 pub(crate) fn add_headers(headers: &mut HeaderMap) {
-    if headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream") {
+    if headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream" || kind == JSON_LINES) {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, no-transform"));
         headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     }

@@ -20,8 +20,8 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state, prometheus,
-    proxies, seeds, services, shard_groups, shard_owners, versions,
+    agreement, candidates, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state,
+    prometheus, proxies, seeds, services, shard_groups, shard_owners, versions,
 };
 use crate::ui;
 
@@ -56,6 +56,11 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(shard_groups::shard_groups))
         .routes(routes!(shard_groups::shard_group))
         .routes(routes!(shard_owners::shard_owners))
+        .routes(routes!(candidates::start_campaign))
+        .routes(routes!(candidates::start_candidacy))
+        .routes(routes!(candidates::renew_candidate))
+        .routes(routes!(candidates::release_holding))
+        .routes(routes!(candidates::withdraw_candidate))
         .routes(routes!(deaths::deaths))
         .routes(routes!(deaths::death))
         .routes(routes!(deaths::ended))
@@ -99,9 +104,17 @@ async fn unknown_path(uri: Uri) -> Problem {
 
 /// Returns the 405 error for an existing `path`, with the methods that the path accepts.
 fn wrong_method(document: &OpenApi, method: &Method, path: &str) -> Problem {
-    // The lookup misses paths with a parameter and the files of the web page. All of those are read-only.
-    let allowed = document.paths.paths.get(path).map_or_else(|| "GET".to_owned(), allowed_methods);
+    // The lookup misses the files of the web page, which are read-only.
+    let found = document.paths.paths.iter().find(|(template, _)| fits_template(path, template));
+    let allowed = found.map_or_else(|| "GET".to_owned(), |(_, item)| allowed_methods(item));
     Problem(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed; use {allowed}"))
+}
+
+/// Returns whether `path` is an instance of `template`, such as `/v1/elections/{name}`.
+fn fits_template(path: &str, template: &str) -> bool {
+    let (segments, expected) = (path.split('/'), template.split('/'));
+    segments.clone().count() == expected.clone().count()
+        && segments.zip(expected).all(|(segment, expected)| segment == expected || expected.starts_with('{'))
 }
 
 /// Lists the methods of a path, as in `GET or POST`.

@@ -9,10 +9,13 @@ use coterie_common::message::MemberChange;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
 use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
-use coterie_integrations::{Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, RunningHooks};
+use coterie_integrations::{
+    CandidateApi, Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, RunningHooks,
+};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
+use super::http_candidates::HttpCandidates;
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
 
@@ -22,12 +25,13 @@ pub fn start_integrations(
     peer: &Handle,
     auth: Authenticator,
 ) -> Result<RunningHooks, Failure> {
-    integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(PeerApi(peer.clone())))
+    let api = PeerApi(peer.clone(), HttpCandidates::new(peer.clone()));
+    integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(api))
 }
 
 /// A `NodeApi` backed by a running peer.
 #[derive(Debug)]
-struct PeerApi(Handle);
+struct PeerApi(Handle, HttpCandidates);
 
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
@@ -86,10 +90,14 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
-        let handle = self.0.clone();
+        let (handle, candidates) = (self.0.clone(), self.1.metrics());
         Box::pin(async move {
             let Some(status) = handle.status().await else { return Vec::new() };
-            metrics(&status).into_iter().chain(service_metrics(&handle.services().desired())).collect()
+            metrics(&status)
+                .into_iter()
+                .chain(candidates)
+                .chain(service_metrics(&handle.services().desired()))
+                .collect()
         })
     }
 
@@ -118,6 +126,10 @@ impl coterie_integrations::NodeApi for PeerApi {
                 .await
                 .unwrap_or_else(|error| Err(Rejection::new(RejectReason::Ended, error.to_string())))
         }))
+    }
+
+    fn candidates(&self) -> Option<&dyn CandidateApi> {
+        Some(&self.1)
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {

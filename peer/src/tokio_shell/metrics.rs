@@ -54,6 +54,27 @@ pub(super) fn service_metrics(own: &Advertisement) -> [Metric; 2] {
     ]
 }
 
+/// Returns the metrics of the candidates that this peer runs for HTTP clients.
+pub(super) fn http_candidate_metrics(candidates: u64, renewals: u64, expired: u64) -> [Metric; 3] {
+    [
+        Metric::gauge(
+            "http_candidates",
+            "Number of candidates that this peer runs for HTTP clients",
+            candidates,
+        ),
+        Metric::counter(
+            "http_candidate_renewals",
+            "Renewals that this peer granted to HTTP clients",
+            renewals,
+        ),
+        Metric::counter(
+            "http_candidates_expired",
+            "Candidates that ended because their HTTP client stopped renewing",
+            expired,
+        ),
+    ]
+}
+
 impl PeerStatus {
     /// Returns the metrics that a peer without hooks serves at `/metrics`.
     pub fn to_metrics(&self) -> Metrics {
@@ -86,6 +107,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(gauges)
         .chain(histograms)
         .chain([leading_gauge(&BTreeMap::new()), held_shards_gauge(&BTreeMap::new())])
+        .chain(http_candidate_metrics(0, 0, 0))
         .chain(service_metrics(&Advertisement::default()))
         .collect()
 }

@@ -2,13 +2,16 @@
 //!
 //! One task (`node`) owns the core. It waits for input or the core's deadline, steps the core, and starts the resulting
 //! effects. It never blocks on the network, the disk or the terminal. `console` reads stdin, `options` parses the
-//! command line, `relocation` follows the host's address, and `api` serves the integrations.
+//! command line, `relocation` follows the host's address, and `api` serves the integrations. `http_candidates` campaigns
+//! for HTTP clients.
 
 #[cfg(feature = "cli")]
 mod api;
 #[cfg(feature = "cli")]
 mod candidate;
 mod console;
+#[cfg(feature = "cli")]
+mod http_candidates;
 mod metrics;
 mod node;
 #[cfg(feature = "cli")]

@@ -6,6 +6,7 @@ mod candidacies;
 mod effects;
 mod handle;
 mod inbound;
+mod leave_gate;
 mod operator;
 mod own_state;
 mod services;
@@ -49,11 +50,14 @@ pub(crate) use operator::{ChangePolicy, ChangeSource};
 pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};
 pub use topics::{TopicWatch, Topics, WATCHED_TOPICS_MAX};
+#[cfg(feature = "cli")]
+pub(crate) use {leave_gate::LeaveDelay, own_state::DRAINED_LEADER_TIME_MAX};
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;
 use candidacies::CandidacyTable;
 use handle::NodeEvent;
+use leave_gate::LeaveGate;
 use operator::{Operators, Origin};
 use services::ServiceChannels;
 use topics::TopicTable;
@@ -204,6 +208,7 @@ struct Node {
     topics: TopicTable,
     services: ServiceChannels,
     operators: Operators,
+    leave_gate: LeaveGate,
     options: Options,
     clock: Clock,
     core: Peer,
@@ -266,6 +271,7 @@ impl Node {
             topics,
             services,
             operators: Operators::new(handle.clone()),
+            leave_gate: handle.leave_gate.clone(),
             clock,
             run_id: core.run_id(),
             core,

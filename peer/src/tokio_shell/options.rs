@@ -208,6 +208,7 @@ impl PeerArgs {
         options.core.message_interval = self.message_interval;
         let (handle, running) = prepared.start()?;
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
+        handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;
         let hooks = start_integrations(integrations, &handle, auth)?;
         for election in elections {

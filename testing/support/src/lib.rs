@@ -8,6 +8,8 @@
 pub mod backup;
 #[cfg(feature = "cluster")]
 pub mod benchmark;
+#[cfg(feature = "net")]
+pub mod candidate;
 #[cfg(feature = "cluster")]
 mod cluster;
 pub mod golden;

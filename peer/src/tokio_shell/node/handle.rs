@@ -18,6 +18,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
 use super::candidacies::{Candidacies, CandidacyTable};
+use super::leave_gate::LeaveGate;
 use super::own_state::OwnEvent;
 use super::services::Services;
 use super::topics::{TopicTable, Topics};
@@ -105,12 +106,15 @@ pub(super) enum NodeEvent {
     /// The peer's new address, and its new listener unless the current one accepts connections there.
     Move(Address, Option<Bound>),
     Stop,
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only HTTP clients delay a leave"))]
+    ExitWithoutLeave,
 }
 
 /// A handle to a peer that runs in this process.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(super) node_events: mpsc::Sender<NodeEvent>,
+    pub(super) leave_gate: LeaveGate,
     broadcasts: mpsc::Sender<Bytes>,
     events: broadcast::Sender<PeerEvent>,
     active_until: ActiveUntil,
@@ -135,6 +139,7 @@ impl Handle {
         let (topic_table, topics) = TopicTable::new();
         let handle = Handle {
             node_events,
+            leave_gate: LeaveGate::default(),
             broadcasts,
             events,
             active_until,

@@ -5,7 +5,7 @@ use std::io;
 use coterie_common::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
-use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection, notify};
+use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
 use coterie_common::{Message, Token, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, Origin, PeerStatus};
@@ -71,14 +71,8 @@ impl Node {
                     self.exit_result = Some(Err(format!("cannot move to {address}: {error}")));
                 }
             }
-            NodeEvent::Stop => {
-                notify::stopping();
-                // Send the queued broadcasts before leaving.
-                while let Ok(content) = self.app.broadcasts.1.try_recv() {
-                    self.step(Input::Broadcast(content));
-                }
-                self.step(Input::Stop);
-            }
+            NodeEvent::Stop => self.handle_stop(),
+            NodeEvent::ExitWithoutLeave => self.exit_without_leave(),
         }
     }
 

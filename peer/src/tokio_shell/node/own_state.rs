@@ -17,7 +17,7 @@ use crate::core::Input;
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long after its lease a program may keep a drained leadership. It is less than the default wait of `coterie drain`.
-const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
+pub(crate) const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A request to the node's task about the peer's own state.
 #[derive(Debug)]

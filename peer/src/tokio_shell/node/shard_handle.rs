@@ -53,6 +53,12 @@ impl ShardHandle {
         self.member
     }
 
+    /// Returns whether the ownership ends with the peer's lease.
+    #[cfg(feature = "cli")]
+    pub(crate) fn needs_lease(&self) -> bool {
+        self.lease.is_some()
+    }
+
     /// Returns the state at this moment. It reads the clock, so the ownership ends with its lease even if the peer's
     /// thread is stalled.
     pub fn state(&self) -> ShardState {

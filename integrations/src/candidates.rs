@@ -1,0 +1,103 @@
+//! The interface through which HTTP clients campaign in elections and own shards. Only a peer implements it.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use utoipa::ToSchema;
+
+use crate::node::NodeFuture;
+
+/// What a candidate competes for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CandidateTarget {
+    /// The leadership of the election with this name.
+    Election(String),
+    /// The shards of a group.
+    ShardGroup {
+        /// The name of the group.
+        name: String,
+        /// Its number of shards.
+        shards: u32,
+    },
+}
+
+/// A leadership or a shard that a candidate holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct Holding {
+    /// The fencing token.
+    #[schema(format = "uint64", maximum = 18_446_744_073_709_551_615_usize)]
+    pub token: u64,
+    /// The shard. It is absent in an election.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint32", maximum = 4_294_967_295_usize)]
+    pub shard: Option<u32>,
+}
+
+impl fmt::Display for Holding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.shard {
+            Some(shard) => write!(f, "shard {shard} with token {}", self.token),
+            None => write!(f, "a leadership with token {}", self.token),
+        }
+    }
+}
+
+/// One line of a candidate's stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(tag = "event", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CandidateEvent {
+    /// The first line.
+    Waiting {
+        /// The secret ID with which the client renews, releases and withdraws.
+        candidate: String,
+    },
+    /// The client should renew now.
+    Heartbeat,
+    /// The candidate has got a leadership or a shard.
+    Leading(Holding),
+    /// The client should finish this work, and then release it.
+    Release(Holding),
+    /// The last line. The candidate has ended, and the client must stop all its work.
+    Lost {
+        /// `expired`, `withdrawn`, `rejected`, `lease_lapsed`, `removed`, `cluster_changed`, `drained` or `left`.
+        reason: String,
+        /// A description for people. Its wording may change between releases.
+        detail: String,
+    },
+}
+
+/// The reason why a request about a candidate failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CandidateError {
+    /// The candidate has ended, or has never existed.
+    Unknown,
+    /// The request contradicts the state of the candidate or the cluster.
+    Conflict(String),
+    /// The peer accepts no further candidate now.
+    Unavailable(String),
+}
+
+/// The candidates that a peer runs for its HTTP clients. No method may wait for a thread of low priority.
+pub trait CandidateApi: fmt::Debug + Send + Sync {
+    /// Starts a candidate, which ends if its client is silent for `ttl` or if the receiver is dropped.
+    fn start(
+        &self,
+        target: CandidateTarget,
+        ttl: Duration,
+    ) -> NodeFuture<Result<mpsc::Receiver<CandidateEvent>, CandidateError>>;
+
+    /// Returns for how long the client may act on all that the candidate holds.
+    fn renew(&self, id: &str) -> NodeFuture<Result<Duration, CandidateError>>;
+
+    /// Gives up `holding`, on which the client has stopped working.
+    fn release(&self, id: &str, holding: Holding) -> NodeFuture<Result<(), CandidateError>>;
+
+    /// Ends the candidate at once, because the client has stopped all its work.
+    fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>>;
+
+    /// Returns the number of candidates.
+    fn count(&self) -> usize;
+}

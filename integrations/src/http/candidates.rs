@@ -1,0 +1,274 @@
+//! The routes with which a client campaigns in an election or owns shards, through a peer.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use coterie_common::View;
+use coterie_common::election::check_name;
+use coterie_common::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
+use coterie_common::log_event::escape_controls;
+use coterie_common::shard_group::check_group;
+use futures_util::stream::unfold;
+use humantime::format_duration;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
+use crate::http::body::RequestBody;
+use crate::http::elections::{ElectionName, check_cluster_version};
+use crate::http::problem::Problem;
+use crate::http::shard_groups::{ShardGroupName, group_name};
+use crate::http::state::HttpState;
+
+/// The media type of a candidate's stream.
+pub(crate) const JSON_LINES: &str = "application/x-ndjson";
+
+/// The maximum number of lines in one write. It keeps the grant of a large group from delaying other clients.
+const LINES_PER_WRITE_MAX: usize = 256;
+
+/// Returns whether `path` is that of one of these routes.
+pub(crate) fn is_candidate_path(path: &str) -> bool {
+    let mut segments = path.split('/').skip(2);
+    match segments.next() {
+        Some("candidates") => true,
+        Some("elections" | "shard-groups") => segments.nth(1) == Some("candidates"),
+        Some(_) | None => false,
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ElectionCandidateQuery {
+    ttl: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct GroupCandidateQuery {
+    shards: Option<u32>,
+    ttl: Option<String>,
+}
+
+/// The answer to a renewal.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct RenewalJson {
+    /// For how many milliseconds the client may act on all that the candidate holds, counted from before it sent the
+    /// request. It is 0 if the candidate holds nothing.
+    valid_ms: u64,
+}
+
+impl From<CandidateError> for Problem {
+    fn from(error: CandidateError) -> Self {
+        match error {
+            CandidateError::Unknown => Problem::not_found(
+                "this candidate has ended or is unknown; stop its work, and start a new candidate",
+            ),
+            CandidateError::Conflict(detail) => Problem(StatusCode::CONFLICT, detail),
+            CandidateError::Unavailable(detail) => Problem(StatusCode::SERVICE_UNAVAILABLE, detail),
+        }
+    }
+}
+
+/// Campaign in an election
+///
+/// Starts a candidate on this peer, and streams its events as JSON lines until it ends. The client must answer each
+/// `heartbeat` with a renewal, and may act only for the time that a renewal returns.
+#[utoipa::path(
+    post,
+    path = "/v1/elections/{name}/candidates",
+    params(
+        ("name" = inline(ElectionName), Path, description = "The name of the election, for example `scheduler`"),
+        ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`")
+    ),
+    responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
+)]
+pub(crate) async fn start_campaign(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+    query: Result<Query<ElectionCandidateQuery>, QueryRejection>,
+    RequestBody(body): RequestBody,
+) -> Result<Response, Problem> {
+    let candidates = candidates_of(&shared)?;
+    let Path(name) = path?;
+    check_name(&name).map_err(|error| Problem::bad_request(error.to_string()))?;
+    let ttl = parse_ttl(query?.ttl.as_deref())?;
+    check_empty(&body)?;
+    // The thread of low priority may have locked this node's view.
+    check_cluster_version(&shared, &View::default()).await?;
+    stream(candidates, CandidateTarget::Election(name), ttl).await
+}
+
+/// Own shards of a group
+///
+/// Starts a candidate on this peer, and streams its events as JSON lines until it ends. The client must answer each
+/// `heartbeat` with a renewal, and may act only for the time that a renewal returns.
+#[utoipa::path(
+    post,
+    path = "/v1/shard-groups/{name}/candidates",
+    params(
+        ("name" = inline(ShardGroupName), Path, description = "The name of the group, for example `jobs`"),
+        ("shards" = u32, Query, minimum = 1, maximum = 16_384,
+            description = "The number of shards in the group. All its candidates must give the same number"),
+        ("ttl" = Option<String>, Query, pattern = "^([2-9][0-9]{2}ms|([1-9]|[1-5][0-9]|60)s)$",
+            description = "The time without a renewal after which the candidate ends, from `200ms` to `60s`. Default: `5s`")
+    ),
+    responses((status = 200, description = "One event per line", body = CandidateEvent, content_type = "application/x-ndjson"), Problem)
+)]
+pub(crate) async fn start_candidacy(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+    query: Result<Query<GroupCandidateQuery>, QueryRejection>,
+    RequestBody(body): RequestBody,
+) -> Result<Response, Problem> {
+    let candidates = candidates_of(&shared)?;
+    let name = group_name(path)?;
+    let Query(query) = query?;
+    let shards = query.shards.ok_or_else(|| {
+        Problem::bad_request(format!(
+            "the number of shards is missing; add a number from 1 to {GROUP_SHARDS_MAX}, as in ?shards=12"
+        ))
+    })?;
+    check_group(&name, shards).map_err(|rejection| Problem::bad_request(rejection.detail))?;
+    let ttl = parse_ttl(query.ttl.as_deref())?;
+    check_empty(&body)?;
+    stream(candidates, CandidateTarget::ShardGroup { name, shards }, ttl).await
+}
+
+/// Renew a candidate
+///
+/// Every loss ends the candidate, so a successful renewal covers all tokens that the client has received and not
+/// released. The status is 404 once the candidate has ended.
+#[utoipa::path(
+    post,
+    path = "/v1/candidates/{id}/renew",
+    params(("id" = String, Path, description = "The ID in the first line of the candidate's stream")),
+    responses((status = 200, description = "The candidate has lost nothing", body = RenewalJson), Problem)
+)]
+pub(crate) async fn renew_candidate(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+) -> Result<Json<RenewalJson>, Problem> {
+    let valid = candidates_of(&shared)?.renew(&path?.0).await?;
+    Ok(Json(RenewalJson { valid_ms: u64::try_from(valid.as_millis()).unwrap_or(0) }))
+}
+
+/// Release a leadership or a shard
+///
+/// Stop its work first, because the successor starts at once. The candidate stays. The body may be the `leading` or
+/// `release` line itself. The status is 409 if the candidate does not hold that token.
+#[utoipa::path(
+    post,
+    path = "/v1/candidates/{id}/release",
+    params(("id" = String, Path, description = "The ID in the first line of the candidate's stream")),
+    request_body(content = Holding, content_type = "application/json"),
+    responses((status = 204, description = "The candidate no longer holds it"), Problem)
+)]
+pub(crate) async fn release_holding(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, Problem> {
+    let candidates = candidates_of(&shared)?;
+    let holding = serde_json::from_slice(&body).map_err(|error| {
+        Problem::bad_request(format!(
+            r#"{error}; send a JSON object such as {{"token": 12}} or {{"token": 12, "shard": 3}}"#
+        ))
+    })?;
+    candidates.release(&path?.0, holding).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Withdraw a candidate
+///
+/// Releases all that the candidate holds, and ends it. Stop all its work first, because the successors start at once.
+#[utoipa::path(
+    delete,
+    path = "/v1/candidates/{id}",
+    params(("id" = String, Path, description = "The ID in the first line of the candidate's stream")),
+    responses((status = 204, description = "The candidate has ended"), Problem)
+)]
+pub(crate) async fn withdraw_candidate(
+    State(shared): State<HttpState>,
+    path: Result<Path<String>, PathRejection>,
+) -> Result<StatusCode, Problem> {
+    candidates_of(&shared)?.withdraw(&path?.0).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn candidates_of(shared: &HttpState) -> Result<&dyn CandidateApi, Problem> {
+    let not_a_peer = || Problem::not_found("a seed runs no candidates; send this request to a peer");
+    shared.node.candidates().ok_or_else(not_a_peer)
+}
+
+fn parse_ttl(text: Option<&str>) -> Result<Duration, Problem> {
+    let Some(text) = text else { return Ok(HTTP_CANDIDATE_TTL) };
+    let range = HTTP_CANDIDATE_TTL_RANGE;
+    humantime::parse_duration(text).ok().filter(|ttl| range.contains(ttl)).ok_or_else(|| {
+        let (least, most) = (format_duration(*range.start()), range.end().as_secs());
+        Problem::bad_request(format!("invalid ttl={text}; use a duration from {least} to {most}s"))
+    })
+}
+
+/// Rejects a body, so that options in it are not silently ignored.
+fn check_empty(body: &[u8]) -> Result<(), Problem> {
+    match body.trim_ascii() {
+        b"" | b"{}" => Ok(()),
+        _ => Err(Problem::bad_request("this request takes no body; put options in the query, as in ?ttl=5s")),
+    }
+}
+
+/// Starts a candidate. The server drops the response when the connection closes, and that ends the candidate.
+async fn stream(
+    candidates: &dyn CandidateApi,
+    target: CandidateTarget,
+    ttl: Duration,
+) -> Result<Response, Problem> {
+    let lines = unfold(candidates.start(target, ttl).await?, |mut events| async move {
+        let mut batch = Vec::new();
+        events.recv_many(&mut batch, LINES_PER_WRITE_MAX).await;
+        let text: String = batch.iter().filter_map(line).collect();
+        (!batch.is_empty()).then_some((Ok::<_, Infallible>(text), events))
+    });
+    Ok(([(CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response())
+}
+
+fn line(event: &CandidateEvent) -> Option<String> {
+    Some(format!("{}\n", escape_controls(&serde_json::to_string(event).ok()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_routes_of_candidates_match() {
+        for path in ["/v1/candidates/1/renew", "/v1/elections/a/candidates", "/v1/shard-groups/a/candidates"]
+        {
+            assert!(is_candidate_path(path), "{path}");
+        }
+        for path in ["/", "/v1/elections/candidates", "/v1/services/candidates", "/v1/shard-groups/a/owners"]
+        {
+            assert!(!is_candidate_path(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn line_is_compact_and_serves_as_the_body_of_a_release() {
+        for (shard, text) in [
+            (None, "{\"event\":\"release\",\"token\":12}\n"),
+            (Some(0), "{\"event\":\"release\",\"token\":12,\"shard\":0}\n"),
+        ] {
+            let holding = Holding { token: 12, shard };
+            assert_eq!(line(&CandidateEvent::Release(holding)).unwrap(), text);
+            assert_eq!(serde_json::from_str::<Holding>(text).unwrap(), holding);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The times of one candidate: until when its client may act, and when the candidate ends.
+//!
+//! All points in time are on the clock that includes suspend, as the lease is.
+
+use std::time::Duration;
+
+use super::source::Ending;
+use crate::core::LossReason;
+
+/// The share of a renewal that the client gets. The rest allows for the drift of its clock, as with the peer's lease.
+const VALID_PERCENT: u32 = 95;
+
+/// The number of heartbeats within one renewal. A client can then be late for one without a gap in its work.
+const HEARTBEATS_PER_RENEWAL: u32 = 3;
+
+/// The least and the greatest time between heartbeats. The latter is far below the idle timeouts of common proxies.
+const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(5));
+
+#[derive(Debug)]
+pub(super) struct Renewals {
+    ttl: Duration,
+    expires_at: Duration,
+    /// The latest end of any renewal.
+    valid_until: Duration,
+    /// The latest end of a renewal within a lease. No successor may start before it.
+    leased_until: Duration,
+    /// When the client must have released everything, and why. No renewal reaches past it.
+    release_by: Option<(Duration, LossReason)>,
+}
+
+impl Renewals {
+    pub(super) fn new(now: Duration, ttl: Duration) -> Self {
+        let (valid_until, leased_until) = (Duration::ZERO, Duration::ZERO);
+        Renewals { ttl, expires_at: now + ttl, valid_until, leased_until, release_by: None }
+    }
+
+    /// Records a request of the client, which shows that it does not hang.
+    pub(super) fn postpone_expiry(&mut self, now: Duration) {
+        self.expires_at = now + self.ttl;
+    }
+
+    /// Grants a renewal within the peer's lease, if it has one. Returns the time for which the client may act.
+    pub(super) fn grant(&mut self, now: Duration, lease_end: Option<Duration>) -> Duration {
+        let until = self.deadline().min(lease_end.unwrap_or(Duration::MAX));
+        self.valid_until = self.valid_until.max(until);
+        if lease_end.is_some() {
+            self.leased_until = self.leased_until.max(until);
+        }
+        until.saturating_sub(now) * VALID_PERCENT / 100
+    }
+
+    /// Returns whether an earlier renewal would let the client act on a new token after `lease_end`.
+    pub(super) fn outlasts(&self, lease_end: Duration) -> bool {
+        self.valid_until > lease_end
+    }
+
+    /// Ends the candidate at `deadline` for `reason`, unless it must end sooner.
+    pub(super) fn require_release(&mut self, deadline: Duration, reason: LossReason) {
+        if self.release_by.is_none_or(|(earlier, _)| deadline < earlier) {
+            self.release_by = Some((deadline, reason));
+        }
+    }
+
+    /// Records that the client has released everything.
+    pub(super) fn handle_all_released(&mut self) {
+        self.release_by = None;
+    }
+
+    /// Returns when the candidate ends, unless its client acts.
+    pub(super) fn deadline(&self) -> Duration {
+        self.release_by.map_or(self.expires_at, |(deadline, _)| deadline.min(self.expires_at))
+    }
+
+    /// Returns why the candidate has ended, if its deadline has passed.
+    pub(super) fn ending(&self, now: Duration) -> Option<Ending> {
+        match self.release_by {
+            _ if now < self.deadline() => None,
+            Some((deadline, reason)) if deadline <= self.expires_at => Some(Ending::Lost(reason)),
+            Some(_) | None => Some(Ending::Expired(self.ttl)),
+        }
+    }
+
+    pub(super) fn leased_until(&self) -> Duration {
+        self.leased_until
+    }
+
+    /// Returns when the heartbeat after one at `now` is due. `lease_end` limits the renewal that answers this one.
+    pub(super) fn next_heartbeat(&self, now: Duration, lease_end: Option<Duration>) -> Duration {
+        let renewal = lease_end.map_or(self.ttl, |end| end.saturating_sub(now).min(self.ttl));
+        now + (renewal / HEARTBEATS_PER_RENEWAL).clamp(HEARTBEAT_INTERVAL.0, HEARTBEAT_INTERVAL.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn renewal_ends_with_the_ttl_or_the_lease() {
+        let mut renewals = Renewals::new(ms(1_000), ms(5_000));
+        assert_eq!(renewals.grant(ms(1_000), Some(ms(1_400))), ms(380));
+        assert_eq!(renewals.leased_until(), ms(1_400));
+        assert_eq!(renewals.grant(ms(1_000), Some(ms(60_000))), ms(4_750));
+        assert_eq!(renewals.grant(ms(2_000), Some(ms(1_900))), ms(0));
+        assert_eq!(renewals.leased_until(), ms(6_000), "a shorter lease takes no renewal back");
+    }
+
+    #[test]
+    fn renewal_without_a_lease_delays_no_successor_and_covers_no_leased_token() {
+        let mut renewals = Renewals::new(ms(1_000), ms(5_000));
+        assert_eq!(renewals.grant(ms(1_000), None), ms(4_750));
+        assert_eq!(renewals.leased_until(), ms(0));
+        assert!(renewals.outlasts(ms(5_999)) && !renewals.outlasts(ms(6_000)));
+    }
+
+    #[test]
+    fn silent_client_expires() {
+        let mut renewals = Renewals::new(ms(0), ms(500));
+        renewals.postpone_expiry(ms(400));
+        assert_eq!(renewals.ending(ms(899)), None);
+        assert_eq!(renewals.ending(ms(900)), Some(Ending::Expired(ms(500))));
+    }
+
+    #[test]
+    fn no_renewal_reaches_past_a_required_release() {
+        let mut renewals = Renewals::new(ms(0), ms(5_000));
+        renewals.require_release(ms(3_000), LossReason::Drained);
+        renewals.require_release(ms(4_000), LossReason::Left);
+        renewals.postpone_expiry(ms(2_000));
+        assert_eq!(renewals.grant(ms(2_000), Some(ms(9_000))), ms(950));
+        assert_eq!(renewals.ending(ms(3_000)), Some(Ending::Lost(LossReason::Drained)));
+        renewals.handle_all_released();
+        assert_eq!(renewals.ending(ms(3_000)), None);
+    }
+
+    #[test]
+    fn heartbeats_follow_the_shorter_of_ttl_and_lease() {
+        let next =
+            |ttl, lease: Option<u64>| Renewals::new(ms(0), ms(ttl)).next_heartbeat(ms(0), lease.map(ms));
+        assert_eq!([next(3_000, None), next(3_000, Some(300))], [ms(1_000), ms(100)]);
+        assert_eq!([next(60_000, None), next(3_000, Some(0))], [ms(5_000), ms(10)]);
+    }
+}

@@ -1,0 +1,271 @@
+//! The task of one candidate. It serves the client until the candidate ends, and then waits out the last renewal.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use coterie_common::EventLine;
+use coterie_common::clock::time_including_suspend;
+use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
+
+use super::Slot;
+use super::renewals::Renewals;
+use super::source::{Change, Ending, Source};
+use crate::core::LossReason;
+use crate::tokio_shell::node::{DRAINED_LEADER_TIME_MAX, Handle, LeaveDelay};
+
+/// The number of lines that may wait for a client: a grant and a request for every shard, and as many heartbeats.
+const UNSENT_EVENTS_MAX: usize = 3 * GROUP_SHARDS_MAX as usize;
+
+pub(super) type Reply<T> = oneshot::Sender<Result<T, CandidateError>>;
+
+/// A request of the client. If the task drops the reply, the client learns that the candidate has ended.
+#[derive(Debug)]
+pub(super) enum Request {
+    Renew(Reply<Duration>),
+    Release(Holding, Reply<()>),
+    Withdraw(Reply<()>),
+}
+
+/// Runs a candidate. `reply` gets its stream.
+pub(super) async fn run(
+    peer: Handle,
+    slot: Slot,
+    leave_delay: LeaveDelay,
+    target: CandidateTarget,
+    ttl: Duration,
+    reply: Reply<mpsc::Receiver<CandidateEvent>>,
+) {
+    let log_line = |event| {
+        let line = EventLine::new(event).with("candidate", slot.number);
+        match &target {
+            CandidateTarget::Election(name) => line.with("election", name.as_str()),
+            CandidateTarget::ShardGroup { name, .. } => line.with("group", name.as_str()),
+        }
+    };
+    let (started, ended) = (log_line("HTTP_CANDIDATE_STARTED"), log_line("HTTP_CANDIDATE_ENDED"));
+    let source = match Source::start(&peer, target).await {
+        Ok(source) => source,
+        Err(rejection) => {
+            return drop(reply.send(Err(CandidateError::Conflict(rejection.message().to_owned()))));
+        }
+    };
+    peer.log(started.with("ttl_ms", millis(ttl))).await;
+    let (events, stream) = mpsc::channel(UNSENT_EVENTS_MAX);
+    // If the client has gone, the stream is dropped and the candidate sees that.
+    let _ = reply.send(Ok(stream));
+    let now = time_including_suspend();
+    let mut candidate = Candidate {
+        source,
+        peer,
+        slot,
+        held: BTreeMap::new(),
+        needs_lease: false,
+        renewals: Renewals::new(now, ttl),
+        heartbeat_at: now,
+        is_stopping: false,
+        leave_delay,
+    };
+    let Err(ending) = candidate.serve(&events).await;
+    let _ = events.try_send(CandidateEvent::Lost { reason: ending.reason(), detail: ending.detail() });
+    drop(events);
+    candidate.finish(&ending, ended).await;
+}
+
+type Events = mpsc::Sender<CandidateEvent>;
+
+#[derive(Debug)]
+struct Candidate {
+    source: Source,
+    peer: Handle,
+    slot: Slot,
+    /// What the client holds, each with whether it was asked to release it.
+    held: BTreeMap<Holding, bool>,
+    /// Whether the latest grant depends on the peer's lease.
+    needs_lease: bool,
+    renewals: Renewals,
+    heartbeat_at: Duration,
+    is_stopping: bool,
+    leave_delay: LeaveDelay,
+}
+
+impl Candidate {
+    /// Serves the client until the candidate ends.
+    async fn serve(&mut self, events: &Events) -> Result<Infallible, Ending> {
+        send(events, CandidateEvent::Waiting { candidate: self.slot.id.clone() })?;
+        loop {
+            if self.is_stopping && self.held.is_empty() {
+                return Err(Ending::Lost(LossReason::Left));
+            }
+            let now = self.check_deadline()?;
+            if now >= self.heartbeat_at {
+                self.send_heartbeat(events)?;
+            }
+            let pause = self.heartbeat_at.min(self.renewals.deadline()).saturating_sub(now);
+            tokio::select! {
+                biased;
+                () = events.closed() => return Err(Ending::Closed),
+                deadline = self.leave_delay.stop_requested(), if !self.is_stopping => {
+                    self.handle_stop(events, deadline)?;
+                }
+                Some(request) = self.slot.requests.recv() => self.handle_request(request)?,
+                change = self.source.next() => self.handle_change(events, change)?,
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Returns the time, unless the candidate's deadline has passed.
+    fn check_deadline(&self) -> Result<Duration, Ending> {
+        let now = time_including_suspend();
+        self.renewals.ending(now).map_or(Ok(now), Err)
+    }
+
+    fn lease_end(&self) -> Option<Duration> {
+        self.peer.active_until().get().map(|(_, until)| until)
+    }
+
+    fn send_heartbeat(&mut self, events: &Events) -> Result<(), Ending> {
+        let lease_end = self.lease_end().filter(|_| !self.held.is_empty());
+        self.heartbeat_at = self.renewals.next_heartbeat(time_including_suspend(), lease_end);
+        send(events, CandidateEvent::Heartbeat)
+    }
+
+    fn handle_stop(&mut self, events: &Events, deadline: Duration) -> Result<(), Ending> {
+        self.is_stopping = true;
+        self.source.withdraw();
+        self.renewals.require_release(deadline, LossReason::Left);
+        let held: Vec<Holding> = self.held.keys().copied().collect();
+        held.into_iter().try_for_each(|holding| self.request_release(events, holding))
+    }
+
+    fn request_release(&mut self, events: &Events, holding: Holding) -> Result<(), Ending> {
+        match self.held.get_mut(&holding).map(|is_requested| std::mem::replace(is_requested, true)) {
+            Some(false) => send(events, CandidateEvent::Release(holding)),
+            Some(true) | None => Ok(()),
+        }
+    }
+
+    fn handle_change(&mut self, events: &Events, change: Change) -> Result<(), Ending> {
+        match change {
+            Change::Granted { holdings, needs_lease } => {
+                // The client applies its deadline to the new tokens too. A renewal from before the cluster had leases
+                // may be too long for them.
+                if needs_lease && self.lease_end().is_some_and(|end| self.renewals.outlasts(end)) {
+                    return Err(Ending::Lost(LossReason::LeaseLapsed));
+                }
+                self.needs_lease = needs_lease;
+                self.held.extend(holdings.iter().map(|holding| (*holding, false)));
+                // A client that handles its lines in order then has a deadline when it starts the work.
+                self.send_heartbeat(events)?;
+                holdings.into_iter().try_for_each(|holding| send(events, CandidateEvent::Leading(holding)))
+            }
+            Change::ReleaseRequested(holding) => self.request_release(events, holding),
+            Change::Drained(holding) => {
+                let deadline = time_including_suspend() + DRAINED_LEADER_TIME_MAX;
+                self.renewals.require_release(deadline, LossReason::Drained);
+                self.request_release(events, holding)
+            }
+            Change::Ended(ending) => Err(ending),
+        }
+    }
+
+    fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
+        match request {
+            Request::Renew(reply) => drop(reply.send(Ok(self.renew()?))),
+            Request::Release(holding, reply) => {
+                let _ = reply.send(self.release(holding));
+                // Many releases can keep a client from its heartbeats for a long time.
+                self.renewals.postpone_expiry(self.check_deadline()?);
+            }
+            Request::Withdraw(reply) => {
+                self.held.clear();
+                let _ = reply.send(Ok(()));
+                return Err(Ending::Withdrawn);
+            }
+        }
+        Ok(())
+    }
+
+    fn renew(&mut self) -> Result<Duration, Ending> {
+        let now = self.check_deadline()?;
+        // Read the lease before the states. After a loss, the core waits only for the leases from before that loss.
+        let lease_end = self.lease_end();
+        if let Some(reason) = self.source.loss() {
+            return Err(Ending::Lost(reason));
+        }
+        self.renewals.postpone_expiry(now);
+        self.slot.table.renewals.fetch_add(1, Ordering::Relaxed);
+        // A candidate that holds nothing cannot know whether its first token will need a lease.
+        let may_act = !self.held.is_empty() && (lease_end.is_some() || !self.needs_lease);
+        Ok(if may_act { self.renewals.grant(now, lease_end) } else { Duration::ZERO })
+    }
+
+    fn release(&mut self, holding: Holding) -> Result<(), CandidateError> {
+        if self.held.remove(&holding).is_none() {
+            return Err(CandidateError::Conflict(format!(
+                "this candidate does not hold {holding}; send the `token` and `shard` of its `leading` line, once"
+            )));
+        }
+        self.source.release(holding);
+        if self.held.is_empty() {
+            self.renewals.handle_all_released();
+        }
+        Ok(())
+    }
+
+    /// Keeps what the client holds, until it has released that or its last renewal within a lease has run out.
+    async fn finish(mut self, ending: &Ending, log_line: EventLine) {
+        self.source.withdraw();
+        if matches!(ending, Ending::Expired(_)) {
+            self.slot.table.expired.fetch_add(1, Ordering::Relaxed);
+        }
+        let log_line = log_line.with("reason", ending.reason()).with("held", self.held.len());
+        self.peer.log(log_line.with("wait_ms", millis(self.remaining_wait()))).await;
+        let mut is_exiting = false;
+        while !self.remaining_wait().is_zero() {
+            let (pause, until) = (self.remaining_wait(), self.renewals.leased_until());
+            let cannot_wait = async {
+                let deadline = self.leave_delay.stop_requested().await;
+                if deadline >= until {
+                    std::future::pending::<()>().await;
+                }
+                sleep(deadline.saturating_sub(time_including_suspend())).await;
+            };
+            tokio::select! {
+                biased;
+                Some(request) = self.slot.requests.recv() => match request {
+                    Request::Renew(_) => {}
+                    Request::Release(holding, reply) => drop(reply.send(self.release(holding))),
+                    Request::Withdraw(reply) => return drop(reply.send(Ok(()))),
+                },
+                () = sleep(pause) => {}
+                () = cannot_wait, if !is_exiting => {
+                    is_exiting = true;
+                    self.leave_delay.exit_without_leave().await;
+                }
+            }
+        }
+    }
+
+    /// Returns for how long no successor may start.
+    fn remaining_wait(&self) -> Duration {
+        if self.held.is_empty() {
+            return Duration::ZERO;
+        }
+        self.renewals.leased_until().saturating_sub(time_including_suspend())
+    }
+}
+
+/// Queues a line. A client that lets the queue fill up counts as gone.
+fn send(events: &Events, event: CandidateEvent) -> Result<(), Ending> {
+    events.try_send(event).map_err(|_| Ending::Closed)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
