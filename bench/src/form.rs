@@ -240,6 +240,7 @@ impl FormBench {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             journal: EventLogOptions {
                 files: Vec::new(),
                 format: Format::Text,

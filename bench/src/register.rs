@@ -162,6 +162,7 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             data: directory.join(format!("data-{}", address.port())),
             journal: EventLogOptions {
                 files: vec![directory.join("{role}_{port}.txt").display().to_string()],

@@ -26,6 +26,7 @@ fn start(cluster: &TestCluster, log: &Path) -> Handle {
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         journal: EventLogOptions {
             files: vec![log.to_str().unwrap().to_owned()],
             format: Format::Text,

@@ -30,6 +30,7 @@ fn take_snapshot(address: Address, data: &Path) -> Option<Registry> {
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         data: data.to_owned(),
         journal: EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false },
         patience: NetworkKind::Wan.patience(),

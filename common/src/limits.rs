@@ -72,6 +72,17 @@ pub const LINKS_MAX: usize = 256;
 /// It covers a session with every member, which is needed when one of three seeds is down, and 5,000 others.
 pub const CONNECTIONS_MAX: usize = 30_000;
 
+/// The maximum number of connections to `--consul`, if the descriptor limit allows it. Prometheus holds one for each
+/// service, so this covers three such clients of 1,000 services.
+pub const CONSUL_CONNECTIONS_MAX: usize = 4_096;
+
+/// The longest wait of a blocking query on `--consul`. Consul's clients expect this value.
+pub const CONSUL_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The number of services without an instance whose index `--consul` remembers. It bounds the memory for names that
+/// are used only once.
+pub const CONSUL_VANISHED_SERVICES_KEPT: usize = 4_096;
+
 /// The lowest descriptor limit at which a process starts. It covers the descriptors opened at startup, with a margin.
 pub const DESCRIPTORS_MIN: u64 = 32;
 

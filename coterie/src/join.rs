@@ -187,6 +187,7 @@ impl Join {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             journal: event_log,
             console: false,
             core: self.core,

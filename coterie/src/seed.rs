@@ -186,6 +186,7 @@ impl StartSeed {
                 http: None,
                 http_monitor: None,
                 dns: None,
+                consul: None,
                 journal: event_log,
                 patience: self.network.patience(),
                 lease: self.lease,

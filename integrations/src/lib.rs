@@ -1,4 +1,4 @@
-//! Exposes a node to other programs: an HTTP API, a web page, DNS, generated files and shell commands.
+//! Exposes a node to other programs: an HTTP API, a web page, DNS, Consul's API, generated files and shell commands.
 //!
 //! The integrations run in their own threads, so readers do not slow the node. The node publishes each view change once
 //! to [`KnownMembers`], however many readers there are. Metrics are collected only when they are scraped.
@@ -10,6 +10,7 @@
 
 mod candidates;
 mod confirmed;
+mod consul;
 mod cursor;
 pub mod dns;
 mod files;
@@ -18,6 +19,8 @@ mod hooks;
 mod http;
 mod known;
 mod node;
+#[cfg(feature = "consul")]
+mod node_names;
 mod options;
 mod runtime;
 mod seed_topics;

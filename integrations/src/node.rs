@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
 use coterie_common::record::{Topic, TopicState};
-use coterie_common::{Catalog, KnownLeaders, Rejection};
+use coterie_common::{Address, Catalog, KnownLeaders, Rejection};
 use tokio::sync::watch;
 
 use crate::Metric;
@@ -43,6 +43,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the address at which this host reaches the node now, if the node can change its address.
     fn local_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    /// Returns the address at which the other nodes reach a peer now. Returns `None` for a seed.
+    fn member_address(&self) -> Option<Address> {
         None
     }
 

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use coterie_common::net::options::parse_bind_address;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::variables::{keeps_white_space, list_items};
 use coterie_common::net::{Authenticator, Failure, tcp};
 
+use crate::consul::ConsulArgs;
 use crate::dns::DnsArgs;
 use crate::files::managed_file::ManagedFile;
 use crate::hooks::death_command::DeathCommand;
@@ -20,6 +21,7 @@ use crate::runtime::{BoundHttp, Integrations};
 
 /// Options for the HTTP server, the DNS server and the hooks.
 #[derive(Args, Clone, Debug, Default)]
+#[command(group(ArgGroup::new("api_port").args(["http", "consul"]).multiple(true)))]
 pub struct IntegrationArgs {
     /// Serve health, metrics, membership and the web page over HTTP [default: off]
     ///
@@ -37,10 +39,16 @@ pub struct IntegrationArgs {
     #[arg(help_heading = "HTTP")]
     http_monitor: Option<SocketAddr>,
 
-    /// PEM file with the certificate chain with which --http serves HTTPS
+    /// PEM file with the certificate chain with which --http and --consul serve HTTPS
     ///
     /// The server's certificate comes first. The node reads this file and --http-key again when they change.
-    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_CERT", requires = "http", requires = "http_key")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "COTERIE_HTTP_CERT",
+        requires = "api_port",
+        requires = "http_key"
+    )]
     #[arg(help_heading = "HTTP")]
     http_cert: Option<PathBuf>,
 
@@ -49,12 +57,12 @@ pub struct IntegrationArgs {
     #[arg(help_heading = "HTTP")]
     http_key: Option<PathBuf>,
 
-    /// File with the bearer token that HTTP writes require
+    /// File with the bearer token that writes to --http and --consul require
     ///
     /// Without this option, an insecure cluster accepts writes only from this host, and a secure cluster accepts none.
     /// In a secure cluster, reads through a proxy or over HTTPS also require the token. The node reads the file again
     /// when it changes.
-    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "http")]
+    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "api_port")]
     #[arg(help_heading = "HTTP")]
     http_token: Option<PathBuf>,
 
@@ -65,6 +73,9 @@ pub struct IntegrationArgs {
 
     #[command(flatten)]
     dns: DnsArgs,
+
+    #[command(flatten)]
+    consul: ConsulArgs,
 
     /// Keep the member list in this file, in /etc/hosts format
     ///
@@ -160,6 +171,22 @@ impl IntegrationArgs {
                 "--http-monitor {at}: --http has this address; use another port"
             )));
         }
+        let consul = self.consul.settings()?;
+        if let Some((at, _)) = &consul {
+            if auth.is_secure() && is_exposed(at) {
+                return Err(Failure::usage(format!(
+                    "--consul {at}: HTTP is not encrypted, so a secure cluster serves it only on loopback; add \
+                     --http-cert and --http-key"
+                )));
+            }
+            let others = [("--http", self.http), ("--http-monitor", self.http_monitor)];
+            if let Some((option, _)) = others.iter().find(|(_, other)| at.port() != 0 && *other == Some(*at))
+            {
+                return Err(Failure::usage(format!(
+                    "--consul {at}: {option} has this address; use another port"
+                )));
+            }
+        }
         let token =
             self.http_token.as_deref().map(|file| Reloading::load([("--http-token", file)], parse_token));
         let tls = self.http_cert.as_deref().zip(self.http_key.as_deref());
@@ -175,6 +202,9 @@ impl IntegrationArgs {
             tls: tls.transpose().map_err(Failure::usage)?,
             api: self.http.map(|at| bind("--http", at)).transpose()?,
             monitor: self.http_monitor.map(|at| bind("--http-monitor", at)).transpose()?,
+            consul: consul
+                .map(|(at, settings)| bind("--consul", at).map(|bound| (bound, settings)))
+                .transpose()?,
             orders: self.orders.clone(),
         })
     }
@@ -193,7 +223,7 @@ fn split_templates(list: &str) -> Vec<&str> {
     }
 }
 
-/// Parses the value of `--http`, `--http-monitor` or `--dns`. A bare port binds to 127.0.0.1.
+/// Parses the value of `--http`, `--http-monitor`, `--consul` or `--dns`. A bare port binds to 127.0.0.1.
 pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(port) => Ok(([127, 0, 0, 1], port).into()),

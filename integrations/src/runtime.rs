@@ -13,6 +13,7 @@ use rustls::ServerConfig;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
+use crate::consul::{ConsulCounters, ConsulSettings};
 use crate::dns::DnsServer;
 use crate::hooks::command::RunningHooks;
 use crate::hooks::death_command::DeathCommand;
@@ -44,6 +45,8 @@ pub(crate) struct BoundHttp {
     pub(crate) api: Option<Bound>,
     /// The listener of `--http-monitor`.
     pub(crate) monitor: Option<Bound>,
+    /// The listener of `--consul`.
+    pub(crate) consul: Option<(Bound, ConsulSettings)>,
     pub(crate) token: Option<Reloading<String, 1>>,
     pub(crate) tls: Option<Reloading<Arc<ServerConfig>, 2>>,
     /// The file with the address at which `coterie up` accepts commands.
@@ -57,6 +60,9 @@ struct RunningHttp {
     api: Option<SocketAddr>,
     /// The address of `--http-monitor`.
     monitor: Option<SocketAddr>,
+    /// The address of `--consul`.
+    consul: Option<SocketAddr>,
+    consul_counters: Arc<ConsulCounters>,
     runtime: Handle,
     phase: watch::Sender<Phase>,
     token: Option<watch::Receiver<String>>,
@@ -66,7 +72,7 @@ struct RunningHttp {
 impl BoundHttp {
     /// Starts the thread that serves the listeners, if there are any.
     fn spawn(self) -> io::Result<Option<RunningHttp>> {
-        if self.api.is_none() && self.monitor.is_none() {
+        if self.api.is_none() && self.monitor.is_none() && self.consul.is_none() {
             return Ok(None);
         }
         let runtime = spawn_integrations_thread()?;
@@ -87,6 +93,15 @@ impl BoundHttp {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
             runtime.spawn(Server { port: Port::Monitor, tls: None, dispatcher }.run(tcp::adopt(listener)?));
         }
+        let consul = self.consul.as_ref().map(|(listener, _)| listener.local_addr()).transpose()?;
+        let consul_counters = Arc::<ConsulCounters>::default();
+        if let Some((listener, settings)) = self.consul {
+            let api = settings.start(phase.subscribe(), Arc::clone(&consul_counters));
+            let dispatcher = Dispatcher::for_foreign_api(phase.subscribe(), api);
+            let tls = self.tls.as_ref().map(Reloading::subscribe);
+            let port = if tls.is_some() { Port::Https } else { Port::Http };
+            runtime.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
+        }
         let token = self.token.as_ref().map(Reloading::subscribe);
         if let Some(token) = self.token {
             runtime.spawn(token.follow());
@@ -94,7 +109,16 @@ impl BoundHttp {
         if let Some(tls) = self.tls {
             runtime.spawn(tls.follow());
         }
-        Ok(Some(RunningHttp { api, monitor, runtime: runtime.clone(), phase, token, orders: self.orders }))
+        Ok(Some(RunningHttp {
+            api,
+            monitor,
+            consul,
+            consul_counters,
+            runtime: runtime.clone(),
+            phase,
+            token,
+            orders: self.orders,
+        }))
     }
 }
 
@@ -116,6 +140,11 @@ impl Integrations {
     /// Returns the address of `--http-monitor`, if that option is set.
     pub fn http_monitor(&self) -> Option<SocketAddr> {
         self.http.as_ref()?.monitor
+    }
+
+    /// Returns the address of `--consul`, if that option is set.
+    pub fn consul(&self) -> Option<SocketAddr> {
+        self.http.as_ref()?.consul
     }
 
     /// Returns the address of `--dns`, if that option is set.
@@ -169,10 +198,10 @@ impl Integrations {
         }
         let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&*node, known.subscribe()));
         let runtime = match self.http {
-            Some(RunningHttp { runtime, phase, token, orders, .. }) => {
+            Some(RunningHttp { runtime, phase, token, orders, consul_counters: consul, .. }) => {
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
                 let options =
-                    HttpOptions { role, local, token, orders, auth, dns, hooks: Arc::clone(&hooks) };
+                    HttpOptions { role, local, token, orders, auth, dns, consul, hooks: Arc::clone(&hooks) };
                 phase.send_replace(Phase::Running(HttpState::new(
                     options,
                     Arc::clone(&node),

@@ -126,6 +126,7 @@ pub fn start(
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         journal,
         console,
         core,

@@ -60,6 +60,7 @@ impl Options {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             data: self.data,
             journal: self.journal,
             patience: self.patience,

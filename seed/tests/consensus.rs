@@ -87,6 +87,7 @@ impl Seeds {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             data: self.data(index),
             journal: EventLogOptions {
                 files: vec![],

@@ -81,6 +81,7 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             data: directory.path().join(address.port().to_string()),
             journal: event_log,
             patience: Timeouts::default(),

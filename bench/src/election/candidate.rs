@@ -118,6 +118,7 @@ pub(crate) async fn join(
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         journal: EventLogOptions {
             files: vec![log_file],
             format: Format::Text,

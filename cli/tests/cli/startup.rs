@@ -142,6 +142,7 @@ async fn time_before_the_start_counts_against_the_join_timeout() {
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         journal: EventLogOptions {
             files: Vec::new(),
             format: Format::Text,

@@ -37,6 +37,7 @@ impl OlderMember {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             journal: EventLogOptions {
                 files: vec![log.display().to_string()],
                 format: Format::Text,

@@ -178,7 +178,7 @@ pub(crate) fn host_name(member: &Member) -> String {
 }
 
 /// Whether `name` is a valid host name. Tags are untrusted, so a tag must not be able to inject lines.
-fn is_host_name(name: &str) -> bool {
+pub(crate) fn is_host_name(name: &str) -> bool {
     let is_part = |part: &str| {
         let has_end = |c: char| c.is_ascii_alphanumeric();
         part.starts_with(has_end)
@@ -193,7 +193,7 @@ fn is_host_name(name: &str) -> bool {
         && name.split('.').all(|part| is_part(part) && !is_local(part))
 }
 
-fn fallback_name(ip: IpAddr) -> String {
+pub(crate) fn fallback_name(ip: IpAddr) -> String {
     format!("peer-{}", ip.to_string().replace(['.', ':'], "-"))
 }
 

@@ -29,14 +29,14 @@ use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
 
 /// The header that carries the token if a proxy uses `Authorization` for its own login.
-const TOKEN_HEADER: &str = "coterie-token";
+pub(crate) const TOKEN_HEADER: &str = "coterie-token";
 
 /// The kind of listener at which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// `--http` without a certificate.
+    /// `--http` or `--consul` without a certificate.
     Http,
-    /// `--http` with a certificate.
+    /// `--http` or `--consul` with a certificate.
     Https,
     /// `--http-monitor`.
     Monitor,

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
 
 use crate::http::access::{Endpoints, Port};
-use crate::http::phase::Dispatcher;
+use crate::http::phase::{Dispatcher, ForeignApi};
 use crate::http::server::LeaveRequested;
 use crate::http::tls;
 
@@ -78,7 +78,10 @@ impl Server {
     /// At the limit, a new connection replaces the oldest one that has sent no request. If there is none, it waits.
     pub(crate) async fn run(self, listener: TcpListener) {
         let (limit, grace) = match self.port {
-            Port::Http | Port::Https => (API_CONNECTIONS_MAX, API_GRACE),
+            Port::Http | Port::Https => (
+                self.dispatcher.foreign_api().map_or(API_CONNECTIONS_MAX, ForeignApi::connections_max),
+                API_GRACE,
+            ),
             Port::Monitor => (MONITOR_CONNECTIONS_MAX, Duration::ZERO),
         };
         let clock = Clock::start();

@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::{Build, Epoch, Version};
 
+use crate::consul::ConsulCounters;
 use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
 use crate::http::access::MaySeeMembers;
@@ -23,6 +24,7 @@ pub fn common_metric_catalog() -> Vec<Metric> {
         .into_iter()
         .chain(HookHealth::default().metrics())
         .chain(DnsCounters::default().metrics())
+        .chain(ConsulCounters::default().metrics())
         .chain([build])
         .collect()
 }
@@ -47,6 +49,7 @@ pub(crate) async fn metrics(
     samples.extend(Metric::node_gauges(view.epoch, view.len() as u64, is_ready));
     samples.extend(shared.options.hooks.metrics());
     samples.extend(shared.options.dns.metrics());
+    samples.extend(shared.options.consul.metrics());
     let metrics = Metrics::from_iter(samples);
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));

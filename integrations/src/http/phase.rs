@@ -1,5 +1,6 @@
 //! Answers requests while the node is starting, and passes them to the router once it runs.
 
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -40,6 +41,18 @@ pub(crate) enum Phase {
     Running(HttpState),
 }
 
+/// The API of another product, which a port of its own serves in place of this node's routes.
+pub(crate) trait ForeignApi: fmt::Debug + Send + Sync {
+    /// Returns the maximum number of connections to the port.
+    fn connections_max(&self) -> usize;
+
+    /// Builds the router for a running node.
+    fn routes(&self, state: HttpState) -> Router;
+
+    /// Returns `problem` in the API's own format.
+    fn error(&self, problem: Problem) -> Response;
+}
+
 /// Answers each request as the node's phase allows.
 #[derive(Clone, Debug)]
 pub(crate) struct Dispatcher {
@@ -48,11 +61,12 @@ pub(crate) struct Dispatcher {
     routes: Arc<OnceLock<Router>>,
     /// The runtime of low priority, if the connections are served by another.
     background: Option<Handle>,
+    foreign_api: Option<Arc<dyn ForeignApi>>,
 }
 
 impl Dispatcher {
     pub(crate) fn new(phase: watch::Receiver<Phase>) -> Self {
-        Dispatcher { phase, routes: Arc::default(), background: None }
+        Dispatcher { phase, routes: Arc::default(), background: None, foreign_api: None }
     }
 
     /// Returns a dispatcher that passes all requests to `background`, except those of candidates.
@@ -66,6 +80,15 @@ impl Dispatcher {
             Phase::Running(state) => state.node.candidates().map_or(0, CandidateApi::count),
             Phase::Opening | Phase::Waiting(_) => 0,
         }
+    }
+
+    /// Creates the dispatcher of a port that serves `api`.
+    pub(crate) fn for_foreign_api(phase: watch::Receiver<Phase>, api: Arc<dyn ForeignApi>) -> Self {
+        Dispatcher { foreign_api: Some(api), ..Dispatcher::new(phase) }
+    }
+
+    pub(crate) fn foreign_api(&self) -> Option<&(dyn ForeignApi + 'static)> {
+        self.foreign_api.as_deref()
     }
 
     /// Answers a request that arrived at `port`.
@@ -95,12 +118,16 @@ impl Dispatcher {
         if is_read && path == "/health" {
             return HEALTHY.into_response();
         }
-        let wants_metrics = is_read && path == "/metrics";
+        let wants_metrics = is_read && path == "/metrics" && self.foreign_api.is_none();
         let phase = self.phase.wait_for(|phase| !matches!(phase, Phase::Opening)).await;
         let phase = phase.map(|phase| phase.clone()).unwrap_or_default();
         let detail = match phase {
             Phase::Running(state) => {
-                let routes = self.routes.get_or_init(|| make_routes(state)).clone();
+                let build = || match self.foreign_api() {
+                    Some(api) => api.routes(state),
+                    None => make_routes(state),
+                };
+                let routes = self.routes.get_or_init(build).clone();
                 return TowerToHyperService::new(routes).call(request).await.into_response();
             }
             Phase::Waiting(_) if wants_metrics => {
@@ -113,7 +140,11 @@ impl Dispatcher {
             },
             Phase::Opening => "this node failed to start".to_owned(),
         };
-        Problem(StatusCode::SERVICE_UNAVAILABLE, detail).into_response()
+        let problem = Problem(StatusCode::SERVICE_UNAVAILABLE, detail);
+        match self.foreign_api() {
+            Some(api) => api.error(problem),
+            None => problem.into_response(),
+        }
     }
 
     /// Shuts the node down gracefully, if it runs.

@@ -14,6 +14,7 @@ use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::consul::ConsulCounters;
 use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
 use crate::http::problem::Problem;
@@ -45,6 +46,8 @@ pub(crate) struct HttpOptions {
     pub(crate) hooks: Arc<HookHealth>,
     /// The counters of the DNS server. They stay 0 without `--dns`.
     pub(crate) dns: Arc<DnsCounters>,
+    /// The counters of the Consul-compatible API. They stay 0 without `--consul`.
+    pub(crate) consul: Arc<ConsulCounters>,
 }
 
 /// The state that all request handlers share.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use coterie_common::message::MemberChange;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
-use coterie_common::{Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
+use coterie_common::{Address, Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, RunningHooks,
 };
@@ -87,6 +87,10 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn local_address(&self) -> Option<SocketAddr> {
         Some(self.0.local_address())
+    }
+
+    fn member_address(&self) -> Option<Address> {
+        Some(self.0.member_address())
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {

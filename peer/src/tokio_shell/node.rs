@@ -93,6 +93,8 @@ pub struct Options {
     pub http_monitor: Option<SocketAddr>,
     /// The address of the DNS server, for the `LISTENING` line.
     pub dns: Option<SocketAddr>,
+    /// The address of `--consul`, for the `LISTENING` event.
+    pub consul: Option<SocketAddr>,
     /// The options of the event log.
     pub journal: EventLogOptions,
     /// Whether to read console input from stdin.
@@ -227,6 +229,8 @@ struct Node {
     _accepting: JoinSet<()>,
     /// The address at which this host reaches the listener.
     local_address: watch::Sender<SocketAddr>,
+    /// The address at which the other nodes reach the peer.
+    member_address: watch::Sender<Address>,
     inbox: Queue<(ConnectionKey, ConnectionEvent)>,
     node_events: Queue<NodeEvent>,
     exit_result: Option<Result<(), String>>,
@@ -251,6 +255,7 @@ impl Node {
         });
         let node_events = mpsc::channel(INBOX_FRAMES_MAX);
         let local_address = watch::Sender::new(tcp::local_dial_address(listener.local_addr()?));
+        let member_address = watch::Sender::new(options.address);
         let accepting = accept_on(listener, &options.auth, &node_events.0)?;
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
         let broadcasts = mpsc::channel(1);
@@ -260,6 +265,7 @@ impl Node {
             broadcasts.0.clone(),
             events.clone(),
             local_address.subscribe(),
+            member_address.subscribe(),
             services_handle,
         );
         let activity = ActivityClock::new(handle.active_until().clone(), &clock);
@@ -297,6 +303,7 @@ impl Node {
             last_number: 0,
             _accepting: accepting,
             local_address,
+            member_address,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
             node_events,
             exit_result: None,
@@ -349,6 +356,9 @@ impl Node {
         if let Some(at) = self.options.dns {
             line = line.show("dns", at);
         }
+        if let Some(at) = self.options.consul {
+            line = line.show("consul", at);
+        }
         self.event_log.log(&line);
     }
 
@@ -362,6 +372,7 @@ impl Node {
         let event_log = EventLog::open(Role::Peer, address, &self.options.journal)?;
         std::mem::replace(&mut self.event_log, event_log).close();
         self.options.address = address;
+        self.member_address.send_replace(address);
         self.probing.prober =
             Prober::new(address, Arc::clone(&self.probing.pinger), self.options.auth.clone());
         self.update_credentials();

@@ -203,6 +203,7 @@ impl PeerArgs {
         options.http = integrations.http();
         options.http_monitor = integrations.http_monitor();
         options.dns = integrations.dns();
+        options.consul = integrations.consul();
         options.console = wrapper.is_none();
         options.core.messages = self.messages.unwrap_or(if wrapper.is_some() { 0 } else { DEMO_MESSAGES });
         options.core.message_interval = self.message_interval;
@@ -317,6 +318,7 @@ impl MemberArgs {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             auth,
             seeds: list.seeds,
             journal: node.event_log(),

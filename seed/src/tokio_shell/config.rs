@@ -53,6 +53,8 @@ pub struct Options {
     pub http_monitor: Option<SocketAddr>,
     /// The address of the DNS server, for the `LISTENING` line.
     pub dns: Option<SocketAddr>,
+    /// The address of `--consul`, for the `LISTENING` event.
+    pub consul: Option<SocketAddr>,
     /// The data directory.
     pub data: PathBuf,
     /// The settings of the event log.

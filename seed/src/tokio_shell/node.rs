@@ -228,6 +228,9 @@ impl Node {
         if let Some(at) = self.options.dns {
             line = line.show("dns", at);
         }
+        if let Some(at) = self.options.consul {
+            line = line.show("consul", at);
+        }
         self.event_log.log(&line);
         if let Some(line) = successor::cluster_changed_event(&self.log.store, &self.options) {
             self.event_log.log(&line);

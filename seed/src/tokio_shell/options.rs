@@ -228,6 +228,7 @@ impl SeedArgs {
             options.http = integrations.http();
             options.http_monitor = integrations.http_monitor();
             options.dns = integrations.dns();
+            options.consul = integrations.consul();
             startup.set_cause(match options.force_new_cluster {
                 Some(_) => "--force-new-cluster is checking whether the other seeds have a quorum".to_owned(),
                 None => "opening the data directory".to_owned(),
@@ -307,6 +308,7 @@ impl SeedArgs {
             http: None,
             http_monitor: None,
             dns: None,
+            consul: None,
             list: list.seeds,
             data: PathBuf::from(data),
             journal: self.node.event_log(),

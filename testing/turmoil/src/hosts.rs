@@ -179,6 +179,7 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         data: "simulated".into(),
         journal: event_log_options(),
         patience: Timeouts::default(),
@@ -207,6 +208,7 @@ async fn run_peer(host: Host, schedule: &Schedule, common: &Common) -> Result<()
         http: None,
         http_monitor: None,
         dns: None,
+        consul: None,
         journal: event_log_options(),
         console: false,
         core: coterie_peer::core::Config {

@@ -123,6 +123,7 @@ pub struct Handle {
     topics: Topics,
     services: Services,
     local_address: watch::Receiver<SocketAddr>,
+    member_address: watch::Receiver<Address>,
 }
 
 impl Handle {
@@ -131,6 +132,7 @@ impl Handle {
         broadcasts: mpsc::Sender<Bytes>,
         events: broadcast::Sender<PeerEvent>,
         local_address: watch::Receiver<SocketAddr>,
+        member_address: watch::Receiver<Address>,
         services: Services,
     ) -> (Self, CampaignTable, CandidacyTable, TopicTable) {
         let active_until = ActiveUntil::default();
@@ -148,6 +150,7 @@ impl Handle {
             topics,
             services,
             local_address,
+            member_address,
         };
         (handle, campaign_table, candidacy_table, topic_table)
     }
@@ -219,6 +222,11 @@ impl Handle {
     /// Returns the address at which this host reaches the peer now.
     pub fn local_address(&self) -> SocketAddr {
         *self.local_address.borrow()
+    }
+
+    /// Returns the address at which the other nodes reach the peer now.
+    pub fn member_address(&self) -> Address {
+        *self.member_address.borrow()
     }
 
     /// Makes the peer join again at `address`, as a new member. `listener` replaces the peer's listener.

@@ -1,0 +1,102 @@
+//! The routes under `/v1/catalog/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::extract::State;
+use axum::response::Response;
+use serde::Serialize;
+
+use super::directory::Subject;
+use super::error::ConsulError;
+use super::extractors::Name;
+use super::json::{CatalogServiceJson, NodeJson, NodeServiceJson};
+use super::parameters::Parameters;
+use super::reads::{READ_PARAMETERS, Read};
+use super::selection::{Selection, find_node};
+use super::state::ConsulState;
+
+/// A node with its instances, as a list or by ID.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeWithServicesJson<'a, S> {
+    node: NodeJson<'a>,
+    services: S,
+}
+
+pub(super) async fn datacenters(
+    State(state): State<ConsulState>,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    parameters.accept(&READ_PARAMETERS);
+    parameters.finish()?;
+    Ok(parameters.json(&[state.datacenter()]))
+}
+
+/// Lists each service with the tags of all its instances.
+pub(super) async fn services(mut read: Read) -> Result<Response, ConsulError> {
+    let selection = Selection::of_nodes(&mut read)?;
+    read.respond(Subject::Services, |renderer, parameters| {
+        let (view, catalog) = (renderer.directory.view(), renderer.directory.catalog());
+        let mut services = BTreeMap::<&str, BTreeSet<String>>::new();
+        for name in catalog.names() {
+            for endpoint in catalog.endpoints(name) {
+                if let Some(member) = view.get(endpoint.member).filter(|member| selection.has_node(member)) {
+                    services.entry(name).or_default().extend(renderer.tags(member, endpoint));
+                }
+            }
+        }
+        parameters.json(&services)
+    })
+    .await
+}
+
+pub(super) async fn service(Name(name): Name, mut read: Read) -> Result<Response, ConsulError> {
+    let (name, selection) = (name.to_ascii_lowercase(), Selection::of_instances(&mut read)?);
+    read.respond(Subject::Service(name.clone()), |renderer, parameters| {
+        let instances = selection.instances(renderer, &name).into_iter().map(|(member, endpoint)| {
+            CatalogServiceJson::new(renderer.node(member), renderer.service(member, endpoint))
+        });
+        parameters.json(&Vec::from_iter(instances))
+    })
+    .await
+}
+
+pub(super) async fn nodes(mut read: Read) -> Result<Response, ConsulError> {
+    let selection = Selection::of_nodes(&mut read)?;
+    read.respond(Subject::Nodes, |renderer, parameters| {
+        let members = selection.nodes(renderer.directory);
+        parameters.json(&Vec::from_iter(members.into_iter().map(|member| renderer.node(member))))
+    })
+    .await
+}
+
+/// Describes a node with its instances by ID.
+pub(super) async fn node(Name(name): Name, read: Read) -> Result<Response, ConsulError> {
+    describe_node(&name, read, true).await
+}
+
+/// Describes a node with a list of its instances.
+pub(super) async fn node_services(Name(name): Name, read: Read) -> Result<Response, ConsulError> {
+    describe_node(&name, read, false).await
+}
+
+/// Answers `null` for an unknown node.
+async fn describe_node(name: &str, mut read: Read, is_by_id: bool) -> Result<Response, ConsulError> {
+    let selection = Selection::of_nodes(&mut read)?;
+    read.respond(Subject::Everything, |renderer, parameters| {
+        let Some(member) = find_node(renderer.directory, name).filter(|member| selection.has_node(member))
+        else {
+            return parameters.json(&());
+        };
+        let endpoints = Vec::from_iter(renderer.directory.catalog().endpoints_of(member.id));
+        let services: BTreeMap<&str, NodeServiceJson<'_>> =
+            endpoints.iter().map(|it| (it.instance.id.as_str(), renderer.service(member, it))).collect();
+        let node = renderer.node(member);
+        if is_by_id {
+            parameters.json(&NodeWithServicesJson { node, services })
+        } else {
+            parameters.json(&NodeWithServicesJson { node, services: Vec::from_iter(services.into_values()) })
+        }
+    })
+    .await
+}

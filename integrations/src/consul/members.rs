@@ -1,0 +1,103 @@
+//! The routes `/v1/agent/self` and `/v1/agent/members`.
+
+use axum::extract::State;
+use axum::response::Response;
+use coterie_common::{Address, Member, Role, Tags};
+use serde_json::{Value, json};
+
+use super::error::ConsulError;
+use super::json::node_id;
+use super::parameters::Parameters;
+use super::reads::READ_PARAMETERS;
+use super::state::ConsulState;
+
+/// The release of Consul whose answers this API follows, marked as Coterie's. Clients select features by it.
+const VERSION: &str = concat!("1.7.3+coterie.", env!("CARGO_PKG_VERSION"));
+
+/// The status of a member that is alive.
+const ALIVE: u8 = 1;
+
+/// Describes a node as a member of Consul's gossip pool. `consul members` reads its columns from the tags.
+fn member_json(
+    state: &ConsulState,
+    name: &str,
+    address: Address,
+    member: Option<&Member>,
+    role: Role,
+) -> Value {
+    let id = member.map(node_id).unwrap_or_default();
+    let role = if role == Role::Seed { "consul" } else { "node" };
+    let fixed = [
+        ("role", role),
+        ("dc", state.datacenter()),
+        ("id", &id),
+        ("segment", ""),
+        ("build", "coterie"),
+        ("vsn", "2"),
+    ];
+    let mut tags: Tags = member.map(|member| member.tags.clone()).unwrap_or_default();
+    tags.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    json!({
+        "Name": name,
+        "Addr": address.ip(),
+        "Port": address.port(),
+        "Tags": tags,
+        "Status": ALIVE,
+        "ProtocolMin": 1,
+        "ProtocolMax": 5,
+        "ProtocolCur": 2,
+        "DelegateMin": 2,
+        "DelegateMax": 5,
+        "DelegateCur": 4,
+    })
+}
+
+/// Describes this node. A peer needs its view, because its name depends on the other members.
+pub(super) async fn own(
+    State(state): State<ConsulState>,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    parameters.accept(&READ_PARAMETERS);
+    parameters.finish()?;
+    let (role, address) = (state.http.options.role, state.address());
+    let view = if role == Role::Peer { Some(state.http.view()?) } else { None };
+    let member = view.as_ref().and_then(|view| view.at(address));
+    let name = state.node_name();
+    Ok(parameters.json(&json!({
+        "Config": {
+            "Datacenter": state.datacenter(),
+            "NodeName": name,
+            "NodeID": member.map(node_id).unwrap_or_default(),
+            "Revision": "",
+            "Server": role == Role::Seed,
+            "Version": VERSION,
+        },
+        "DebugConfig": {},
+        "Coord": null,
+        "Member": member_json(&state, &name, address, member, role),
+        "Stats": { "coterie": { "release": env!("CARGO_PKG_VERSION"), "role": role.lower() } },
+        "Meta": member.map(|member| member.tags.clone()).unwrap_or_default(),
+    })))
+}
+
+/// Lists the members. Seeds are not members.
+pub(super) async fn members(
+    State(state): State<ConsulState>,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    if parameters.flag("wan")? == Some(true) {
+        return Err(ConsulError::bad_request("federation is not supported; omit the parameter `wan`"));
+    }
+    if parameters.text("segment")?.is_some_and(|segment| segment != "_all") {
+        return Err(ConsulError::bad_request(
+            "network segments are not supported; omit the parameter `segment`",
+        ));
+    }
+    parameters.accept(&READ_PARAMETERS);
+    parameters.finish()?;
+    let directory = state.directory()?;
+    let members = directory.view().members().map(|member| {
+        member_json(&state, &directory.names().name(member), member.id.address, Some(member), Role::Peer)
+    });
+    Ok(parameters.json(&Vec::from_iter(members)))
+}

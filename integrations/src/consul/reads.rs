@@ -1,0 +1,186 @@
+//! Runs a read of the directory: its consistency mode, its wait for a change, and its headers.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use coterie_common::limits::CONSUL_WAIT_MAX;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::directory::{Directory, Subject};
+use super::error::ConsulError;
+use super::json::Renderer;
+use super::parameters::Parameters;
+use super::state::ConsulState;
+
+/// How long a blocking query without `wait` waits. Clients derive their own timeouts from this value.
+const WAIT_DEFAULT: Duration = Duration::from_secs(300);
+
+/// How long a read waits for the view that belongs to the node's newest catalog. It normally arrives in microseconds.
+const VIEW_LAG_MAX: Duration = Duration::from_secs(1);
+
+/// The parameters of [`Read`]. A route that reports the node's present state accepts them without effect.
+pub(super) const READ_PARAMETERS: [&str; 7] =
+    ["index", "wait", "stale", "consistent", "leader", "cached", "max_stale"];
+
+/// A read request. The handler takes its own parameters, and then calls [`respond`](Read::respond).
+pub(super) struct Read {
+    pub(super) state: ConsulState,
+    pub(super) parameters: Parameters,
+    /// The index of the result that the client has, or 0.
+    index: u64,
+    wait: Duration,
+    is_consistent: bool,
+    is_cached: bool,
+    /// The age of the view above which the read must be consistent.
+    max_stale: Option<Duration>,
+}
+
+impl FromRequestParts<ConsulState> for Read {
+    type Rejection = ConsulError;
+
+    async fn from_request_parts(request: &mut Parts, state: &ConsulState) -> Result<Self, ConsulError> {
+        let mut parameters = Parameters::from_request_parts(request, state).await?;
+        let index = parameters.text("index")?.map_or(Ok(0), |text| {
+            text.parse().map_err(|_| {
+                ConsulError::bad_request(format!("invalid index={text:?}; use the value of X-Consul-Index"))
+            })
+        })?;
+        let wait = parameters.duration("wait")?.filter(|wait| !wait.is_zero());
+        let wait = wait.unwrap_or(WAIT_DEFAULT).min(CONSUL_WAIT_MAX);
+        let max_stale = parameters.duration("max_stale")?.filter(|age| !age.is_zero());
+        let mut is_set = |name| parameters.flag(name).map(Option::unwrap_or_default);
+        let (is_stale, is_cached) = (is_set("stale")?, is_set("cached")?);
+        // Only a consistent read involves the leader.
+        let (needs_leader, is_consistent) = (is_set("leader")?, is_set("consistent")?);
+        if is_consistent && (is_stale || is_cached || max_stale.is_some()) {
+            return Err(ConsulError::bad_request(
+                "the parameter `consistent` conflicts with `stale`, `max_stale` and `cached`; send only one",
+            ));
+        }
+        let is_consistent = is_consistent || needs_leader;
+        Ok(Read { state: state.clone(), parameters, index, wait, is_consistent, is_cached, max_stale })
+    }
+}
+
+impl Read {
+    /// Waits for a change of `subject` if the client has its present index, and then answers with `render`.
+    pub(super) async fn respond(
+        self,
+        subject: Subject,
+        render: impl FnOnce(Renderer<'_>, &Parameters) -> Response,
+    ) -> Result<Response, ConsulError> {
+        self.parameters.finish()?;
+        self.await_own_writes().await?;
+        let mut stale_for = self.check_age().await?;
+        let query = self.block(&subject)?;
+        if let Some(mut query) = query {
+            // An expired wait is no error. The client gets the same result again.
+            if timeout(self.wait, query.changed()).await.is_ok() {
+                self.state.counters().wakeups.fetch_add(1, Ordering::Relaxed);
+            }
+            drop(query);
+            stale_for = self.check_age().await?;
+        }
+        let directory = self.state.directory()?;
+        let mut response = render(Renderer::new(&directory, self.state.datacenter()), &self.parameters);
+        self.add_headers(&mut response, directory.index(&subject), stale_for);
+        Ok(response)
+    }
+
+    /// Waits until the view is as new as the node's catalog. A peer confirms a registration from its catalog, and the
+    /// view follows through another task.
+    async fn await_own_writes(&self) -> Result<(), ConsulError> {
+        let http = &self.state.http;
+        let epoch = http.node.catalog().borrow().as_ref().map(|catalog| catalog.epoch);
+        if Some(http.view()?.epoch) < epoch {
+            let mut known = http.known.subscribe();
+            let _ = timeout(VIEW_LAG_MAX, known.wait_for(|known| Some(known.view().epoch) >= epoch)).await;
+        }
+        Ok(())
+    }
+
+    /// Makes the view as new as the client demands. Returns its age, or `None` if it is up to date.
+    async fn check_age(&self) -> Result<Option<Duration>, ConsulError> {
+        let ConsulState { http, quorum, .. } = &self.state;
+        if !self.is_consistent {
+            let stale_for = quorum.stale_for(http).await;
+            if self.max_stale.is_none() || stale_for <= self.max_stale {
+                return Ok(stale_for);
+            }
+        }
+        quorum.catch_up(http).await.map(|()| None)
+    }
+
+    /// Starts to wait, unless the client's index differs from the present one. A higher index also differs, because
+    /// the client may have it from another node or another cluster.
+    fn block<'a>(&'a self, subject: &'a Subject) -> Result<Option<BlockingQuery<'a>>, ConsulError> {
+        let mut directory = self.state.directory()?;
+        if directory.index(subject) != self.index {
+            return Ok(None);
+        }
+        BlockingQuery::start(&self.state, &mut directory, subject).map(Some)
+    }
+
+    fn add_headers(&self, response: &mut Response, index: u64, stale_for: Option<Duration>) {
+        let age = stale_for.unwrap_or_default();
+        let text = HeaderValue::from_static;
+        let headers = response.headers_mut();
+        headers.insert("x-consul-index", index.into());
+        headers.insert("x-consul-knownleader", text(if stale_for.is_none() { "true" } else { "false" }));
+        headers.insert("x-consul-lastcontact", u64::try_from(age.as_millis()).unwrap_or(u64::MAX).into());
+        headers.insert(
+            "x-consul-effective-consistency",
+            text(if self.is_consistent { "consistent" } else { "stale" }),
+        );
+        if self.is_cached {
+            headers.insert("x-cache", text("HIT"));
+            headers.insert("age", age.as_secs().into());
+        }
+    }
+}
+
+/// A query that waits for a change. It gives up its place when it is dropped, also if the client disconnects.
+struct BlockingQuery<'a> {
+    state: &'a ConsulState,
+    subject: &'a Subject,
+    /// `None` only while the query is dropped.
+    channel: Option<watch::Receiver<()>>,
+}
+
+impl<'a> BlockingQuery<'a> {
+    fn start(
+        state: &'a ConsulState,
+        directory: &mut Directory,
+        subject: &'a Subject,
+    ) -> Result<Self, ConsulError> {
+        // The lock on the directory orders the increments.
+        let (count, limit) = (&state.counters().blocking_queries, state.settings.blocking_queries_max());
+        if count.load(Ordering::Relaxed) >= limit as u64 {
+            let detail =
+                format!("too many blocking queries (limit {limit}); retry later, or query another node");
+            return Err(ConsulError(StatusCode::TOO_MANY_REQUESTS, detail));
+        }
+        count.fetch_add(1, Ordering::Relaxed);
+        Ok(BlockingQuery { state, subject, channel: Some(directory.subscribe(subject)) })
+    }
+
+    async fn changed(&mut self) {
+        if let Some(channel) = &mut self.channel {
+            // The directory signals a change by closing the channel.
+            let _ = channel.changed().await;
+        }
+    }
+}
+
+impl Drop for BlockingQuery<'_> {
+    fn drop(&mut self) {
+        self.channel = None;
+        self.state.lock_directory().release(self.subject);
+        self.state.counters().blocking_queries.fetch_sub(1, Ordering::Relaxed);
+    }
+}
