@@ -8,6 +8,8 @@ mod backup_streams;
 mod causes;
 mod cli;
 mod cluster;
+#[cfg(feature = "consul")]
+mod consul_api;
 mod directories;
 #[cfg(feature = "dns")]
 mod dns_limits;

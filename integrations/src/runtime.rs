@@ -96,6 +96,7 @@ impl BoundHttp {
         let consul = self.consul.as_ref().map(|(listener, _)| listener.local_addr()).transpose()?;
         let consul_counters = Arc::<ConsulCounters>::default();
         if let Some((listener, settings)) = self.consul {
+            tracing::info!("--consul listens at {}", listener.local_addr()?);
             let api = settings.start(phase.subscribe(), Arc::clone(&consul_counters));
             let dispatcher = Dispatcher::for_foreign_api(phase.subscribe(), api);
             let tls = self.tls.as_ref().map(Reloading::subscribe);

@@ -1,6 +1,6 @@
 //! Tests of the HTTP API and the hooks.
 
-mod backend;
+pub(crate) mod backend;
 mod candidates;
 mod elections;
 mod hooks;

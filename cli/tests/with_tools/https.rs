@@ -121,6 +121,46 @@ fn https_port_rejects_plain_http_and_ends_stalled_handshakes() {
     assert_eq!(stalled.read(&mut [0]).unwrap(), 0);
 }
 
+#[cfg(feature = "consul")]
+#[test]
+fn consul_port_serves_https_without_the_http_port() {
+    let secret = Secret::new();
+    let [cert, key, token] = ["tls.crt", "tls.key", "token"].map(|name| secret.path(name));
+    let mut cluster = TestCluster::form_secure(1, 0);
+    cluster.restart_seed(&[
+        "--consul",
+        "0",
+        "--http-cert",
+        &cert,
+        "--http-key",
+        &key,
+        "--http-token",
+        &token,
+    ]);
+    let at = cluster.server_address(0, "consul");
+    let status = |token: &str| {
+        let mut curl = tool("curl");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "-m",
+            "30",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "--cacert",
+            &cert,
+        ]);
+        curl.args(["-H", &format!("X-Consul-Token: {token}"), &format!("https://{at}/v1/catalog/services")]);
+        String::from_utf8(curl.output().unwrap().stdout).unwrap()
+    };
+    wait_until("an answer over HTTPS", || status("first") == "200");
+    assert_eq!(status("wrong"), "403", "no HTTPS request is local");
+    assert_eq!(get(at, "/v1/catalog/services").0, 400);
+}
+
 #[test]
 fn invalid_https_files_are_reported_at_startup() {
     let secret = Secret::new();

@@ -88,7 +88,7 @@ async fn describe_node(name: &str, mut read: Read, is_by_id: bool) -> Result<Res
         else {
             return parameters.json(&());
         };
-        let endpoints = Vec::from_iter(renderer.directory.catalog().endpoints_of(member.id));
+        let endpoints = renderer.directory.catalog().endpoints_of(member.id);
         let services: BTreeMap<&str, NodeServiceJson<'_>> =
             endpoints.iter().map(|it| (it.instance.id.as_str(), renderer.service(member, it))).collect();
         let node = renderer.node(member);

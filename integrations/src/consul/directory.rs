@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::limits::CONSUL_VANISHED_SERVICES_KEPT;
-use coterie_common::{Catalog, View};
+use coterie_common::{Catalog, MemberId, View};
 use tokio::sync::watch;
 
 use crate::node_names::NodeNames;
@@ -25,6 +25,11 @@ pub(super) enum Subject {
     Everything,
     /// The key-value store, which stays empty.
     Keys,
+}
+
+/// Returns whether `member` is in maintenance mode.
+pub(super) fn is_draining(catalog: &Catalog, member: MemberId) -> bool {
+    catalog.of(member).is_some_and(|advertisement| advertisement.is_draining)
 }
 
 /// The state that queries read, and the queries that wait for it to change.
@@ -67,17 +72,14 @@ impl Directory {
         let old = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
         self.view = view;
         let mut services = BTreeSet::<String>::new();
-        let mut has_other_drains = false;
-        if !Arc::ptr_eq(&old, &catalog) {
+        let has_new_catalog = !Arc::ptr_eq(&old, &catalog);
+        if has_new_catalog {
             let names = old.names().chain(catalog.names());
             services.extend(names.filter(|name| !catalog.has_same_endpoints(&old, name)).map(str::to_owned));
-            let is_draining = |catalog: &Catalog, member| catalog.of(member).is_some_and(|it| it.is_draining);
-            has_other_drains =
-                self.view.members().any(|it| is_draining(&old, it.id) != is_draining(&catalog, it.id));
         }
         // An instance is listed with the name and the tags of its member.
         for member in &changed_nodes {
-            services.extend(catalog.endpoints_of(*member).into_iter().map(|it| it.instance.service.clone()));
+            services.extend(catalog.endpoints_of(*member).iter().map(|it| it.instance.service.clone()));
         }
         if !changed_nodes.is_empty() {
             self.advance(Subject::Nodes);
@@ -85,7 +87,10 @@ impl Directory {
         if !services.is_empty() {
             self.advance(Subject::Services);
         }
-        if !changed_nodes.is_empty() || !services.is_empty() || has_other_drains {
+        // The drain of a member without instances changes only its checks.
+        let has_other_drains =
+            || self.view.members().any(|it| is_draining(&old, it.id) != is_draining(&catalog, it.id));
+        if !changed_nodes.is_empty() || !services.is_empty() || has_new_catalog && has_other_drains() {
             self.advance(Subject::Everything);
         }
         for service in services {
@@ -131,9 +136,7 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{
-        Address, Advertisement, Epoch, Incarnation, Member, MemberId, RunId, ServiceInstance, Wire,
-    };
+    use coterie_common::{Address, Advertisement, Epoch, Incarnation, Member, RunId, ServiceInstance, Wire};
 
     use super::*;
 

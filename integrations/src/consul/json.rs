@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use coterie_common::{Endpoint, Health, Member, ServiceInstance, Tags};
 use serde::Serialize;
 
-use super::directory::{Directory, Subject};
+use super::directory::{Directory, Subject, is_draining};
 
 pub(super) const PASSING: &str = "passing";
 pub(super) const WARNING: &str = "warning";
@@ -256,11 +256,8 @@ impl<'a> Renderer<'a> {
 
     /// Returns the tags of an instance of `member`.
     pub(super) fn tags(self, member: &Member, endpoint: &Endpoint) -> Vec<String> {
-        let is_plain = self
-            .directory
-            .catalog()
-            .of(member.id)
-            .is_some_and(|it| it.services.contains_key(&endpoint.instance.id));
+        let registered = self.directory.catalog().registered_by(member.id);
+        let is_plain = registered.iter().all(|it| it.id != endpoint.instance.id);
         service_tags(&endpoint.instance, is_plain.then_some(&member.tags))
     }
 
@@ -294,8 +291,7 @@ impl<'a> Renderer<'a> {
     /// Returns the checks that concern all instances of `member`.
     pub(super) fn node_checks(self, member: &Member) -> Vec<CheckJson<'static>> {
         let membership = self.membership_check(member);
-        let is_draining = self.directory.catalog().of(member.id).is_some_and(|it| it.is_draining);
-        let drain = is_draining.then(|| CheckJson {
+        let drain = is_draining(self.directory.catalog(), member.id).then(|| CheckJson {
             check_id: "_node_maintenance".to_owned(),
             name: "Member is draining",
             status: CRITICAL,

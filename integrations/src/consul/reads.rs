@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
+use axum::http::HeaderValue;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use coterie_common::limits::CONSUL_WAIT_MAX;
 use tokio::sync::watch;
@@ -163,7 +163,7 @@ impl<'a> BlockingQuery<'a> {
         if count.load(Ordering::Relaxed) >= limit as u64 {
             let detail =
                 format!("too many blocking queries (limit {limit}); retry later, or query another node");
-            return Err(ConsulError(StatusCode::TOO_MANY_REQUESTS, detail));
+            return Err(ConsulError::unavailable(detail));
         }
         count.fetch_add(1, Ordering::Relaxed);
         Ok(BlockingQuery { state, subject, channel: Some(directory.subscribe(subject)) })

@@ -114,7 +114,7 @@ impl Server {
 
     /// Returns by how much the candidates raise the limit, so that they take no connection from other clients.
     fn candidate_connections(&self) -> usize {
-        if self.port == Port::Monitor {
+        if self.port == Port::Monitor || self.dispatcher.foreign_api().is_some() {
             0
         } else {
             CONNECTIONS_PER_CANDIDATE * self.dispatcher.candidate_count()

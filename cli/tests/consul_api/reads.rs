@@ -1,0 +1,165 @@
+//! The results of the read routes, their parameters, and the errors.
+
+use coterie_common::Role;
+use serde_json::{Value, json};
+
+use super::{add_peer, form, metric, port, read, wait_for_items};
+use crate::common::http::http_request;
+use crate::http::backend::{Backend, block_on};
+
+#[test]
+fn seeds_and_peers_describe_nodes_services_and_checks() {
+    let mut cluster = form(1);
+    let peer = add_peer(&mut cluster, "--service web:81 --tag name=One --tag zone=a");
+    let twin = add_peer(&mut cluster, "--service web:82 --service db:83 --tag name=one");
+    let ip = cluster.ip.to_string();
+    let generated = format!("peer-{}-{}", ip.replace('.', "-"), cluster.address(twin).port());
+    for node in [0, peer, twin] {
+        let at = port(&cluster, node);
+        let health = wait_for_items(at, "health/service/WEB?passing", 2);
+        assert_eq!(health.column("/Node/Node"), ["One", &generated], "node names are unique");
+        assert_eq!(
+            (health.header("x-consul-knownleader"), health.header("content-type")),
+            ("true", "application/json")
+        );
+        let first = &health.json()[0];
+        let tags = json!(["name=One", "zone=a"]);
+        for (field, expected) in [
+            ("/Node/Address", json!(ip)),
+            ("/Node/Datacenter", json!("dc1")),
+            ("/Node/Meta", json!({"name": "One", "zone": "a"})),
+            ("/Service/ID", json!("web")),
+            ("/Service/Address", json!("")),
+            ("/Service/Port", json!(81)),
+            ("/Service/Tags", tags.clone()),
+            ("/Service/Meta", json!({})),
+            ("/Checks/0/CheckID", json!("serfHealth")),
+            ("/Checks/1/CheckID", json!("service:web")),
+            ("/Checks/1/ServiceTags", tags.clone()),
+        ] {
+            assert_eq!(first.pointer(field), Some(&expected), "{field}");
+        }
+        let services = json!({"db": ["name=one"], "web": ["name=One", "name=one", "zone=a"]});
+        assert_eq!(read(at, "catalog/services").json(), services);
+        let listed = &read(at, "catalog/service/web").json()[0];
+        assert_eq!(
+            (&listed["Node"], &listed["ServicePort"], &listed["ServiceTags"]),
+            (&json!("One"), &json!(81), &tags)
+        );
+        assert_eq!(read(at, "catalog/nodes").json()[0], first["Node"]);
+        for name in ["one", first["Node"]["ID"].as_str().unwrap()] {
+            let expected = json!({"Node": first["Node"], "Services": {"web": first["Service"]}});
+            assert_eq!(read(at, &format!("catalog/node/{name}")).json(), expected);
+        }
+        assert_eq!(read(at, "catalog/node-services/one").json()["Services"], json!([first["Service"]]));
+        assert_eq!(read(at, "catalog/node/nobody").json(), Value::Null);
+        assert_eq!(read(at, "health/node/one").json(), first["Checks"]);
+        assert_eq!(read(at, "health/checks/db").column("/Node"), [generated.as_str()]);
+        assert_eq!(read(at, "health/state/any").column("/Status"), ["passing"; 5]);
+        assert_eq!(read(at, "health/service/no_such.service").json(), json!([]));
+        assert_eq!(read(at, "catalog/datacenters").json(), json!(["dc1"]));
+        assert_eq!(read(at, "status/leader").json(), cluster.address(0).to_string());
+        assert_eq!(read(at, "status/peers").json(), json!([cluster.address(0).to_string()]));
+        assert_eq!(read(at, "agent/members?segment=_all").column("/Tags/role"), ["node"; 2]);
+    }
+    let seed = format!("seed-{}-{}", ip.replace('.', "-"), cluster.address(0).port());
+    for (node, name) in [(0, seed.as_str()), (peer, "One"), (twin, &generated)] {
+        let config = &read(port(&cluster, node), "agent/self").json()["Config"];
+        let is_seed = cluster.cluster.indexes_of(Role::Seed).contains(&node);
+        assert_eq!((&config["NodeName"], &config["Server"]), (&json!(name), &json!(is_seed)));
+    }
+    let nearest = read(port(&cluster, twin), "health/service/web?near=_agent");
+    assert_eq!(nearest.column("/Node/Node"), [&generated, "One"]);
+    cluster.stop(peer);
+    assert_eq!(wait_for_items(port(&cluster, 0), "catalog/service/web", 1).column("/Node"), ["one"]);
+}
+
+#[test]
+fn parameters_select_and_order_instances() {
+    let cluster = form(1);
+    let at = port(&cluster, 0);
+    let [_well, sick, draining] = [("a", "x"), ("b", "x"), ("c", "y")]
+        .map(|(name, zone)| Backend::start(&cluster, &[("name", name), ("zone", zone)]));
+    block_on(sick.member.set_healthy("web", false));
+    block_on(draining.member.set_draining(true));
+    let critical = read(at, "health/state/critical?consistent");
+    assert_eq!(critical.column("/CheckID"), ["service:web", "_node_maintenance"]);
+    assert_eq!(critical.header("x-consul-effective-consistency"), "consistent");
+    for (query, nodes) in [
+        ("", "abc"),
+        ("passing", "a"),
+        ("passing=1", "a"),
+        ("passing=True&stale=", "a"),
+        ("passing=false", "abc"),
+        ("tag=zone%3Dx", "ab"),
+        ("tag=ZONE=x&tag=name=b", "b"),
+        ("tag=zone", ""),
+        ("node-meta=zone:y", "c"),
+        ("node-meta=zone:x&node-meta=name:a", "a"),
+        ("node-meta=zone", ""),
+        ("near=c", "cab"),
+        ("near=nobody", "abc"),
+        ("dc=dc1&ns=default&partition=&filter=&peer=&token=&index=&wait=", "abc"),
+        ("cached&pretty", "abc"),
+        ("max_stale=1ms", "abc"),
+    ] {
+        let answer = read(at, &format!("health/service/web?{query}"));
+        assert_eq!(answer.column("/Node/Node").concat(), nodes, "{query}");
+    }
+    assert_eq!(read(at, "catalog/service/web?tag=zone=y").column("/Node"), ["c"]);
+    assert_eq!(read(at, "catalog/nodes?node-meta=zone:x&near=b").column("/Node"), ["b", "a"]);
+    assert_eq!(read(at, "catalog/services?node-meta=zone:z").json(), json!({}));
+    assert_eq!(read(at, "health/state/critical?node-meta=zone:y").column("/Node"), ["c"]);
+}
+
+#[test]
+fn unsupported_requests_get_an_error_that_names_the_cause() {
+    let cluster = form(1);
+    let at = port(&cluster, 0);
+    let errors_before = metric(&cluster, 0, "errors_total");
+    let cases = [
+        ("GET /v1/health/service/web?filter=Service.Port==1", 400, "`filter` is not supported"),
+        ("GET /v1/health/service/web?ns=team", 400, "namespaces are not supported"),
+        ("GET /v1/health/service/web?partition=team", 400, "partitions are not supported"),
+        ("GET /v1/health/service/web?peer=other", 400, "peering is not supported"),
+        ("GET /v1/health/service/web?sameness-group=g", 400, "\"sameness-group\" is not supported"),
+        ("GET /v1/health/service/web?%1b%0a", 400, "\"\\u{1b}\\n\" is not supported"),
+        ("GET /v1/health/service/web?passing=maybe", 400, "use true or false"),
+        ("GET /v1/health/service/web?passing=0&passing=1", 400, "several values"),
+        ("GET /v1/health/service/web?index=-1", 400, "invalid index"),
+        ("GET /v1/health/service/web?wait=5", 400, "invalid duration"),
+        ("GET /v1/health/service/web?stale&consistent", 400, "conflicts"),
+        ("GET /v1/health/service/web?cached&consistent", 400, "conflicts"),
+        ("GET /v1/health/service/web?dc=dc2", 500, "unknown datacenter \"dc2\""),
+        ("GET /v1/health/service/%ff", 400, "UTF-8"),
+        ("GET /v1/health/service/", 400, "add a name"),
+        ("GET /v1/health/state/well", 400, "unknown state"),
+        ("GET /v1/catalog/service/web?passing", 400, "\"passing\" is not supported"),
+        ("GET /v1/catalog/nodes?tag=a", 400, "\"tag\" is not supported"),
+        ("GET /v1/status/leader?dc=dc2", 500, "unknown datacenter"),
+        ("GET /v1/agent/members?wan=1", 400, "federation is not supported"),
+        ("GET /v1/kv/", 400, "no key"),
+        ("PUT /v1/kv/a/b?acquire=1", 501, "no key-value store"),
+        ("DELETE /v1/kv/a", 501, "no key-value store"),
+        ("PUT /v1/session/create", 501, "no sessions"),
+        ("PUT /v1/catalog/register", 501, "/v1/agent/service/register"),
+        ("GET /v1/health/connect/web", 501, "no service mesh"),
+        ("GET /v1/coordinate/nodes", 501, "is not supported"),
+        ("POST /v1/catalog/services", 405, "method POST is not allowed"),
+        ("GET /v1/members", 404, "--http"),
+    ];
+    for (request, status, cause) in cases {
+        let (actual, head, body) = http_request(at, &format!("{request} HTTP/1.1"), "");
+        assert!(actual == status && body.contains(cause), "{request}: {actual} {body}");
+        assert!(head.contains("content-type: text/plain"), "{request}: {head}");
+        assert_eq!(head.contains("allow: get"), status == 405, "{request}: {head}");
+    }
+    for route in ["kv/a/b", "kv/a/?recurse=", "kv/?recurse=1", "kv/a?keys&separator=%2F", "kv/a?raw"] {
+        let answer = read(at, route);
+        assert_eq!((answer.status, answer.index(), answer.body.as_str()), (404, 1, ""), "{route}");
+    }
+    assert_eq!(read(at, "kv/?keys").json(), json!([]));
+    assert_eq!(metric(&cluster, 0, "errors_total") - errors_before, cases.len());
+    let with_namespace = "GET /v1/catalog/services HTTP/1.1\r\nX-Consul-Namespace: team";
+    assert_eq!(http_request(at, with_namespace, "").0, 400);
+}
