@@ -3,11 +3,13 @@
 //! - [`child`] runs the command of `coterie lead` or of `peer -- COMMAND`.
 //! - [`shell_command`] starts the short commands of hooks and health checks.
 //! - [`HealthCheck`] probes a service, and [`HealthTracker`] turns the results into its health.
+//! - [`NetworkCheck`] is a TCP or HTTP check with further options, for registered instances.
 
 mod checks;
 pub mod child;
 pub mod shell_command;
 
 pub use checks::{
-    CheckTarget, HealthChange, HealthCheck, HealthTracker, parse_check_time, spawn_checks_thread,
+    CheckFailure, CheckTarget, HealthChange, HealthCheck, HealthTracker, HttpRequest, NetworkCheck,
+    TlsOptions, parse_check_time, spawn_checks_thread,
 };

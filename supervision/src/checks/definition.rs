@@ -12,8 +12,8 @@ const FORMS: &str =
     "tcp, tcp://HOST:PORT, http:/PATH, http://HOST:PORT/PATH, the same with https, or cmd:COMMAND";
 
 /// The ports of URLs that name none.
-const HTTP_PORT: u16 = 80;
-const HTTPS_PORT: u16 = 443;
+pub(super) const HTTP_PORT: u16 = 80;
+pub(super) const HTTPS_PORT: u16 = 443;
 
 /// The range of `--health-interval` and `--health-timeout`.
 const TIME_RANGE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(3_600);
@@ -103,7 +103,7 @@ fn parse_target(authority: &str, default_port: Option<u16>) -> Result<CheckTarge
     Ok(CheckTarget::Named(parse_host(host)?, port))
 }
 
-fn parse_path(path: &str) -> Result<String, String> {
+pub(super) fn parse_path(path: &str) -> Result<String, String> {
     match path.chars().find(|character| !character.is_ascii_graphic() || *character == '#') {
         Some(character) => Err(format!("the path contains {character:?}; percent-encode it")),
         None if path.starts_with('/') => Ok(path.to_owned()),

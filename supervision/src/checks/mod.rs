@@ -2,6 +2,7 @@
 //!
 //! - `definition` parses a check.
 //! - `probe` runs it once, and `command` does so for a shell command. `https` adds TLS.
+//! - `network` is a check with its own method, headers and TLS options. `url` parses its target.
 //! - `damping` turns the results into a health state that changes rarely.
 
 mod command;
@@ -9,7 +10,9 @@ mod damping;
 mod definition;
 mod excerpt;
 mod https;
+mod network;
 mod probe;
+mod url;
 
 use std::io;
 
@@ -17,6 +20,8 @@ use tokio::runtime::{Builder, Handle};
 
 pub use damping::{HealthChange, HealthTracker};
 pub use definition::{CheckTarget, HealthCheck, parse_check_time};
+pub use https::TlsOptions;
+pub use network::{CheckFailure, HttpRequest, NetworkCheck};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///

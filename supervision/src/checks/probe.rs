@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use coterie_common::net::dial::dial_host;
 use tokio::io::{
-    AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, copy, sink,
+    AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Take, copy,
+    sink,
 };
 use tokio::time::timeout;
 
 use super::definition::{CheckTarget, HealthCheck};
 use super::excerpt::excerpt;
+use super::https::TlsOptions;
 use super::{command, https};
 
 /// The maximum number of bytes that a check reads of an HTTP response.
@@ -41,7 +43,7 @@ impl HealthCheck {
                  Connection: close\r\n\r\n"
             );
             if matches!(self, HealthCheck::Https(..)) {
-                send_request(https::connect(&host, stream).await?, &request).await
+                send_request(https::connect(&host, stream, &TlsOptions::default()).await?, &request).await
             } else {
                 send_request(stream, &request).await
             }
@@ -54,20 +56,43 @@ impl HealthCheck {
 
 /// Sends `request`, and fails unless the response has a 2xx status.
 async fn send_request(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: &str,
 ) -> Result<(), String> {
+    let mut response = send(stream, request).await?;
+    let result = read_status(&mut response).await;
+    discard_rest(response);
+    result
+}
+
+/// Sends `request`, and returns a reader of the response.
+pub(super) async fn send<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    request: &str,
+) -> Result<BufReader<Take<S>>, String> {
     stream.write_all(request.as_bytes()).await.map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
-    let mut response = BufReader::new(stream.take(RESPONSE_BYTES_MAX));
-    let result = read_status(&mut response).await;
-    // Closing with unread data resets the connection, which many servers log as an error.
+    Ok(BufReader::new(stream.take(RESPONSE_BYTES_MAX)))
+}
+
+/// Reads the rest of a response. Closing with unread data resets the connection, which many servers log as an error.
+pub(super) fn discard_rest(mut response: impl AsyncRead + Unpin + Send + 'static) {
     tokio::spawn(async move { timeout(REST_TIME_MAX, copy(&mut response, &mut sink())).await });
-    result
 }
 
 /// Reads a response up to its final status line. Fails unless the status is 2xx.
 async fn read_status(response: &mut (impl AsyncBufRead + Unpin)) -> Result<(), String> {
+    match read_final_status(response).await? {
+        (200..300, _) => Ok(()),
+        (300..400, status) => Err(format!("answered {status}; a check follows no redirect")),
+        (_, status) => Err(format!("answered {status}")),
+    }
+}
+
+/// Reads a response up to its final status line. Returns the code, and the status as text.
+pub(super) async fn read_final_status(
+    response: &mut (impl AsyncBufRead + Unpin),
+) -> Result<(u16, String), String> {
     loop {
         let line = read_line(response).await?;
         let (version, status) = line.split_once(' ').unwrap_or_default();
@@ -75,9 +100,7 @@ async fn read_status(response: &mut (impl AsyncBufRead + Unpin)) -> Result<(), S
         match code.filter(|_| version.starts_with("HTTP/1.")) {
             // An interim response, such as early hints, precedes the final one.
             Some(100..200) => while !read_line(response).await?.is_empty() {},
-            Some(200..300) => return Ok(()),
-            Some(300..400) => return Err(format!("answered {status}; a check follows no redirect")),
-            Some(_) => return Err(format!("answered {status}")),
+            Some(code) => return Ok((code, status.to_owned())),
             None => return Err(format!("answered {line:?}, which is not HTTP/1")),
         }
     }

@@ -1,0 +1,298 @@
+//! A TCP or HTTP check that names its own target, and can set the request and the TLS options.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use coterie_common::net::dial::dial_host;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWrite};
+use tokio::time::timeout;
+
+use super::https::{self, TlsOptions};
+use super::probe::{discard_rest, read_final_status, send};
+use super::url::{Authority, Url};
+
+/// The maximum number of redirects that one run follows.
+const REDIRECTS_MAX: usize = 10;
+
+/// The headers that delimit the request. The check sets them itself.
+const FRAMING_HEADERS: [&str; 3] = ["connection", "content-length", "transfer-encoding"];
+
+/// The request of an HTTP check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpRequest {
+    /// The method, such as `GET`.
+    pub method: String,
+    /// The names and values of the headers. They replace the default `Host`, `User-Agent` and `Accept`.
+    pub headers: Vec<(String, String)>,
+    /// The body, which may be empty.
+    pub body: String,
+    /// Whether the check follows redirects. It never follows one to another host, which would receive the headers.
+    pub follows_redirects: bool,
+}
+
+/// The reason why a run of a check failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckFailure {
+    /// The status of the HTTP response, if there was one.
+    pub status: Option<u16>,
+    /// The reason, on one line. It contains no path, header or body of the request.
+    pub reason: String,
+}
+
+impl From<String> for CheckFailure {
+    fn from(reason: String) -> Self {
+        CheckFailure { status: None, reason }
+    }
+}
+
+/// A validated TCP or HTTP check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkCheck(Kind);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Tcp(Authority, Option<TlsOptions>),
+    Http(Url, HttpRequest, TlsOptions),
+}
+
+/// The parts of a response that decide a check.
+struct Answer {
+    code: u16,
+    status: String,
+    location: Option<String>,
+}
+
+impl NetworkCheck {
+    /// Creates a check that passes if `HOST:PORT` accepts a connection, and with `tls` also completes a handshake.
+    pub fn tcp(address: &str, tls: Option<TlsOptions>) -> Result<Self, String> {
+        let authority = Authority::parse(address, None)?;
+        tls.as_ref().map(|tls| tls.name_of(&authority.host)).transpose()?;
+        Ok(NetworkCheck(Kind::Tcp(authority, tls)))
+    }
+
+    /// Creates a check that passes if `url` answers `request` with a 2xx status.
+    pub fn http(url: &str, request: HttpRequest, tls: TlsOptions) -> Result<Self, String> {
+        let url = Url::parse(url)?;
+        if url.is_https {
+            tls.name_of(&url.authority.host)?;
+        }
+        request.check()?;
+        Ok(NetworkCheck(Kind::Http(url, request, tls)))
+    }
+
+    /// Runs the check once. Returns a line that describes the success.
+    pub async fn run(&self, time_limit: Duration) -> Result<String, CheckFailure> {
+        let (Kind::Tcp(authority, _) | Kind::Http(Url { authority, .. }, ..)) = &self.0;
+        let exchange = async {
+            match &self.0 {
+                Kind::Tcp(_, tls) => Ok(connect(authority, tls.as_ref(), time_limit).await?),
+                Kind::Http(url, request, tls) => fetch(url.clone(), request.clone(), tls, time_limit).await,
+            }
+        };
+        let late = |_| Err(format!("no answer within {}", humantime::format_duration(time_limit)).into());
+        match timeout(time_limit, exchange).await.unwrap_or_else(late) {
+            Ok(text) => Ok(format!("{authority}: {text}")),
+            Err(failure) => {
+                Err(CheckFailure { reason: format!("{authority}: {}", failure.reason), ..failure })
+            }
+        }
+    }
+}
+
+impl HttpRequest {
+    fn check(&self) -> Result<(), String> {
+        let is_token = |text: &str| {
+            !text.is_empty()
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c))
+        };
+        if !is_token(&self.method) {
+            return Err(format!("{:?} is not an HTTP method", self.method));
+        }
+        for (name, value) in &self.headers {
+            if !is_token(name) {
+                return Err(format!("{name:?} is not the name of an HTTP header"));
+            }
+            if value.contains(|c: char| c.is_control() && c != '\t') {
+                return Err(format!("the header {name} contains a control character"));
+            }
+            let is_default = name.eq_ignore_ascii_case("connection") && value.eq_ignore_ascii_case("close");
+            if FRAMING_HEADERS.iter().any(|framing| name.eq_ignore_ascii_case(framing)) && !is_default {
+                return Err(format!("the check sets the header {name} itself; remove it"));
+            }
+        }
+        Ok(())
+    }
+
+    fn to_text(&self, url: &Url) -> String {
+        let host = url.host_header();
+        let length = self.body.len().to_string();
+        let mut defaults = vec![
+            ("Host", host.as_str()),
+            ("User-Agent", "coterie-health-check"),
+            ("Accept", "*/*"),
+            ("Connection", "close"),
+        ];
+        if !self.body.is_empty() || ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) {
+            defaults.push(("Content-Length", &length));
+        }
+        defaults
+            .retain(|(default, _)| !self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(default)));
+        let given = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut text = format!("{} {} HTTP/1.1\r\n", self.method, url.path);
+        for (name, value) in defaults.into_iter().chain(given) {
+            let _ = write!(text, "{name}: {value}\r\n");
+        }
+        text + "\r\n" + &self.body
+    }
+}
+
+async fn connect(to: &Authority, tls: Option<&TlsOptions>, time_limit: Duration) -> Result<String, String> {
+    let stream = dial_host(&to.host, to.port, time_limit).await?;
+    if let Some(tls) = tls {
+        https::connect(&to.host, stream, tls).await?;
+    }
+    Ok("accepted the connection".to_owned())
+}
+
+/// Sends `request`, and follows the redirects that it allows.
+async fn fetch(
+    mut url: Url,
+    mut request: HttpRequest,
+    tls: &TlsOptions,
+    time_limit: Duration,
+) -> Result<String, CheckFailure> {
+    for _ in 0..=REDIRECTS_MAX {
+        let Authority { host, port } = &url.authority;
+        let (stream, text) = (dial_host(host, *port, time_limit).await?, request.to_text(&url));
+        let Answer { code, status, location } = if url.is_https {
+            exchange(https::connect(host, stream, tls).await?, &text).await?
+        } else {
+            exchange(stream, &text).await?
+        };
+        let failure =
+            |cause: &str| CheckFailure { status: Some(code), reason: format!("answered {status}{cause}") };
+        let location = match location {
+            None if (200..300).contains(&code) => return Ok(format!("answered {status}")),
+            None => return Err(failure("")),
+            Some(_) if !request.follows_redirects => return Err(failure("; this check follows no redirect")),
+            Some(location) => location,
+        };
+        let next = url.join(&location).map_err(|_| failure("; the redirect has an invalid location"))?;
+        if next.authority.host != *host {
+            return Err(failure("; a check follows no redirect to another host"));
+        }
+        // Only 307 and 308 promise that the new location expects the same request.
+        if code <= 303 && request.method != "HEAD" {
+            (request.method, request.body) = ("GET".to_owned(), String::new());
+        }
+        url = next;
+    }
+    Err(format!("redirected more than {REDIRECTS_MAX} times").into())
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: &str,
+) -> Result<Answer, String> {
+    let mut response = send(stream, request).await?;
+    let (code, status) = read_final_status(&mut response).await?;
+    let is_redirect = [301, 302, 303, 307, 308].contains(&code);
+    let location = if is_redirect { read_location(&mut response).await } else { None };
+    discard_rest(response);
+    Ok(Answer { code, status, location })
+}
+
+/// Reads a response's headers up to `Location`, and returns its value.
+async fn read_location(response: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
+    loop {
+        let mut line = Vec::new();
+        response.read_until(b'\n', &mut line).await.ok()?;
+        let line = String::from_utf8_lossy(&line);
+        let (name, value) = line.split_once(':')?;
+        if name.eq_ignore_ascii_case("location") {
+            return Some(value.trim().to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use coterie_test_support::DEADLINE;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio::task::JoinHandle;
+
+    use super::*;
+
+    /// Answers one request with each of `heads`. The task returns the requests.
+    async fn serve(heads: Vec<&'static str>) -> (SocketAddr, JoinHandle<Vec<String>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let task = tokio::spawn(async move {
+            let mut requests = Vec::new();
+            for head in heads {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.unwrap();
+                stream.shutdown().await.unwrap();
+                let mut request = String::new();
+                stream.read_to_string(&mut request).await.unwrap();
+                requests.push(request);
+            }
+            requests
+        });
+        (address, task)
+    }
+
+    fn post(headers: &[(&str, &str)]) -> HttpRequest {
+        let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        HttpRequest { method: "POST".to_owned(), headers, body: "hi".to_owned(), follows_redirects: true }
+    }
+
+    async fn run(at: SocketAddr, request: HttpRequest) -> Result<String, CheckFailure> {
+        NetworkCheck::http(&format!("http://{at}/a"), request, TlsOptions::default())
+            .unwrap()
+            .run(DEADLINE)
+            .await
+    }
+
+    #[tokio::test]
+    async fn request_survives_only_a_redirect_that_preserves_it() {
+        let (at, server) =
+            serve(vec!["307 Moved\r\nlocation: b", "302 Found\r\nLocation: /c", "200 OK"]).await;
+        assert_eq!(
+            run(at, post(&[("host", "web"), ("Key", "1")])).await,
+            Ok(format!("{at}: answered 200 OK"))
+        );
+        let common = "HTTP/1.1\r\nUser-Agent: coterie-health-check\r\nAccept: */*\r\nConnection: close\r\n";
+        let given = "host: web\r\nKey: 1\r\n\r\n";
+        let posted = |path| format!("POST {path} {common}Content-Length: 2\r\n{given}hi");
+        assert_eq!(server.await.unwrap(), [posted("/a"), posted("/b"), format!("GET /c {common}{given}")]);
+    }
+
+    #[tokio::test]
+    async fn failure_names_its_cause() {
+        let again = "302 Found\r\nLocation: /a";
+        for (heads, follows_redirects, status, cause) in [
+            (vec!["429 Busy"], true, Some(429), "answered 429 Busy"),
+            (vec!["302 Found"], true, Some(302), "answered 302 Found"),
+            (vec![again], false, Some(302), "this check follows no redirect"),
+            (vec!["302 Found\r\nLocation: http://127.0.0.2:1/"], true, Some(302), "to another host"),
+            (vec![again; REDIRECTS_MAX + 1], true, None, "more than 10 times"),
+        ] {
+            let (at, _server) = serve(heads).await;
+            let failure = run(at, HttpRequest { follows_redirects, ..post(&[]) }).await.unwrap_err();
+            assert!(failure.status == status && failure.reason.ends_with(cause), "{failure:?}");
+        }
+    }
+
+    #[test]
+    fn header_cannot_change_the_framing() {
+        for header in [("A", "b\r\nC: d"), ("A: b", "c"), ("", "b"), ("Content-Length", "0")] {
+            assert!(post(&[header]).check().is_err(), "{header:?}");
+        }
+        assert!(HttpRequest { method: "GET /".to_owned(), ..post(&[]) }.check().is_err());
+        assert_eq!(post(&[("connection", "Close")]).check(), Ok(()));
+    }
+}
