@@ -26,6 +26,7 @@ mod member_text;
 mod negotiation;
 mod notify;
 mod recovery;
+mod registrations;
 mod released;
 mod restore;
 mod seed_changes;

@@ -202,6 +202,21 @@ fn crash_is_known_before_a_lease_allows_the_death() {
 }
 
 #[test]
+fn crash_makes_a_registered_instance_unhealthy_and_keeps_its_file() {
+    let cluster = form(&["--lease", "60s"]);
+    let client = Client::join(&cluster);
+    let (http, file) = (free_address(&cluster), cluster.path().join("registrations.json"));
+    let options = ["--http", &http.to_string(), "--registrations-file", file.to_str().unwrap()];
+    let mut peer = Peer::serve(&cluster, &options, "");
+    crate::registrations::register(http.socket(), "web", &serde_json::json!({"service": "web", "port": 80}));
+    client.wait_for("a healthy instance", Instance::is_available);
+    peer.type_line("1");
+    client.wait_for("an unhealthy instance", |instance| !instance.is_healthy);
+    peer.assert_exits_with(1);
+    assert!(std::fs::read_to_string(file).unwrap().contains(r#""id": "web""#));
+}
+
+#[test]
 fn service_is_unhealthy_until_its_port_accepts() {
     let cluster = form(&[]);
     let client = Client::join(&cluster);

@@ -426,3 +426,18 @@ pub const INSTANCE_BYTES_PER_MEMBER_MAX: usize = 64 << 10;
 
 /// The maximum size of all registered instances, in bytes. With 42 bytes per member, they fit in [`MESSAGE_BYTES_MAX`].
 pub const ALL_INSTANCE_BYTES_MAX: usize = 2_000_000;
+
+/// The maximum number of checks among a peer's HTTP registrations. Each may hold a socket.
+pub const CHECKS_PER_MEMBER_MAX: usize = 512;
+
+/// The maximum size of one such check as JSON, in bytes. All of them fit well into a file that the peer can read.
+pub const CHECK_BYTES_MAX: usize = 8 << 10;
+
+/// The maximum number of headers of an HTTP check.
+pub const CHECK_HEADERS_MAX: usize = 32;
+
+/// The number of bytes that a peer keeps of a check's last result.
+pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 << 10;
+
+/// The maximum length of the reason for a maintenance mode, in bytes.
+pub const DRAIN_REASON_BYTES_MAX: usize = 1 << 10;

@@ -22,6 +22,7 @@ mod node;
 #[cfg(feature = "consul")]
 mod node_names;
 mod options;
+mod registrations;
 mod runtime;
 mod seed_topics;
 mod ui;
@@ -46,6 +47,7 @@ pub use http::shard_owners::{ShardOwnersJson, ShardSelection};
 pub use known::KnownMembers;
 pub use node::{KnownTopic, NodeApi, NodeFuture};
 pub use options::{IntegrationArgs, parse_listen_address};
+pub use registrations::{InstanceHost, Registrations, RegistrationsFile};
 pub use runtime::Integrations;
 pub use seed_topics::SeedTopics;
 pub use versions::{BuildJson, NodeBuild, SurveyScope, VersionSurvey};

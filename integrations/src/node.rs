@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::Metric;
 use crate::candidates::CandidateApi;
 use crate::known::KnownMembers;
+use crate::registrations::Registrations;
 
 /// A boxed future with a node's answer.
 pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -72,6 +73,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;
+
+    /// Returns the store of HTTP registrations, which only the `peer` program has.
+    fn registrations(&self) -> Option<Registrations> {
+        None
+    }
 
     /// Shuts the node down gracefully. A peer leaves the cluster first.
     fn leave(&self) -> NodeFuture<()>;

@@ -7,6 +7,7 @@ mod candidates;
 mod changes;
 mod fixture;
 mod older_member;
+mod registrations;
 mod reports;
 mod routes;
 mod seeds;
@@ -91,6 +92,13 @@ const CASES: &[Case] = &[
     ("DELETE /v1/drain", changes::end_draining),
     ("tag", changes::tag),
     ("PATCH /v1/tags", changes::edit_tags),
+    ("PUT /v1/registrations/{id}", registrations::register),
+    ("GET /v1/registrations", registrations::list),
+    ("GET /v1/registrations/{id}", registrations::show),
+    ("PUT /v1/registrations/{id}/health", registrations::report),
+    ("PUT /v1/registrations/{id}/drain", registrations::drain),
+    ("DELETE /v1/registrations/{id}/drain", registrations::end_drain),
+    ("DELETE /v1/registrations/{id}", registrations::deregister),
     ("watch", changes::watch),
     ("GET /v1/events", changes::events),
     ("lead", changes::lead),

@@ -273,7 +273,7 @@ fn documented_http_requests_succeed() {
     let requests: Vec<&str> = requests.into_iter().filter(|line| !line.contains("/candidates")).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
     let requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
-    assert_eq!(requests.len(), 30);
+    assert_eq!(requests.len(), 31);
     for request in requests.into_iter().filter(|request| *request != "GET /v1/events") {
         let request = request.replace("127.0.0.1:6001", &cluster.address(1).to_string());
         let request = request.replace("/v1/deaths/4", &format!("/v1/deaths/{dead}"));

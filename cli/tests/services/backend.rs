@@ -12,14 +12,14 @@ use crate::common::DEADLINE;
 const STOP: u16 = 0;
 
 /// Answers `GET /up` with the chosen status, and anything else with 404. Dropping it closes the port.
-pub(super) struct Backend {
-    pub(super) address: SocketAddr,
+pub(crate) struct Backend {
+    pub(crate) address: SocketAddr,
     status: Arc<AtomicU16>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Backend {
-    pub(super) fn start(ip: IpAddr, status: u16) -> Self {
+    pub(crate) fn start(ip: IpAddr, status: u16) -> Self {
         let listener = TcpListener::bind((ip, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let status = Arc::new(AtomicU16::new(status));
@@ -42,7 +42,7 @@ impl Backend {
         Backend { address, status, thread: Some(thread) }
     }
 
-    pub(super) fn set_status(&self, status: u16) {
+    pub(crate) fn set_status(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of services, health checks, maintenance mode and tag changes, as users of the programs see them.
 
-mod backend;
+pub(crate) mod backend;
 mod changes;
 mod checks;
 mod outages;

@@ -4,12 +4,15 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::process::Stdio;
 
 use coterie_common::net::ports;
+use coterie_local_cluster::NodeProcess;
+use serde_json::json;
 
 use crate::backend::Backend;
 use crate::common::http::{get, http_address};
-use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run, unique_ip, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, command, run, unique_ip, wait_until};
 use crate::tool;
 
 fn openssl(directory: &Path, arguments: &str) {
@@ -210,6 +213,47 @@ fn https_check_accepts_any_certificate_and_reads_the_status() {
     for (service, reason) in [("absent", "answered 404"), ("plain", "")] {
         cluster.wait_for(&format!("the failure of {service}"), 0, &[peer], |_, e| {
             e.event == "CHECK_FAILED" && e.get("service") == service && e.line.contains(reason)
+        });
+    }
+}
+
+/// The server is a node's own HTTPS API. The peer trusts its certificate, which names only `node.test`.
+#[test]
+fn registered_check_verifies_the_certificate_unless_it_opts_out() {
+    let files = tempfile::tempdir().unwrap();
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node";
+    let extensions = "-addext subjectAltName=DNS:node.test -addext basicConstraints=CA:FALSE";
+    openssl(files.path(), &format!("{request} {extensions} -keyout tls.key -out tls.crt"));
+    let (directory, timeouts) = (files.path().display(), LONG_TIMEOUTS.join(" "));
+    let tls = format!("--http-cert {directory}/tls.crt --http-key {directory}/tls.key");
+    let cluster = TestCluster::form_seeds(1, &format!("--http 0 {tls} {timeouts}"));
+    let server = http_address(&cluster, 0);
+    let url = format!("https://{server}/health");
+    let mut checks = json!([
+        {"http": url, "tls_server_name": "node.test"},
+        {"http": url},
+        {"http": url, "tls_skip_verify": true},
+        {"tcp": server, "tls": true, "tls_server_name": "node.test"},
+        {"tcp": server, "tls": true, "tls_server_name": "other.test"},
+    ]);
+    checks.as_array_mut().unwrap().iter_mut().for_each(|check| check["timeout"] = json!("20s"));
+    let instance = json!({"id": "web", "registration": {"service": "web", "checks": checks}});
+    let saved = json!({"coterie_registrations": 1, "instances": [instance]});
+    std::fs::write(files.path().join("saved"), saved.to_string()).unwrap();
+    let (address, seed) = (ports::free(cluster.ip, 1).unwrap()[0], cluster.address(0));
+    let options =
+        format!("peer {address} --seeds {seed} --log-file log --registrations-file saved {timeouts}");
+    let mut peer = command();
+    peer.args(options.split(' '))
+        .current_dir(files.path())
+        .env("SSL_CERT_FILE", "tls.crt")
+        .stdout(Stdio::null());
+    let _peer = NodeProcess::spawn(&mut peer).unwrap();
+    let refused = "invalid peer certificate";
+    for (number, result) in (1..).zip(["200 OK", refused, "200 OK", "accepted the connection", refused]) {
+        wait_until(&format!("{result} for check {number}"), || {
+            let log = std::fs::read_to_string(files.path().join("log")).unwrap_or_default();
+            log.lines().any(|line| line.contains(&format!(" check=web:{number} ")) && line.contains(result))
         });
     }
 }

@@ -21,15 +21,21 @@ fn responses_match_openapi_document() {
     // Shorten the long poll, which could otherwise wait for a minute. A candidate's stream ends with its `ttl`.
     std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n\"query.ttl\" = \"200ms\"\n")
         .unwrap();
-    for at in [http_address(&cluster, 0), http_address(&cluster, 1)] {
+    let peer = http_address(&cluster, 1);
+    for at in [http_address(&cluster, 0), peer] {
         wait_until("both members", || member_count(at) == 2);
         assert_eq!(json(at, "/openapi.json")["openapi"], "3.1.0");
         let mut command = tool("schemathesis");
         // The event stream never ends, and a node stops answering after it leaves.
         command.args(["--config-file", options.path().to_str().unwrap(), "run"]);
         command.args(["--exclude-path", "/v1/events", "--exclude-path", "/v1/leave"]);
+        // A generated registration could make a peer send checks to any host. A seed refuses every registration.
+        if at == peer {
+            command.args(["--exclude-name", "PUT /v1/registrations/{id}"]);
+        }
         command.args(["--max-examples", "20", "--phases", "examples,coverage,fuzzing", "--seed", "1"]);
         let output = command.arg(format!("http://{at}/openapi.json")).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
+    assert!(cluster.whole_log(1).iter().all(|event| event.event != "INSTANCE_REGISTERED"));
 }

@@ -34,6 +34,7 @@ pub(crate) mod problem;
 pub(crate) mod prometheus;
 pub(crate) mod proxies;
 pub(crate) mod recent_topics;
+pub(crate) mod registrations;
 pub(crate) mod reload;
 pub(crate) mod seed_client;
 pub(crate) mod seeds;

@@ -21,7 +21,7 @@ use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
     agreement, candidates, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state,
-    prometheus, proxies, seeds, services, shard_groups, shard_owners, versions,
+    prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners, versions,
 };
 use crate::ui;
 
@@ -75,6 +75,10 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(leave))
         .routes(routes!(own_state::drain, own_state::end_drain))
         .routes(routes!(own_state::edit_tags))
+        .routes(routes!(registrations::registrations))
+        .routes(routes!(registrations::registration, registrations::register, registrations::deregister))
+        .routes(routes!(registrations::report))
+        .routes(routes!(registrations::drain_instance, registrations::end_instance_drain))
         .split_for_parts();
     document.info = Info::new("Coterie", env!("CARGO_PKG_VERSION"));
     let document = Arc::new(document);

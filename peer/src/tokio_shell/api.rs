@@ -10,7 +10,7 @@ use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
 use coterie_common::{Address, Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
-    CandidateApi, Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, RunningHooks,
+    CandidateApi, Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, Registrations, RunningHooks,
 };
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -25,13 +25,23 @@ pub fn start_integrations(
     peer: &Handle,
     auth: Authenticator,
 ) -> Result<RunningHooks, Failure> {
-    let api = PeerApi(peer.clone(), HttpCandidates::new(peer.clone()));
+    start_with_registrations(integrations, peer, auth, None)
+}
+
+/// Starts `integrations` for a running peer. With a store, programs can register instances over HTTP.
+pub(super) fn start_with_registrations(
+    integrations: Integrations,
+    peer: &Handle,
+    auth: Authenticator,
+    registrations: Option<Registrations>,
+) -> Result<RunningHooks, Failure> {
+    let api = PeerApi(peer.clone(), HttpCandidates::new(peer.clone()), registrations);
     integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(api))
 }
 
 /// A `NodeApi` backed by a running peer.
 #[derive(Debug)]
-struct PeerApi(Handle, HttpCandidates);
+struct PeerApi(Handle, HttpCandidates, Option<Registrations>);
 
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
@@ -95,11 +105,13 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
         let (handle, candidates) = (self.0.clone(), self.1.metrics());
+        let registered = Registrations::metrics(self.2.as_ref());
         Box::pin(async move {
             let Some(status) = handle.status().await else { return Vec::new() };
             metrics(&status)
                 .into_iter()
                 .chain(candidates)
+                .chain(registered)
                 .chain(service_metrics(&handle.services().desired()))
                 .collect()
         })
@@ -139,6 +151,10 @@ impl coterie_integrations::NodeApi for PeerApi {
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
         let handle = self.0.clone();
         Box::pin(async move { handle.set_warning(subject, reason).await })
+    }
+
+    fn registrations(&self) -> Option<Registrations> {
+        self.2.clone()
     }
 
     fn leave(&self) -> NodeFuture<()> {

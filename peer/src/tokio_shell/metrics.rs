@@ -103,6 +103,8 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
+    #[cfg(feature = "cli")]
+    let counters = counters.chain(coterie_integrations::Registrations::metrics(None));
     counters
         .chain(gauges)
         .chain(histograms)

@@ -17,6 +17,8 @@ mod node;
 #[cfg(feature = "cli")]
 mod options;
 #[cfg(feature = "cli")]
+mod registrations;
+#[cfg(feature = "cli")]
 mod relocation;
 #[cfg(feature = "cli")]
 mod services;

@@ -23,9 +23,10 @@ use coterie_integrations::IntegrationArgs;
 use coterie_supervision::child::{exit_with, reap_orphans, run_helper};
 use tokio::task::JoinHandle;
 
-use super::api::start_integrations;
+use super::api::start_with_registrations;
 use super::candidate::{ShardGroupArg, keep_campaigning, keep_holding_shards};
 use super::node::{Handle, Options, start_since};
+use super::registrations::{RegistrationArgs, start_registrations};
 use super::relocation::follow_address;
 use super::services::{ChangeArgs, ServiceArgs};
 use super::tags::{TagList, parse_tag, parse_tag_list};
@@ -73,6 +74,9 @@ pub struct PeerArgs {
 
     #[command(flatten)]
     services: ServiceArgs,
+
+    #[command(flatten)]
+    registrations: RegistrationArgs,
 
     #[command(flatten)]
     changes: ChangeArgs,
@@ -183,6 +187,7 @@ impl PeerArgs {
         let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
+        let registrations_file = self.registrations.open()?;
         let integrations = self.integrations.prepare(&auth)?;
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
@@ -211,7 +216,8 @@ impl PeerArgs {
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;
-        let hooks = start_integrations(integrations, &handle, auth)?;
+        let registrations = start_registrations(&handle, registrations_file)?;
+        let hooks = start_with_registrations(integrations, &handle, auth, Some(registrations.clone()))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));
         }
@@ -219,7 +225,7 @@ impl PeerArgs {
             tokio::spawn(keep_holding_shards(handle.candidacies().clone(), group));
         }
         let status = match wrapper {
-            Some(wrapper) => wrapper.run(&handle, running, || checks.stop()).await?,
+            Some(wrapper) => wrapper.run(&handle, running, &registrations, || checks.stop()).await?,
             None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0)?,
         };
         // After a failure, waiting would delay the restart.

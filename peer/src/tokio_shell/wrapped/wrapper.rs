@@ -8,9 +8,11 @@
 
 use std::time::Duration;
 
+use coterie_common::Health;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::process::reopen_log_files;
 use coterie_common::net::{Failure, notify};
+use coterie_integrations::Registrations;
 use coterie_supervision::child::{
     self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
 };
@@ -58,6 +60,7 @@ impl Wrapper {
         self,
         peer: &Handle,
         mut running: JoinHandle<Result<(), Failure>>,
+        registrations: &Registrations,
         stop_checks: impl FnOnce(),
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
@@ -87,6 +90,7 @@ impl Wrapper {
             }
             Event::Exited(status) => {
                 stop_checks();
+                registrations.stop();
                 // A death takes a ballot, and the end of any lease. This takes one log entry.
                 let has_services = mark_unhealthy(peer);
                 command.kill().await;
@@ -94,7 +98,7 @@ impl Wrapper {
                     return leave(peer, running).await.map(|()| 0);
                 }
                 if has_services {
-                    let _ = timeout(FAILURE_COMMIT_TIME_MAX, peer.services().committed()).await;
+                    let _ = timeout(FAILURE_COMMIT_TIME_MAX, failure_committed(peer)).await;
                 }
                 running.abort();
                 let _ = running.await;
@@ -113,18 +117,35 @@ async fn leave(peer: &Handle, running: JoinHandle<Result<(), Failure>>) -> Resul
 /// Tells the cluster that this member drains, and gives the clients time to notice.
 async fn drain(peer: &Handle, time: Option<Duration>) {
     let services = peer.services();
-    let default = if services.desired().services.is_empty() { Duration::ZERO } else { DRAIN_TIME };
+    let default = if has_instances(peer) { DRAIN_TIME } else { Duration::ZERO };
     if services.update(|state| state.is_draining = true).is_ok() {
         let _ = timeout(DRAIN_COMMIT_TIME_MAX, services.committed()).await;
     }
     sleep(time.unwrap_or(default)).await;
 }
 
-/// Marks every service unhealthy, and returns whether there is one.
+fn has_instances(peer: &Handle) -> bool {
+    !peer.services().desired().services.is_empty() || !peer.services().desired_instances().is_empty()
+}
+
+/// Marks every instance unhealthy, and returns whether there is one.
 fn mark_unhealthy(peer: &Handle) -> bool {
     let services = peer.services();
-    !services.desired().services.is_empty()
+    has_instances(peer)
         && services.update(|state| state.services.values_mut().for_each(|it| it.is_healthy = false)).is_ok()
+        && services
+            .update_instances(|own| own.values_mut().for_each(|it| it.health = Health::Unhealthy))
+            .is_ok()
+}
+
+/// Waits until the seeds have decided about both records that [`mark_unhealthy`] changes.
+async fn failure_committed(peer: &Handle) {
+    let services = peer.services();
+    let _ = services.committed().await;
+    // One record has all instances, so any ID will do.
+    if let Some(id) = services.desired_instances().keys().next() {
+        let _ = services.instance_committed(id).await;
+    }
 }
 
 /// Something that the wrapper must react to.

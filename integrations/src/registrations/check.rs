@@ -1,0 +1,216 @@
+//! One check of a registered instance: its validated definition and its last result.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
+use coterie_common::{Health, Instant};
+use coterie_supervision::{HttpRequest, NetworkCheck, TlsOptions};
+
+use super::definition::{CheckDefinition, Time};
+
+/// The range of all durations of a check. The minimum bounds the load of a peer's probes.
+const TIME_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(365 * 24 * 3_600);
+
+/// The range of `rise`, `fall` and `degraded_fall`.
+const COUNT_RANGE: RangeInclusive<u32> = 1..=100;
+
+/// The defaults of a probe. They equal those of `--health-check`.
+const INTERVAL: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(1);
+const RISE: u32 = 2;
+const FALL: u32 = 2;
+
+/// A check that the peer runs itself.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Probe {
+    pub(super) check: NetworkCheck,
+    pub(super) interval: Duration,
+    pub(super) timeout: Duration,
+    pub(super) rise: u32,
+    pub(super) fall: u32,
+    pub(super) degraded_fall: u32,
+}
+
+/// A check and its last result.
+#[derive(Clone, Debug)]
+pub(crate) struct Check {
+    pub(crate) definition: Arc<CheckDefinition>,
+    pub(crate) health: Health,
+    /// The text of the last result.
+    pub(crate) output: String,
+    /// `None` for a TTL check.
+    pub(super) probe: Option<Arc<Probe>>,
+    /// Identifies the task that runs `probe`. A changed probe gets a new number.
+    pub(super) serial: u64,
+    /// The time of the last result, or else of the registration.
+    updated_at: Instant,
+    /// While the check is unhealthy, the time from which `deregister_after` counts.
+    failing_since: Instant,
+}
+
+impl Check {
+    /// Validates a definition that has an ID.
+    pub(super) fn new(mut definition: CheckDefinition, serial: u64, now: Instant) -> Result<Self, String> {
+        check_size(&definition)?;
+        let probe =
+            parse_probe(&definition).map_err(|error| format!("check {:?}: {error}", definition.id))?;
+        Ok(Check {
+            health: definition.initial_health.take().unwrap_or(Health::Unhealthy),
+            definition: Arc::new(definition),
+            output: String::new(),
+            probe: probe.map(Arc::new),
+            serial,
+            updated_at: now,
+            failing_since: now,
+        })
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        &self.definition.id
+    }
+
+    /// Returns `ttl`, `http` or `tcp`.
+    pub(crate) fn kind(&self) -> &'static str {
+        match (&self.probe, &self.definition.http) {
+            (None, _) => "ttl",
+            (Some(_), Some(_)) => "http",
+            (Some(_), None) => "tcp",
+        }
+    }
+
+    /// Takes the result of the check that this one replaces, if both test the same target.
+    ///
+    /// The time until deregistration starts again, because a program that registers has probably just restarted.
+    pub(super) fn continue_from(&mut self, old: &Check) {
+        if self.definition.http == old.definition.http && self.definition.tcp == old.definition.tcp {
+            self.health = old.health;
+            self.output.clone_from(&old.output);
+            self.updated_at = old.updated_at;
+            self.failing_since = self.failing_since.max(old.failing_since);
+            if self.probe == old.probe {
+                self.serial = old.serial;
+            }
+        }
+    }
+
+    /// Records a result. A long output is cut off.
+    pub(super) fn set_result(&mut self, now: Instant, health: Health, output: &str) {
+        if self.health != Health::Unhealthy {
+            self.failing_since = now;
+        }
+        self.health = health;
+        output[..output.floor_char_boundary(CHECK_OUTPUT_BYTES_MAX)].clone_into(&mut self.output);
+        self.updated_at = now;
+    }
+
+    /// Fails a TTL check whose last report is too old.
+    pub(super) fn poll_ttl(&mut self, now: Instant) {
+        if let Some(ttl) = self.definition.ttl.filter(|_| now >= self.ttl_deadline()) {
+            self.set_result(now, Health::Unhealthy, &format!("no report within {}", String::from(ttl)));
+        }
+    }
+
+    /// Returns when the last report runs out.
+    pub(super) fn ttl_deadline(&self) -> Instant {
+        let ttl = self.definition.ttl.filter(|_| self.health != Health::Unhealthy);
+        ttl.map_or(Instant::NEVER, |Time(ttl)| self.updated_at + ttl)
+    }
+
+    /// Returns when this check's failure deregisters the instance.
+    pub(super) fn deregistration_deadline(&self) -> Instant {
+        let time = self.definition.deregister_after.filter(|_| self.health == Health::Unhealthy);
+        time.map_or(Instant::NEVER, |Time(time)| self.failing_since + time)
+    }
+}
+
+fn check_size(definition: &CheckDefinition) -> Result<(), String> {
+    let bytes = serde_json::to_vec(definition).map_or(0, |json| json.len());
+    if bytes > CHECK_BYTES_MAX {
+        Err(format!("a check takes {bytes} bytes as JSON; the limit is {CHECK_BYTES_MAX}"))
+    } else if definition.headers.len() > CHECK_HEADERS_MAX {
+        Err(format!("a check has {} headers; the limit is {CHECK_HEADERS_MAX}", definition.headers.len()))
+    } else if definition.id.contains(char::is_control) {
+        Err(format!("the ID of check {:?} contains a control character", definition.id))
+    } else {
+        Ok(())
+    }
+}
+
+/// Validates the options, and returns the probe of an HTTP or TCP check.
+fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
+    check_ranges(check)?;
+    let tls = TlsOptions { is_verified: !check.tls_skip_verify, server_name: check.tls_server_name.clone() };
+    let target = match (check.ttl, &check.http, &check.tcp) {
+        (Some(_), None, None) => None,
+        (None, Some(url), None) => {
+            let request = HttpRequest {
+                method: check.method.clone().unwrap_or_else(|| "GET".to_owned()),
+                headers: check.headers.clone().into_iter().collect(),
+                body: check.body.clone(),
+                follows_redirects: check.follow_redirects,
+            };
+            Some(NetworkCheck::http(url, request, tls)?)
+        }
+        (None, None, Some(address)) => Some(NetworkCheck::tcp(address, check.tls.then_some(tls))?),
+        _ => return Err("a check needs exactly one of ttl, http and tcp".to_owned()),
+    };
+    check_options_apply(check)?;
+    let fall = check.fall.unwrap_or(FALL);
+    Ok(target.map(|target| Probe {
+        check: target,
+        interval: check.interval.map_or(INTERVAL, |time| time.0),
+        timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
+        rise: check.rise.unwrap_or(RISE),
+        fall,
+        degraded_fall: check.degraded_fall.unwrap_or(fall),
+    }))
+}
+
+fn check_ranges(check: &CheckDefinition) -> Result<(), String> {
+    for (name, time) in [
+        ("ttl", check.ttl),
+        ("interval", check.interval),
+        ("timeout", check.timeout),
+        ("deregister_after", check.deregister_after),
+    ] {
+        if let Some(time) = time.filter(|time| !TIME_RANGE.contains(&time.0)) {
+            return Err(format!("{name} is {}; use 100ms to 365 days", String::from(time)));
+        }
+    }
+    for (name, count) in [("rise", check.rise), ("fall", check.fall), ("degraded_fall", check.degraded_fall)]
+    {
+        if let Some(count) = count.filter(|count| !COUNT_RANGE.contains(count)) {
+            return Err(format!("{name} is {count}; use {} to {}", COUNT_RANGE.start(), COUNT_RANGE.end()));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an option that has no meaning for the kind of the check.
+fn check_options_apply(check: &CheckDefinition) -> Result<(), String> {
+    let probe = (check.ttl.is_none(), "an http or tcp check");
+    let http = (check.http.is_some(), "an http check");
+    let tls = (check.http.is_some() || check.tls, "an http check, or a tcp check with tls");
+    for (name, is_given, (applies, kinds)) in [
+        ("interval", check.interval.is_some(), probe),
+        ("timeout", check.timeout.is_some(), probe),
+        ("rise", check.rise.is_some(), probe),
+        ("fall", check.fall.is_some(), probe),
+        ("degraded_fall", check.degraded_fall.is_some(), probe),
+        ("method", check.method.is_some(), http),
+        ("headers", !check.headers.is_empty(), http),
+        ("body", !check.body.is_empty(), http),
+        ("follow_redirects", check.follow_redirects, http),
+        ("tls", check.tls, (check.tcp.is_some(), "a tcp check")),
+        ("tls_skip_verify", check.tls_skip_verify, tls),
+        ("tls_server_name", check.tls_server_name.is_some(), tls),
+    ] {
+        if is_given && !applies {
+            return Err(format!("{name} applies only to {kinds}"));
+        }
+    }
+    Ok(())
+}

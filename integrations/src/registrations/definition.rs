@@ -1,0 +1,158 @@
+//! The JSON form of a registration, which the HTTP API and the file share. The doc comments are public text.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::net::options::parse_duration;
+use coterie_common::{Health, ServiceInstance};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// An instance of a service, and its checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = RegistrationRequest)]
+pub(crate) struct Definition {
+    /// The name of the service: one lower-case DNS label.
+    pub(crate) service: String,
+    /// The port at which the instance listens. The default, 0, means that it has none.
+    #[serde(default)]
+    pub(crate) port: u16,
+    /// The IP address or host name of the instance. The default is the peer's IP address.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) address: Option<String>,
+    /// Labels by which clients select instances.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) tags: Vec<String>,
+    /// Further facts for clients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) metadata: BTreeMap<String, String>,
+    /// The instance's share of requests, from 1 to 65535. The default is 1.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) weight: Option<u16>,
+    /// The weight while the instance is degraded. The default is `weight`, and 0 counts as 1.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) degraded_weight: Option<u16>,
+    /// The checks. The instance has the worst health among them, and is healthy if it has none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) checks: Vec<CheckDefinition>,
+}
+
+impl Definition {
+    /// Returns the instance that the peer publishes.
+    pub(super) fn to_instance(&self, id: &str, health: Health) -> ServiceInstance {
+        let degraded_weight = self.degraded_weight.filter(|_| health == Health::Degraded);
+        let weight = degraded_weight.map(|weight| weight.max(1)).or(self.weight).unwrap_or(1);
+        let mut instance = ServiceInstance::new(&self.service, self.port)
+            .with_id(id)
+            .with_weight(weight)
+            .with_health(health);
+        instance.address.clone_from(&self.address);
+        instance.tags.clone_from(&self.tags);
+        instance.metadata.clone_from(&self.metadata);
+        instance
+    }
+}
+
+/// A health check. It has exactly one of `ttl`, `http` and `tcp`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = CheckRequest)]
+pub(crate) struct CheckDefinition {
+    /// A name that is unique on this peer. The default is the instance's ID, a colon, and the check's position from 1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) id: String,
+    /// A name for people.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) name: String,
+    /// A description for people.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) notes: String,
+    /// The program reports its own health. The check fails this long after the last report.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) ttl: Option<Time>,
+    /// The peer requests this URL. A 2xx status is healthy, and 429 is degraded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) http: Option<String>,
+    /// The peer connects to this `HOST:PORT`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) tcp: Option<String>,
+    /// The time from the end of one probe to the start of the next. The default is 2s.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) interval: Option<Time>,
+    /// The time after which a probe fails. The default is 1s.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) timeout: Option<Time>,
+    /// The consecutive passed probes that make a failed check healthy again. The default is 2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) rise: Option<u32>,
+    /// The consecutive failed probes that make the check unhealthy. The default is 2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) fall: Option<u32>,
+    /// The consecutive failed probes that make the check degraded, until it reaches `fall`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) degraded_fall: Option<u32>,
+    /// The method of the HTTP request. The default is `GET`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) method: Option<String>,
+    /// The headers of the HTTP request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) headers: BTreeMap<String, String>,
+    /// The body of the HTTP request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) body: String,
+    /// Whether an HTTP check follows redirects on the same host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) follow_redirects: bool,
+    /// Whether a TCP check also performs a TLS handshake.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) tls: bool,
+    /// Whether the check accepts any certificate.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) tls_skip_verify: bool,
+    /// The name that the certificate must have. The default is the host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) tls_server_name: Option<String>,
+    /// The peer deregisters the instance when this check has been unhealthy for so long.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) deregister_after: Option<Time>,
+    /// The health of a new check until its first result. The default is `unhealthy`, which also applies after a restart.
+    #[serde(skip_serializing)]
+    #[schema(value_type = Option<HealthJson>)]
+    pub(crate) initial_health: Option<Health>,
+}
+
+/// The health of a check or an instance. A degraded instance still takes requests.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = CheckHealth)]
+#[expect(dead_code, reason = "it only describes `Health` in the OpenAPI document")]
+pub(crate) enum HealthJson {
+    Healthy,
+    Degraded,
+    Unhealthy,
+}
+
+/// A duration with a unit, such as `500ms`, `10s` or `2m`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schema(as = CheckTime, value_type = String)]
+pub(crate) struct Time(pub(crate) Duration);
+
+impl TryFrom<String> for Time {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        parse_duration(&text).map(Time).map_err(|error| format!("duration {text:?}: {error}"))
+    }
+}
+
+impl From<Time> for String {
+    fn from(time: Time) -> Self {
+        humantime::format_duration(time.0).to_string()
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

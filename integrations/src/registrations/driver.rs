@@ -1,0 +1,170 @@
+//! Runs the timers and the probes of the registrations, waits for the seeds' decisions, and saves the file.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::{Backoff, Health, Instant};
+use coterie_supervision::{CheckFailure, HealthChange, HealthTracker, spawn_checks_thread};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::time::{sleep, timeout_at};
+
+use super::check::Probe;
+use super::file::{RegistrationsFile, SaveProgress};
+use super::store::Registrations;
+use super::table::Table;
+
+/// The delay after the first failed probe of a starting instance. It doubles up to the interval.
+const START_RETRY: Duration = Duration::from_millis(100);
+
+/// The delay after a failed write of the file.
+const SAVE_RETRY: Duration = Duration::from_secs(1);
+
+/// The HTTP status by which an instance reports that it is degraded.
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// Starts the driver at the first registration, so that a peer without any needs no further thread.
+///
+/// It runs on the peer's own thread until then, because a new thread inherits the priority of the one that starts it.
+pub(super) async fn start(store: Registrations, file: Option<RegistrationsFile>) {
+    // The first revision is the first registration.
+    let _ = store.changes().wait_for(|()| store.table().revision > 0).await;
+    let runtime = spawn_checks_thread().unwrap_or_else(|error| {
+        tracing::warn!(
+            "cannot start a thread for the checks of registrations: {error}; using the peer's own"
+        );
+        tokio::runtime::Handle::current()
+    });
+    if let Some((file, saved)) = file.zip(store.0.saved.clone()) {
+        runtime.spawn(keep_saving(store.clone(), Arc::new(file), saved));
+    }
+    runtime.spawn(run(store));
+}
+
+async fn run(store: Registrations) {
+    let mut changes = store.changes();
+    let mut tasks = BTreeMap::new();
+    loop {
+        if store.0.clock.now() >= store.table().deadline() {
+            store.edit(Table::poll);
+        }
+        changes.mark_unchanged();
+        let (events, deadline) = {
+            let mut table = store.table();
+            update_tasks(&store, &table, &mut tasks);
+            (std::mem::take(&mut table.events), table.deadline())
+        };
+        for event in events {
+            store.0.host.log(event).await;
+        }
+        // The store holds the sender, so only the timeout can fail.
+        if deadline == Instant::NEVER {
+            let _ = changes.changed().await;
+        } else {
+            let _ = timeout_at(store.0.clock.timer(deadline), changes.changed()).await;
+        }
+    }
+}
+
+/// Keeps one task for each probe and each undecided registration, by serial number.
+fn update_tasks(store: &Registrations, table: &Table, tasks: &mut BTreeMap<u64, AbortHandle>) {
+    let mut former = std::mem::take(tasks);
+    for (id, registration) in &table.registrations {
+        for check in &registration.checks {
+            let Some(probe) = &check.probe else { continue };
+            let start =
+                || tokio::spawn(keep_probing(store.clone(), id.clone(), check.serial, Arc::clone(probe)));
+            tasks
+                .insert(check.serial, former.remove(&check.serial).unwrap_or_else(|| start().abort_handle()));
+        }
+    }
+    for (id, undecided) in &table.undecided {
+        let start = || tokio::spawn(await_decision(store.clone(), id.clone(), undecided.serial));
+        tasks.insert(
+            undecided.serial,
+            former.remove(&undecided.serial).unwrap_or_else(|| start().abort_handle()),
+        );
+    }
+    former.values().for_each(AbortHandle::abort);
+}
+
+async fn await_decision(store: Registrations, id: String, serial: u64) {
+    let result = store.0.host.committed(id.clone()).await;
+    store.edit(|table, _| table.handle_decision(&id, serial, result));
+}
+
+/// Repeats a probe until the task is aborted. Two runs never overlap.
+async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<Probe>) {
+    let mut results = ProbeResults::new(&probe);
+    let mut start_retry = Backoff::new(START_RETRY.min(probe.interval), probe.interval);
+    let mut last = None;
+    loop {
+        let (found, output) = match probe.check.run(probe.timeout).await {
+            Ok(output) => (Health::Healthy, output),
+            Err(CheckFailure { status: Some(TOO_MANY_REQUESTS), reason }) => (Health::Degraded, reason),
+            Err(CheckFailure { reason, .. }) => (Health::Unhealthy, reason),
+        };
+        let result = (results.handle(store.0.clock.now(), found), output);
+        if last.as_ref() != Some(&result) {
+            store.edit(|table, now| table.handle_probe(now, &id, serial, result.0, &result.1));
+            last = Some(result);
+        }
+        sleep(if results.tracker.is_starting() { start_retry.next_delay() } else { probe.interval }).await;
+    }
+}
+
+/// Turns the results of a probe into the health of its check. The first result counts at once.
+pub(super) struct ProbeResults {
+    tracker: HealthTracker,
+    health: Health,
+    /// The number of consecutive failures.
+    failures: u32,
+    degraded_fall: u32,
+}
+
+impl ProbeResults {
+    pub(super) fn new(probe: &Probe) -> Self {
+        let tracker = HealthTracker::new(probe.rise, probe.fall);
+        ProbeResults { tracker, health: Health::Unhealthy, failures: 0, degraded_fall: probe.degraded_fall }
+    }
+
+    pub(super) fn handle(&mut self, now: Instant, found: Health) -> Health {
+        let has_passed = found != Health::Unhealthy;
+        self.failures = if has_passed { 0 } else { self.failures.saturating_add(1) };
+        self.health = match self.tracker.handle_result(now, has_passed) {
+            Some(HealthChange::Healthy) => found,
+            Some(HealthChange::Unhealthy { .. }) => Health::Unhealthy,
+            None if self.health == Health::Unhealthy => Health::Unhealthy,
+            None if has_passed => found,
+            None if self.failures >= self.degraded_fall => Health::Degraded,
+            None => self.health,
+        };
+        self.health
+    }
+}
+
+/// Writes the file after each change. The changes made during one write share the next.
+async fn keep_saving(store: Registrations, file: Arc<RegistrationsFile>, saved: watch::Sender<SaveProgress>) {
+    let mut changes = store.changes();
+    loop {
+        let SaveProgress { revision, error: last_error, failures } = saved.borrow().clone();
+        let changed = async { drop(changes.wait_for(|()| store.table().revision != revision).await) };
+        match last_error {
+            None => changed.await,
+            Some(_) => drop(tokio::time::timeout(SAVE_RETRY, changed).await),
+        }
+        let (revision, instances) = {
+            let table = store.table();
+            (table.revision, table.to_saved())
+        };
+        let file = Arc::clone(&file);
+        let written = spawn_blocking(move || file.write(instances)).await;
+        let error = written.unwrap_or_else(|error| Err(error.to_string())).err();
+        let failures = failures + u64::from(error.is_some());
+        saved.send_replace(SaveProgress { revision, error: error.clone(), failures });
+        if error != last_error {
+            store.0.host.set_warning("the registrations are not saved".to_owned(), error).await;
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The instances that programs register at a peer over HTTP, with their health checks.
+//!
+//! - `definition` is what a program registers, and `check` is the state of one check.
+//! - `table` holds all registrations. It publishes each change of an instance through the peer's [`InstanceHost`].
+//! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
+//! - `driver` runs the timers and the probes, and rolls back a registration that the seeds refuse.
+//! - `file` keeps the registrations over a restart.
+
+pub(crate) mod check;
+pub(crate) mod definition;
+mod driver;
+pub(crate) mod error;
+mod file;
+mod store;
+pub(crate) mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
+
+use crate::node::NodeFuture;
+
+pub use file::RegistrationsFile;
+pub use store::Registrations;
+
+/// The operations that a peer provides to its [`Registrations`].
+pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
+    /// Adds, replaces or removes one instance without waiting. After an error, nothing has changed.
+    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError>;
+
+    /// Returns all instances that the peer wants to publish, by ID, including those of its command line.
+    fn instances(&self) -> BTreeMap<String, ServiceInstance>;
+
+    /// Returns the peer's plain services, and whether it is draining.
+    fn advertisement(&self) -> Advertisement;
+
+    /// Waits without a time limit until the seeds have committed or refused the present state of an instance.
+    fn committed(&self, id: String) -> NodeFuture<Result<(), ServiceError>>;
+
+    /// Writes a line to the event log.
+    fn log(&self, line: EventLine) -> NodeFuture<()>;
+
+    /// Sets the peer's health warning about `subject`, or clears it if `reason` is `None`.
+    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;
+}

@@ -1,0 +1,248 @@
+//! The handle to a peer's registrations.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coterie_common::clock::Clock;
+use coterie_common::net::Failure;
+use coterie_common::{Health, Instant};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::InstanceHost;
+use super::definition::Definition;
+use super::driver;
+use super::error::{RegistrationError, WAIT_TIME_MAX};
+use super::file::{RegistrationsFile, SaveProgress};
+use super::table::{OtherChecks, Registration, Table};
+use crate::Metric;
+
+/// How long a report that changes an instance waits for the commit. A longer wait could delay the next report.
+const REPORT_WAIT_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The instances that programs have registered at one peer.
+#[derive(Clone, Debug)]
+pub struct Registrations(pub(super) Arc<Shared>);
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) host: Arc<dyn InstanceHost>,
+    pub(super) clock: Clock,
+    table: Mutex<Table>,
+    /// Announces each change of the table.
+    changes: watch::Sender<()>,
+    /// `None` without a file.
+    pub(super) saved: Option<watch::Sender<SaveProgress>>,
+}
+
+impl Registrations {
+    /// Publishes the instances in `file`, and starts their checks. Call it on the peer's runtime, after the peer has
+    /// published the services of its command line.
+    pub fn start(host: Arc<dyn InstanceHost>, mut file: Option<RegistrationsFile>) -> Result<Self, Failure> {
+        let clock = Clock::start();
+        let mut table = Table::new(Arc::clone(&host));
+        if let Some(file) = &mut file {
+            for saved in file.take_instances() {
+                let id = saved.id.clone();
+                let restored = table.restore(clock.now(), saved);
+                restored.map_err(|error| Failure::usage(file.error(format!("instance {id:?}: {error}"))))?;
+            }
+        }
+        let progress = SaveProgress { revision: table.revision, error: None, failures: 0 };
+        let saved = file.is_some().then(|| watch::Sender::new(progress));
+        let changes = watch::Sender::new(());
+        let store = Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved }));
+        tokio::spawn(driver::start(store.clone(), file));
+        Ok(store)
+    }
+
+    /// Marks every registered instance unhealthy, and rejects all further changes. The file keeps the registrations.
+    pub fn stop(&self) {
+        self.edit(|table, _| table.stop());
+    }
+
+    /// Returns the metrics of `store`, or zero values without one.
+    pub fn metrics(store: Option<&Self>) -> [Metric; 5] {
+        let mut checks =
+            BTreeMap::from([Health::Healthy, Health::Degraded, Health::Unhealthy].map(|it| (it, 0)));
+        let (mut instances, mut refused, mut expired) = (0, 0, 0);
+        if let Some(table) = store.map(Self::table) {
+            for check in table.registrations.values().flat_map(|it| &it.checks) {
+                *checks.entry(check.health).or_default() += 1;
+            }
+            (instances, refused, expired) = (table.registrations.len() as u64, table.refused, table.expired);
+        }
+        let checks = checks.into_iter().map(|(health, count)| (vec![("health", health.to_string())], count));
+        let failures =
+            store.and_then(|store| store.0.saved.as_ref()).map_or(0, |saved| saved.borrow().failures);
+        [
+            Metric::gauge(
+                "registered_instances",
+                "Number of instances that programs have registered at this peer",
+                instances,
+            ),
+            Metric::gauge_family(
+                "registered_checks",
+                "Number of checks of registered instances with each `health`",
+                checks,
+            ),
+            Metric::counter(
+                "registrations_rolled_back",
+                "Registrations that the seeds refused and the peer rolled back",
+                refused,
+            ),
+            Metric::counter(
+                "registrations_expired",
+                "Instances that the peer deregistered because a check failed for too long",
+                expired,
+            ),
+            Metric::counter(
+                "registrations_file_failures",
+                "Failed writes of the registrations file",
+                failures,
+            ),
+        ]
+    }
+
+    // ---- reads ----
+
+    /// Returns all registrations, ordered by ID.
+    pub(crate) fn list(&self) -> Vec<Registration> {
+        self.table().registrations.values().cloned().collect()
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Result<Registration, RegistrationError> {
+        let found = self.table().registrations.get(id).cloned();
+        found.ok_or_else(|| RegistrationError::UnknownInstance(id.to_owned()))
+    }
+
+    /// Returns a receiver that wakes at least for each change.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    // ---- changes: each takes effect before its first wait, so a client that disconnects leaves nothing half done ----
+
+    /// Adds or replaces an instance. If the seeds refuse it, the peer returns to the previous state.
+    pub(crate) async fn register(
+        &self,
+        id: &str,
+        definition: Definition,
+        others: OtherChecks,
+    ) -> Result<(), RegistrationError> {
+        let mut decision = self.edit(|table, now| table.register(now, id, definition, others))?;
+        self.complete(async move {
+            let decided = decision.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            let removed =
+                || RegistrationError::Refused(format!("instance {id:?} was deregistered before its commit"));
+            decided.unwrap_or_else(|| Err(removed()))
+        })
+        .await
+    }
+
+    pub(crate) async fn deregister(&self, id: &str) -> Result<(), RegistrationError> {
+        match self.change(id, |table, _| table.deregister(id)).await {
+            // This may repeat a request that could not be saved.
+            unknown @ Err(RegistrationError::UnknownInstance(_)) => self.complete(async { unknown }).await,
+            result => result,
+        }
+    }
+
+    /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
+    pub(crate) async fn set_drain(&self, id: &str, reason: Option<String>) -> Result<(), RegistrationError> {
+        self.change(id, |table, _| table.set_drain(id, reason)).await
+    }
+
+    /// Records a report for the TTL check `check`, or for the instance's only one. It succeeds without a quorum too.
+    pub(crate) async fn report(
+        &self,
+        id: &str,
+        check: Option<&str>,
+        health: Health,
+        output: &str,
+    ) -> Result<(), RegistrationError> {
+        if self.edit(|table, now| table.report(now, id, check, health, output))? {
+            let _ = timeout(REPORT_WAIT_TIME_MAX, self.0.host.committed(id.to_owned())).await;
+        }
+        Ok(())
+    }
+
+    /// Changes the instance `id` in a way that the seeds do not refuse.
+    async fn change(
+        &self,
+        id: &str,
+        change: impl FnOnce(&mut Table, Instant) -> Result<(), RegistrationError>,
+    ) -> Result<(), RegistrationError> {
+        self.edit(change)?;
+        let committed = self.0.host.committed(id.to_owned());
+        // A refusal concerns the instance's definition. The seeds have taken its new health, or do not list it.
+        self.complete(async move {
+            match committed.await.map_err(RegistrationError::from) {
+                Err(RegistrationError::Stopping) => Err(RegistrationError::Stopping),
+                Ok(()) | Err(_) => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Waits for the seeds' decision, and then until the file has the state that results.
+    async fn complete(
+        &self,
+        decision: impl Future<Output = Result<(), RegistrationError>>,
+    ) -> Result<(), RegistrationError> {
+        let decided = timeout(WAIT_TIME_MAX, decision).await.unwrap_or(Err(RegistrationError::NotCommitted));
+        let Some(mut saved) = self.0.saved.as_ref().map(watch::Sender::subscribe) else { return decided };
+        let revision = self.table().revision;
+        let error = match timeout(WAIT_TIME_MAX, saved.wait_for(|saved| saved.revision >= revision)).await {
+            Ok(Ok(saved)) => saved.error.clone(),
+            Ok(Err(_)) | Err(_) => {
+                Some(format!("--registrations-file was not written within {WAIT_TIME_MAX:?}"))
+            }
+        };
+        match (decided, error) {
+            (refused @ Err(RegistrationError::Refused(_)), _) => refused,
+            (_, Some(error)) => Err(RegistrationError::NotSaved(error)),
+            (decided, None) => decided,
+        }
+    }
+
+    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the table, and wakes the driver.
+    pub(super) fn edit<T>(&self, change: impl FnOnce(&mut Table, Instant) -> T) -> T {
+        let result = change(&mut self.table(), self.0.clock.now());
+        self.0.changes.send_replace(());
+        result
+    }
+}
+
+/// The operations for APIs that address a check by its ID alone, and that list the services of the command line too.
+#[cfg(feature = "consul")]
+impl Registrations {
+    pub(crate) fn host(&self) -> &dyn InstanceHost {
+        &*self.0.host
+    }
+
+    /// Returns the ID of the instance that has the check `check`.
+    pub(crate) fn owner_of(&self, check: &str) -> Option<String> {
+        let has_check = |it: &&Registration| it.checks.iter().any(|it| it.id() == check);
+        self.table().registrations.values().find(has_check).map(|it| it.id.clone())
+    }
+
+    /// Adds or replaces one check of an instance.
+    pub(crate) async fn add_check(
+        &self,
+        id: &str,
+        check: super::definition::CheckDefinition,
+    ) -> Result<(), RegistrationError> {
+        self.change(id, |table, now| table.add_check(now, id, check)).await
+    }
+
+    /// Removes one check of an instance.
+    pub(crate) async fn remove_check(&self, id: &str, check: &str) -> Result<(), RegistrationError> {
+        self.change(id, |table, _| table.remove_check(id, check)).await
+    }
+}

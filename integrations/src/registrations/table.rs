@@ -1,0 +1,456 @@
+//! The registrations of a peer. The caller passes the time, and nothing here waits.
+//!
+//! Every change goes through `put`, which publishes an instance only if it differs from the last one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coterie_common::limits::{CHECKS_PER_MEMBER_MAX, DRAIN_REASON_BYTES_MAX};
+use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance};
+use tokio::sync::watch;
+
+use super::InstanceHost;
+use super::check::Check;
+use super::definition::{CheckDefinition, Definition};
+use super::error::RegistrationError::{self, Invalid, Refused, Stopping, UnknownCheck, UnknownInstance};
+use super::file::SavedInstance;
+
+/// The number of bytes of a check's output that a log event shows.
+const LOGGED_OUTPUT_BYTES_MAX: usize = 300;
+
+/// The seeds' decision about a registration, or `None` while it is open.
+pub(super) type Decision = Option<Result<(), RegistrationError>>;
+
+/// What a registration does with the checks that the instance has and the new definition lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OtherChecks {
+    Remove,
+    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
+    Keep,
+}
+
+/// A registered instance.
+#[derive(Clone, Debug)]
+pub(crate) struct Registration {
+    pub(crate) id: String,
+    /// The definition, without its checks.
+    pub(crate) definition: Arc<Definition>,
+    pub(crate) checks: Vec<Check>,
+    /// The reason for the instance's maintenance mode, which may be empty. `None` outside that mode.
+    pub(crate) drain_reason: Option<String>,
+}
+
+impl Registration {
+    /// Returns the instance that the peer publishes.
+    pub(crate) fn instance(&self) -> ServiceInstance {
+        let health = self.checks.iter().map(|check| check.health).max().unwrap_or(Health::Healthy);
+        let mut instance = self.definition.to_instance(&self.id, health);
+        instance.is_draining = self.drain_reason.is_some();
+        instance
+    }
+
+    fn check(&self, id: &str) -> Option<&Check> {
+        self.checks.iter().find(|check| check.id() == id)
+    }
+
+    fn has_definitions_of(&self, other: &Registration) -> bool {
+        let theirs = other.checks.iter().map(|check| &check.definition);
+        self.definition == other.definition && self.checks.iter().map(|check| &check.definition).eq(theirs)
+    }
+
+    fn event(&self, name: &'static str) -> EventLine {
+        EventLine::new(name)
+            .with("instance", self.id.as_str())
+            .with("service", self.definition.service.as_str())
+    }
+}
+
+/// A registration about which the seeds have not decided.
+#[derive(Debug)]
+pub(super) struct Undecided {
+    /// Identifies the task that waits for the decision.
+    pub(super) serial: u64,
+    /// The registration to which a refusal returns.
+    fallback: Option<Registration>,
+    decision: watch::Sender<Decision>,
+}
+
+/// All registrations of a peer.
+#[derive(Debug)]
+pub(super) struct Table {
+    host: Arc<dyn InstanceHost>,
+    pub(super) registrations: BTreeMap<String, Registration>,
+    pub(super) undecided: BTreeMap<String, Undecided>,
+    /// The number of changes that concern the file.
+    pub(super) revision: u64,
+    /// The lines that the driver has not logged yet.
+    pub(super) events: Vec<EventLine>,
+    /// The number of registrations that the seeds have refused.
+    pub(super) refused: u64,
+    /// The number of instances that a failing check has deregistered.
+    pub(super) expired: u64,
+    last_serial: u64,
+    is_stopped: bool,
+}
+
+impl Table {
+    pub(super) fn new(host: Arc<dyn InstanceHost>) -> Self {
+        Table {
+            host,
+            registrations: BTreeMap::new(),
+            undecided: BTreeMap::new(),
+            revision: 0,
+            events: Vec::new(),
+            refused: 0,
+            expired: 0,
+            last_serial: 0,
+            is_stopped: false,
+        }
+    }
+
+    // ---- requests ----
+
+    /// Adds or replaces an instance. It keeps its maintenance mode, and the results of the checks that stay.
+    pub(super) fn register(
+        &mut self,
+        now: Instant,
+        id: &str,
+        definition: Definition,
+        others: OtherChecks,
+    ) -> Result<watch::Receiver<Decision>, RegistrationError> {
+        let old = self.registrations.get(id).cloned();
+        let new = self.build(now, id, definition, others)?;
+        self.put(id, Some(new))?;
+        let serial = self.next_serial();
+        let first = || Undecided { serial, fallback: old, decision: watch::Sender::new(None) };
+        let undecided = self.undecided.entry(id.to_owned()).or_insert_with(first);
+        undecided.serial = serial;
+        Ok(undecided.decision.subscribe())
+    }
+
+    /// Adds an instance from the file. The seeds' refusal does not remove it, because no client would learn of that.
+    pub(super) fn restore(&mut self, now: Instant, saved: SavedInstance) -> Result<(), RegistrationError> {
+        let SavedInstance { id, mut registration, drain_reason } = saved;
+        registration.checks.iter_mut().for_each(|check| check.initial_health = None);
+        drain_reason.as_deref().map(check_drain_reason).transpose()?;
+        let new = self.build(now, &id, registration, OtherChecks::Remove)?;
+        self.put(&id, Some(Registration { drain_reason, ..new }))
+    }
+
+    pub(super) fn deregister(&mut self, id: &str) -> Result<(), RegistrationError> {
+        self.get(id)?;
+        self.remove(id, "request")
+    }
+
+    /// Adds or replaces one check of an instance.
+    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
+    pub(super) fn add_check(
+        &mut self,
+        now: Instant,
+        id: &str,
+        check: CheckDefinition,
+    ) -> Result<(), RegistrationError> {
+        let old = self.get(id)?;
+        let mut new = old.clone();
+        self.merge_checks(now, &mut new, vec![check])?;
+        self.put(id, Some(new))
+    }
+
+    /// Removes one check of an instance.
+    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
+    pub(super) fn remove_check(&mut self, id: &str, check: &str) -> Result<(), RegistrationError> {
+        let mut new = self.get(id)?.clone();
+        new.checks.retain(|it| it.id() != check);
+        self.put(id, Some(new))
+    }
+
+    /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
+    pub(super) fn set_drain(&mut self, id: &str, reason: Option<String>) -> Result<(), RegistrationError> {
+        let old = self.get(id)?.clone();
+        reason.as_deref().map(check_drain_reason).transpose()?;
+        self.put(id, Some(Registration { drain_reason: reason, ..old }))
+    }
+
+    /// Records a report for the TTL check `check`, or for the only one. Returns whether the instance has changed.
+    pub(super) fn report(
+        &mut self,
+        now: Instant,
+        id: &str,
+        check: Option<&str>,
+        health: Health,
+        output: &str,
+    ) -> Result<bool, RegistrationError> {
+        let mut new = self.get(id)?.clone();
+        let before = new.instance();
+        let mut matching =
+            new.checks.iter_mut().filter(|it| it.probe.is_none() && check.is_none_or(|id| it.id() == id));
+        match (matching.next(), matching.next(), check) {
+            (Some(found), None, _) => found.set_result(now, health, output),
+            (Some(_), Some(_), _) => {
+                return Err(Invalid(format!(
+                    "instance {id:?} has several TTL checks; name one with ?check=ID"
+                )));
+            }
+            (None, _, Some(check)) => {
+                return Err(UnknownCheck(format!("instance {id:?} has no TTL check {check:?}")));
+            }
+            (None, _, None) => return Err(UnknownCheck(format!("instance {id:?} has no TTL check"))),
+        }
+        let is_changed = new.instance() != before;
+        self.put(id, Some(new)).map(|()| is_changed)
+    }
+
+    /// Marks every instance unhealthy, and rejects all further changes. The file keeps the registrations.
+    pub(super) fn stop(&mut self) {
+        self.is_stopped = true;
+        for (id, registration) in &self.registrations {
+            // This fails only if the peer has stopped.
+            let _ = self.host.set_instance(id, Some(registration.instance().with_health(Health::Unhealthy)));
+        }
+    }
+
+    // ---- inputs from the driver ----
+
+    /// Records the result of the probe with `serial`, unless that probe was replaced.
+    pub(super) fn handle_probe(&mut self, now: Instant, id: &str, serial: u64, health: Health, output: &str) {
+        let Some(mut new) = self.registrations.get(id).cloned() else { return };
+        let Some(check) = new.checks.iter_mut().find(|check| check.serial == serial) else { return };
+        check.set_result(now, health, output);
+        self.put_health(id, new);
+    }
+
+    /// Handles the seeds' decision about the registration with `serial`. A refusal rolls it back.
+    pub(super) fn handle_decision(&mut self, id: &str, serial: u64, result: Result<(), ServiceError>) {
+        if self.undecided.get(id).is_none_or(|it| it.serial != serial) {
+            return;
+        }
+        let Some(Undecided { fallback, decision, .. }) = self.undecided.remove(id) else { return };
+        let result = result.map_err(RegistrationError::from);
+        if let Some(current) = self.registrations.get(id).cloned()
+            && let Err(Refused(reason) | Invalid(reason)) = &result
+        {
+            self.refused += 1;
+            self.events.push(current.event("INSTANCE_REFUSED").with("reason", reason.as_str()));
+            self.roll_back(&current, fallback);
+        }
+        decision.send_replace(Some(result));
+    }
+
+    fn roll_back(&mut self, current: &Registration, fallback: Option<Registration>) {
+        if let Some(mut old) = fallback {
+            old.drain_reason.clone_from(&current.drain_reason);
+            for check in &mut old.checks {
+                if let Some(newer) = current.check(check.id()) {
+                    check.continue_from(newer);
+                }
+            }
+            // Other instances may have taken the capacity or the IDs of the checks since.
+            if self.check_among_others(&old).and_then(|()| self.put(&current.id, Some(old))).is_ok() {
+                return;
+            }
+        }
+        let _ = self.remove(&current.id, "refused");
+    }
+
+    /// Fails the TTL checks that have run out, and deregisters the instances that have failed for too long.
+    pub(super) fn poll(&mut self, now: Instant) {
+        let due = self.registrations.values().filter(|it| now >= deadline_of(it));
+        for mut registration in due.cloned().collect::<Vec<_>>() {
+            let id = registration.id.clone();
+            if registration.checks.iter().any(|check| now >= check.deregistration_deadline()) {
+                self.expired += u64::from(self.remove(&id, "failing").is_ok());
+            } else {
+                registration.checks.iter_mut().for_each(|check| check.poll_ttl(now));
+                self.put_health(&id, registration);
+            }
+        }
+    }
+
+    /// Returns when `poll` is next due.
+    pub(super) fn deadline(&self) -> Instant {
+        let first = self.registrations.values().map(deadline_of).min();
+        first.filter(|_| !self.is_stopped).unwrap_or(Instant::NEVER)
+    }
+
+    /// Returns the content of the file.
+    pub(super) fn to_saved(&self) -> Vec<SavedInstance> {
+        let save = |it: &Registration| {
+            let checks = it.checks.iter().map(|check| (*check.definition).clone()).collect();
+            let registration = Definition { checks, ..(*it.definition).clone() };
+            SavedInstance { id: it.id.clone(), registration, drain_reason: it.drain_reason.clone() }
+        };
+        self.registrations.values().map(save).collect()
+    }
+
+    // ---- helpers ----
+
+    fn get(&self, id: &str) -> Result<&Registration, RegistrationError> {
+        self.check_is_not_configured(id)?;
+        self.registrations.get(id).ok_or_else(|| UnknownInstance(id.to_owned()))
+    }
+
+    /// Fails if `id` belongs to the peer's command line.
+    fn check_is_not_configured(&self, id: &str) -> Result<(), RegistrationError> {
+        if !self.registrations.contains_key(id)
+            && (self.host.advertisement().services.contains_key(id) || self.host.instances().contains_key(id))
+        {
+            return Err(Refused(format!(
+                "the ID {id:?} belongs to --service of this peer; use another ID, or change that option"
+            )));
+        }
+        Ok(())
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+
+    /// Validates a definition, and returns the registration that results.
+    fn build(
+        &mut self,
+        now: Instant,
+        id: &str,
+        mut definition: Definition,
+        others: OtherChecks,
+    ) -> Result<Registration, RegistrationError> {
+        // The weight of a healthy instance is the one that can be invalid.
+        definition.to_instance(id, Health::Healthy).check()?;
+        self.check_is_not_configured(id)?;
+        let mut checks = std::mem::take(&mut definition.checks);
+        for (position, check) in (1..).zip(&mut checks).filter(|(_, check)| check.id.is_empty()) {
+            check.id = format!("{id}:{position}");
+        }
+        let old = self.registrations.get(id);
+        let mut kept = old.map(|old| old.checks.clone()).unwrap_or_default();
+        kept.retain(|old| others == OtherChecks::Keep || checks.iter().any(|check| check.id == old.id()));
+        let drain_reason = old.and_then(|old| old.drain_reason.clone());
+        let mut new =
+            Registration { id: id.to_owned(), definition: Arc::new(definition), checks: kept, drain_reason };
+        self.merge_checks(now, &mut new, checks)?;
+        Ok(new)
+    }
+
+    /// Adds `checks` to `registration`. Each replaces the check with its ID.
+    fn merge_checks(
+        &mut self,
+        now: Instant,
+        registration: &mut Registration,
+        checks: Vec<CheckDefinition>,
+    ) -> Result<(), RegistrationError> {
+        check_count(checks.len())?;
+        let mut given = BTreeSet::new();
+        for definition in checks {
+            let mut check = Check::new(definition, self.next_serial(), now).map_err(Invalid)?;
+            if !given.insert(check.id().to_owned()) {
+                return Err(Invalid(format!("two checks have the ID {:?}", check.id())));
+            }
+            match registration.checks.iter_mut().find(|old| old.id() == check.id()) {
+                Some(old) => {
+                    check.continue_from(old);
+                    *old = check;
+                }
+                None => registration.checks.push(check),
+            }
+        }
+        self.check_among_others(registration)
+    }
+
+    /// Checks the number and the IDs of the checks against those of the other instances.
+    fn check_among_others(&self, registration: &Registration) -> Result<(), RegistrationError> {
+        let mut count = registration.checks.len();
+        for other in self.registrations.values().filter(|other| other.id != registration.id) {
+            count += other.checks.len();
+            if let Some(taken) = other.checks.iter().find(|check| registration.check(check.id()).is_some()) {
+                return Err(Refused(format!(
+                    "instance {:?} already has a check with the ID {:?}; use another ID",
+                    other.id,
+                    taken.id()
+                )));
+            }
+        }
+        check_count(count)
+    }
+
+    fn remove(&mut self, id: &str, cause: &str) -> Result<(), RegistrationError> {
+        let event =
+            self.registrations.get(id).map(|it| it.event("INSTANCE_DEREGISTERED").with("cause", cause));
+        self.put(id, None)?;
+        self.undecided.remove(id);
+        self.events.extend(event);
+        Ok(())
+    }
+
+    /// Stores new results of an instance's checks.
+    fn put_health(&mut self, id: &str, new: Registration) {
+        // The weight of a degraded instance can take more bytes, and exceed the member's limit. The health matters more.
+        if self.put(id, Some(new.clone())).is_err() && !self.is_stopped {
+            let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)));
+            self.registrations.insert(id.to_owned(), new);
+        }
+    }
+
+    /// Publishes, logs and stores the new state of an instance. After an error, nothing has changed.
+    fn put(&mut self, id: &str, new: Option<Registration>) -> Result<(), RegistrationError> {
+        if self.is_stopped {
+            return Err(Stopping);
+        }
+        let old = self.registrations.get(id);
+        let instance = new.as_ref().map(Registration::instance);
+        if instance != old.map(Registration::instance) {
+            self.host.set_instance(id, instance)?;
+        }
+        let Some(new) = new else {
+            self.revision += 1;
+            self.registrations.remove(id);
+            return Ok(());
+        };
+        let is_redefined = old.is_none_or(|old| !old.has_definitions_of(&new));
+        let is_drain_changed = old.and_then(|old| old.drain_reason.as_ref()) != new.drain_reason.as_ref();
+        self.revision += u64::from(is_redefined || is_drain_changed);
+        if is_redefined {
+            self.events.push(new.event("INSTANCE_REGISTERED").with("checks", new.checks.len()));
+        }
+        if is_drain_changed {
+            let event = new.event("INSTANCE_DRAINING").show("draining", new.drain_reason.is_some());
+            self.events.push(event.with("reason", new.drain_reason.as_deref().unwrap_or_default()));
+        }
+        for check in &new.checks {
+            let Some(before) = old.and_then(|old| old.check(check.id())) else { continue };
+            // A probe starts unhealthy, so its first failure is no change of health.
+            let is_first_probe =
+                check.probe.is_some() && before.output.is_empty() && !check.output.is_empty();
+            if before.health != check.health || is_first_probe {
+                let output = &check.output[..check.output.floor_char_boundary(LOGGED_OUTPUT_BYTES_MAX)];
+                let event =
+                    new.event("INSTANCE_CHECK").with("check", check.id()).show("health", check.health);
+                self.events.push(event.with("output", output));
+            }
+        }
+        self.registrations.insert(id.to_owned(), new);
+        Ok(())
+    }
+}
+
+fn deadline_of(registration: &Registration) -> Instant {
+    let deadlines = registration.checks.iter().map(|it| it.ttl_deadline().min(it.deregistration_deadline()));
+    deadlines.min().unwrap_or(Instant::NEVER)
+}
+
+fn check_count(count: usize) -> Result<(), RegistrationError> {
+    if count > CHECKS_PER_MEMBER_MAX {
+        return Err(Refused(format!(
+            "this peer would have {count} checks; the limit is {CHECKS_PER_MEMBER_MAX}"
+        )));
+    }
+    Ok(())
+}
+
+fn check_drain_reason(reason: &str) -> Result<(), RegistrationError> {
+    match reason.len() {
+        0..=DRAIN_REASON_BYTES_MAX => Ok(()),
+        bytes => {
+            Err(Invalid(format!("the reason takes {bytes} bytes; the limit is {DRAIN_REASON_BYTES_MAX}")))
+        }
+    }
+}

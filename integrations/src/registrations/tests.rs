@@ -1,0 +1,262 @@
+//! Tests of the table and of the probes' results, on simulated time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use coterie_common::Health::{Degraded, Healthy, Unhealthy};
+use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
+use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance};
+use serde_json::{Value, from_value, json};
+
+use super::InstanceHost;
+use super::check::Check;
+use super::driver::ProbeResults;
+use super::error::RegistrationError;
+use super::table::{OtherChecks, Table};
+use crate::NodeFuture;
+
+/// A peer that records the changes of its instances.
+#[derive(Debug, Default)]
+struct Host(Mutex<Vec<(String, Option<ServiceInstance>)>>);
+
+impl InstanceHost for Host {
+    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError> {
+        self.0.lock().unwrap().push((id.to_owned(), instance));
+        Ok(())
+    }
+
+    fn instances(&self) -> BTreeMap<String, ServiceInstance> {
+        [("configured".to_owned(), ServiceInstance::new("configured", 80))].into()
+    }
+
+    fn advertisement(&self) -> Advertisement {
+        Advertisement::default()
+    }
+
+    fn committed(&self, _: String) -> NodeFuture<Result<(), ServiceError>> {
+        unreachable!("the table never waits")
+    }
+
+    fn log(&self, _: EventLine) -> NodeFuture<()> {
+        unreachable!("the table never waits")
+    }
+
+    fn set_warning(&self, _: String, _: Option<String>) -> NodeFuture<()> {
+        unreachable!("the table never waits")
+    }
+}
+
+struct Peer {
+    table: Table,
+    host: Arc<Host>,
+    now: Instant,
+}
+
+impl Peer {
+    fn new() -> Self {
+        let host = Arc::new(Host::default());
+        Peer { table: Table::new(host.clone()), host, now: Instant::START }
+    }
+
+    fn register(&mut self, id: &str, definition: Value) -> Result<(), RegistrationError> {
+        self.table.register(self.now, id, from_value(definition).unwrap(), OtherChecks::Remove).map(drop)
+    }
+
+    /// Registers `web` with `checks`.
+    fn web(&mut self, checks: &Value) -> Result<(), RegistrationError> {
+        self.register("web", json!({"service": "web", "checks": checks}))
+    }
+
+    fn report(&mut self, check: Option<&str>, health: Health) -> Result<bool, RegistrationError> {
+        self.table.report(self.now, "web", check, health, "")
+    }
+
+    fn decide(&mut self, result: Result<(), ServiceError>) {
+        let serial = self.table.undecided["web"].serial;
+        self.table.handle_decision("web", serial, result);
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        while self.table.deadline() <= end {
+            self.now = self.table.deadline();
+            self.table.poll(self.now);
+        }
+        self.now = end;
+    }
+
+    /// Returns the instances published since the last call. `None` is a removal.
+    fn published(&self) -> Vec<Option<ServiceInstance>> {
+        self.host.0.lock().unwrap().drain(..).map(|(_, instance)| instance).collect()
+    }
+
+    fn healths(&self) -> Vec<Option<Health>> {
+        self.published().into_iter().map(|instance| instance.map(|it| it.health)).collect()
+    }
+}
+
+#[test]
+fn repeated_reports_and_registrations_publish_nothing() {
+    let (mut peer, checks) = (Peer::new(), json!([{"ttl": "10s"}]));
+    peer.web(&checks).unwrap();
+    assert_eq!(peer.report(None, Healthy), Ok(true));
+    assert_eq!(peer.healths(), [Some(Unhealthy), Some(Healthy)]);
+    let revision = peer.table.revision;
+    for _ in 0..3 {
+        peer.wait(9);
+        assert_eq!(peer.report(None, Healthy), Ok(false));
+        peer.web(&checks).unwrap();
+    }
+    assert_eq!((peer.healths(), peer.table.revision), (vec![], revision));
+    peer.wait(9);
+    peer.web(&checks).unwrap();
+    peer.wait(1);
+    assert_eq!(peer.healths(), [Some(Unhealthy)], "a registration is no report");
+}
+
+#[test]
+fn instance_has_its_worst_health_and_that_weight() {
+    let mut peer = Peer::new();
+    let checks = json!([{"ttl": "10s", "initial_health": "healthy"}, {"ttl": "20s", "id": "disk"}]);
+    peer.register("web", json!({"service": "web", "weight": 9, "degraded_weight": 0, "checks": checks}))
+        .unwrap();
+    assert!(matches!(peer.report(None, Healthy), Err(RegistrationError::Invalid(_))));
+    assert!(matches!(peer.report(Some("web:2"), Healthy), Err(RegistrationError::UnknownCheck(_))));
+    peer.report(Some("disk"), Degraded).unwrap();
+    peer.report(Some("disk"), Healthy).unwrap();
+    peer.wait(10);
+    let published: Vec<_> = peer.published().into_iter().flatten().map(|it| (it.health, it.weight)).collect();
+    assert_eq!(published, [(Unhealthy, 9), (Degraded, 1), (Healthy, 9), (Unhealthy, 9)]);
+}
+
+#[test]
+fn only_an_unbroken_failure_deregisters() {
+    let (mut peer, checks) = (Peer::new(), json!([{"ttl": "10s", "deregister_after": "1m"}]));
+    peer.web(&checks).unwrap();
+    peer.wait(59);
+    peer.report(None, Degraded).unwrap();
+    peer.wait(69);
+    peer.web(&checks).unwrap();
+    peer.wait(59);
+    peer.report(None, Unhealthy).unwrap();
+    assert_eq!(peer.healths(), [Some(Unhealthy), Some(Degraded), Some(Unhealthy)]);
+    peer.wait(1);
+    assert_eq!((peer.healths(), peer.table.expired), (vec![None], 1));
+}
+
+#[test]
+fn separate_check_and_drain_survive_a_registration() {
+    let mut peer = Peer::new();
+    peer.web(&json!([])).unwrap();
+    peer.table.add_check(peer.now, "web", from_value(json!({"id": "sealed", "ttl": "5s"})).unwrap()).unwrap();
+    peer.table.set_drain("web", Some(String::new())).unwrap();
+    let retagged = from_value(json!({"service": "web", "tags": ["standby"]})).unwrap();
+    peer.table.register(peer.now, "web", retagged, OtherChecks::Keep).unwrap();
+    let last = peer.published().pop().unwrap().unwrap();
+    assert!(last.health == Unhealthy && last.is_draining && last.tags == ["standby"], "{last:?}");
+    peer.table.remove_check("web", "sealed").unwrap();
+    assert_eq!(peer.healths(), [Some(Healthy)]);
+}
+
+#[test]
+fn probe_keeps_its_result_unless_its_target_changes() {
+    let mut peer = Peer::new();
+    let serial = |peer: &Peer| peer.table.registrations["web"].checks[0].serial;
+    peer.web(&json!([{"tcp": "127.0.0.1:1"}])).unwrap();
+    let first = serial(&peer);
+    peer.table.handle_probe(peer.now, "web", first, Healthy, "");
+    peer.web(&json!([{"tcp": "127.0.0.1:1", "notes": "new"}])).unwrap();
+    assert_eq!(serial(&peer), first);
+    peer.web(&json!([{"tcp": "127.0.0.1:1", "interval": "9s"}])).unwrap();
+    peer.table.handle_probe(peer.now, "web", first, Unhealthy, "from the replaced probe");
+    assert_eq!(peer.healths(), [Some(Unhealthy), Some(Healthy)]);
+    peer.web(&json!([{"tcp": "127.0.0.1:2"}])).unwrap();
+    assert_eq!(peer.healths(), [Some(Unhealthy)]);
+}
+
+#[test]
+fn refusal_returns_to_the_last_accepted_definition() {
+    let mut peer = Peer::new();
+    let at = |port: u16| json!({"service": "web", "port": port, "checks": [{"ttl": "10s", "deregister_after": "1m"}]});
+    let full = || Err(ServiceError::Limit("the cluster is full".to_owned()));
+    peer.register("web", at(1)).unwrap();
+    peer.decide(full());
+    assert_eq!(peer.published().pop(), Some(None));
+    peer.register("web", at(1)).unwrap();
+    peer.decide(Ok(()));
+    peer.register("web", at(2)).unwrap();
+    let replaced = peer.table.undecided["web"].serial;
+    let decision =
+        peer.table.register(peer.now, "web", from_value(at(3)).unwrap(), OtherChecks::Remove).unwrap();
+    peer.table.handle_decision("web", replaced, Ok(()));
+    peer.wait(59);
+    peer.report(None, Healthy).unwrap();
+    peer.wait(10);
+    peer.decide(full());
+    peer.wait(59);
+    assert_eq!(peer.published().pop(), Some(Some(ServiceInstance::new("web", 1).with_health(Unhealthy))));
+    assert!(matches!(&*decision.borrow(), Some(Err(RegistrationError::Refused(_)))));
+    assert_eq!(peer.table.refused, 2);
+}
+
+#[test]
+fn stopped_table_publishes_no_recovery() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"ttl": "1s", "initial_health": "healthy", "deregister_after": "1s"}])).unwrap();
+    peer.table.stop();
+    assert_eq!(peer.report(None, Degraded), Err(RegistrationError::Stopping));
+    peer.wait(9);
+    assert_eq!((peer.healths(), peer.table.to_saved().len()), (vec![Some(Healthy), Some(Unhealthy)], 1));
+}
+
+#[test]
+fn invalid_registration_changes_nothing() {
+    let mut peer = Peer::new();
+    peer.register("other", json!({"service": "db", "checks": [{"id": "taken", "ttl": "1s"}]})).unwrap();
+    let many = |count: usize| Value::from(vec![json!({"ttl": "1s"}); count]);
+    let headers: BTreeMap<String, &str> = (0..33).map(|number| (number.to_string(), "")).collect();
+    for (checks, cause) in [
+        (json!([{}]), "exactly one of"),
+        (json!([{"ttl": "1s", "tcp": "127.0.0.1:1"}]), "exactly one of"),
+        (json!([{"ttl": "99ms"}]), "ttl is 99ms"),
+        (json!([{"ttl": "366days"}]), "use 100ms to 365 days"),
+        (json!([{"ttl": "1s", "interval": "1s"}]), "interval applies only to"),
+        (json!([{"tcp": "127.0.0.1:1", "tls_skip_verify": true}]), "tls_skip_verify applies only to"),
+        (json!([{"tcp": "127.0.0.1:1", "fall": 101}]), "fall is 101"),
+        (json!([{"tcp": "127.0.0.1"}]), "the port is missing"),
+        (json!([{"http": "http://127.0.0.1", "headers": {"A": "b\r\n"}}]), "control character"),
+        (json!([{"http": "http://127.0.0.1", "headers": headers}]), "33 headers"),
+        (json!([{"ttl": "1s", "notes": "a".repeat(CHECK_BYTES_MAX)}]), "the limit is 8192"),
+        (json!([{"ttl": "1s", "id": "web:2"}, {"ttl": "1s"}]), "two checks"),
+        (json!([{"ttl": "1s", "id": "taken"}]), "\"other\" already has"),
+        (many(CHECKS_PER_MEMBER_MAX), "513 checks"),
+    ] {
+        let error = peer.web(&checks).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    for result in
+        [peer.register("configured", json!({"service": "web"})), peer.table.deregister("configured")]
+    {
+        assert!(result.unwrap_err().to_string().contains("belongs to --service"));
+    }
+    assert!(peer.table.set_drain("other", Some("a".repeat(1_025))).is_err());
+    assert_eq!(peer.published().len(), 1);
+    peer.web(&many(CHECKS_PER_MEMBER_MAX - 1)).unwrap();
+    peer.table.report(peer.now, "other", None, Healthy, &format!("a{}", "é".repeat(9_000))).unwrap();
+    assert_eq!(peer.table.registrations["other"].checks[0].output.len(), CHECK_OUTPUT_BYTES_MAX - 1);
+}
+
+#[test]
+fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
+    let run = |options: Value, found: &[Health]| {
+        let check = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap();
+        let mut results = ProbeResults::new(&check.probe.unwrap());
+        found.iter().map(|found| results.handle(Instant::START, *found)).collect::<Vec<_>>()
+    };
+    let found = [Degraded, Healthy, Unhealthy, Unhealthy, Unhealthy, Healthy, Healthy];
+    let expected = [Degraded, Healthy, Healthy, Degraded, Unhealthy, Unhealthy, Healthy];
+    assert_eq!(run(json!({"tcp": ":1", "fall": 3, "degraded_fall": 2}), &found), expected);
+    let flapping = run(json!({"tcp": ":1", "fall": 1, "rise": 1}), &[Healthy, Unhealthy].repeat(4));
+    assert_eq!(flapping[4..], [Healthy, Unhealthy, Unhealthy, Unhealthy]);
+}

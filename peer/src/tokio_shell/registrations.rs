@@ -1,0 +1,73 @@
+//! Connects the store of HTTP registrations to the running peer.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use coterie_common::net::Failure;
+use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
+use coterie_integrations::{InstanceHost, NodeFuture, Registrations, RegistrationsFile};
+
+use super::node::Handle;
+
+/// Command-line options for the instances that programs register over HTTP.
+#[derive(Args, Clone, Debug)]
+pub(super) struct RegistrationArgs {
+    /// Keep the instances that programs register over HTTP in this file, so that they survive a restart
+    ///
+    /// After a restart, an instance with checks is unhealthy until they pass. A new file gets mode 0600, because the
+    /// headers of a check may hold secrets. The peer also creates FILE.lock, and never overwrites a damaged file.
+    #[arg(long, value_name = "FILE", env = "COTERIE_REGISTRATIONS_FILE", help_heading = "Services")]
+    registrations_file: Option<PathBuf>,
+}
+
+impl RegistrationArgs {
+    /// Reads and locks the file, if there is one.
+    pub(super) fn open(&self) -> Result<Option<RegistrationsFile>, Failure> {
+        self.registrations_file.as_deref().map(RegistrationsFile::open).transpose()
+    }
+}
+
+/// Starts the store of `peer`, which has already published the services of its command line.
+pub(super) fn start_registrations(
+    peer: &Handle,
+    file: Option<RegistrationsFile>,
+) -> Result<Registrations, Failure> {
+    Registrations::start(Arc::new(PeerHost(peer.clone())), file)
+}
+
+#[derive(Debug)]
+struct PeerHost(Handle);
+
+impl InstanceHost for PeerHost {
+    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError> {
+        self.0.services().update_instances(|own| {
+            own.remove(id);
+            own.extend(instance.map(|instance| (id.to_owned(), instance)));
+        })
+    }
+
+    fn instances(&self) -> BTreeMap<String, ServiceInstance> {
+        self.0.services().desired_instances()
+    }
+
+    fn advertisement(&self) -> Advertisement {
+        self.0.services().desired()
+    }
+
+    fn committed(&self, id: String) -> NodeFuture<Result<(), ServiceError>> {
+        let services = self.0.services().clone();
+        Box::pin(async move { services.instance_committed(&id).await })
+    }
+
+    fn log(&self, line: EventLine) -> NodeFuture<()> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.log(line).await })
+    }
+
+    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
+        let handle = self.0.clone();
+        Box::pin(async move { handle.set_warning(subject, reason).await })
+    }
+}
