@@ -1,5 +1,7 @@
 //! Programs register instances at a peer over HTTP. Another member observes the catalog.
 
+#[cfg(feature = "consul")]
+mod consul;
 mod file;
 mod outages;
 mod routes;

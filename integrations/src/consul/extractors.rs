@@ -18,7 +18,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
 }
 
 /// The complete body of a request.
-#[allow(dead_code)]
 pub(super) struct Body(pub(super) bytes::Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Body {

@@ -1,0 +1,304 @@
+//! Converts Consul's service and check definitions, with Consul's defaults.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::Health;
+use coterie_common::limits::CHECK_OUTPUT_BYTES_MAX;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::fields::Fields;
+use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
+use crate::consul::json::{CRITICAL, PASSING, WARNING};
+use crate::registrations::definition::{CheckDefinition, Definition, Time};
+
+/// Consul raises a shorter interval to this one.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Consul raises a shorter `DeregisterCriticalServiceAfter` to this one. Programs rely on that time to start.
+const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
+
+/// Consul's timeout for a check that names none.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+type Object = Map<String, Value>;
+
+/// The values of one header.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a list of strings for each header")]
+enum HeaderValues {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// Parses the body of `agent/service/register` into an ID and a definition.
+pub(super) fn parse_service(body: &[u8]) -> Result<(String, Definition), String> {
+    let mut fields = Fields::parse(body)?;
+    let name = fields.text("Name")?.ok_or("the field Name is missing; it names the service")?;
+    let id = fields.text("ID")?.unwrap_or_else(|| name.clone());
+    if fields.text("Kind")?.is_some_and(|kind| kind != "typical") {
+        return Err("field Kind: Coterie has no service mesh and no gateways".to_owned());
+    }
+    fields.refuse(&["Connect", "Proxy"], "Coterie has no service mesh")?;
+    fields.refuse(&["TaggedAddresses", "SocketPath"], "an instance has one address; use Address and Port")?;
+    // Only writes to Consul's catalog can override tags, and those are not supported.
+    fields.take::<bool>("EnableTagOverride")?;
+    let (weight, degraded_weight) = parse_weights(fields.take("Weights")?)?;
+    let metadata: BTreeMap<String, Option<String>> = fields.take("Meta")?;
+    let given = [fields.take::<Option<Object>>("Check")?].into_iter().chain(fields.take::<Vec<_>>("Checks")?);
+    let definition = Definition {
+        // Consul ignores the case of a name when it looks up a service.
+        service: name.to_ascii_lowercase(),
+        port: fields.take("Port")?,
+        address: fields.text("Address")?,
+        tags: fields.take("Tags")?,
+        metadata: metadata.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect(),
+        weight,
+        degraded_weight,
+        checks: parse_checks_of(&id, &name, given.flatten())?,
+    };
+    finish(fields)?;
+    Ok((id, definition))
+}
+
+/// Parses the body of `agent/check/register` into the ID of an instance and a definition.
+pub(super) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), String> {
+    let mut fields = Fields::parse(body)?;
+    let (id, instance) = (fields.text("ID")?, fields.text("ServiceID")?);
+    let mut check = parse_check(fields, id)?;
+    if check.name.is_empty() {
+        return Err("the field Name is missing; it names the check".to_owned());
+    }
+    if check.id.is_empty() {
+        check.id = check_id(check.name.clone())?;
+    }
+    let of_node =
+        "checks of a whole node are not supported; set ServiceID, or drain the node with agent/maintenance";
+    Ok((instance.ok_or(of_node)?, check))
+}
+
+/// Parses the body of `agent/check/update` into a health and an output.
+pub(super) fn parse_report(body: &[u8]) -> Result<(Health, String), String> {
+    let mut fields = Fields::parse(body)?;
+    let report = (parse_status(&fields.take::<String>("Status")?)?, fields.take("Output")?);
+    fields.finish().map(|()| report)
+}
+
+fn parse_status(status: &str) -> Result<Health, String> {
+    match status {
+        PASSING => Ok(Health::Healthy),
+        WARNING => Ok(Health::Degraded),
+        CRITICAL => Ok(Health::Unhealthy),
+        _ => Err(format!("field Status: expected {PASSING}, {WARNING} or {CRITICAL}, got {status:?}")),
+    }
+}
+
+/// Returns the weights of a healthy and of a degraded instance.
+fn parse_weights(weights: Option<Object>) -> Result<(Option<u16>, Option<u16>), String> {
+    let Some(weights) = weights.filter(|weights| !weights.is_empty()) else { return Ok((None, None)) };
+    let mut fields = Fields::new(weights)?;
+    let (passing, warning) = (fields.take("Passing")?, fields.take("Warning")?);
+    fields.finish().map(|()| (Some(passing), Some(warning)))
+}
+
+/// Parses the checks of a service, and gives them the IDs that clients expect.
+fn parse_checks_of(
+    id: &str,
+    service: &str,
+    given: impl Iterator<Item = Object>,
+) -> Result<Vec<CheckDefinition>, String> {
+    let mut given = given.map(Fields::new).collect::<Result<Vec<_>, _>>()?;
+    given.retain(|fields| !fields.is_unset());
+    let is_single = given.len() == 1;
+    let parse = |(position, fields): (usize, Fields)| {
+        let mut check = parse_check(fields, None)?;
+        if check.id.is_empty() {
+            check.id = if is_single { format!("service:{id}") } else { format!("service:{id}:{position}") };
+        }
+        if check.name.is_empty() {
+            check.name = format!("Health of {service}");
+        }
+        Ok(check)
+    };
+    (1..).zip(given).map(parse).collect()
+}
+
+/// Parses one check. An option that has no effect on the check's kind is dropped.
+fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition, String> {
+    fields.refuse(
+        &["Args", "ScriptArgs", "Script", "DockerContainerID"],
+        "script checks are refused, because they would let a client run commands; use a TTL, HTTP or TCP check",
+    )?;
+    fields.refuse(
+        &["GRPC", "H2PING", "UDP", "OSService", "AliasService", "AliasNode"],
+        "this kind of check is not supported; use a TTL, HTTP or TCP check",
+    )?;
+    // These belong to the kinds above.
+    for name in ["Shell", "GRPCUseTLS", "H2PingUseTLS"] {
+        fields.take::<Value>(name)?;
+    }
+    if ![0, CHECK_OUTPUT_BYTES_MAX].contains(&fields.take("OutputMaxSize")?) {
+        return Err(format!("field OutputMaxSize: the size is always {CHECK_OUTPUT_BYTES_MAX}"));
+    }
+    let deregister_after = fields.duration("DeregisterCriticalServiceAfter")?;
+    let check = CheckDefinition {
+        id: check_id(id.or(fields.text("CheckID")?).unwrap_or_default())?,
+        name: fields.take("Name")?,
+        notes: fields.take("Notes")?,
+        ttl: fields.duration("TTL")?.map(Time),
+        http: fields.text("HTTP")?,
+        tcp: fields.text("TCP")?,
+        deregister_after: deregister_after.map(|time| Time(time.max(DEREGISTER_AFTER_MIN))),
+        initial_health: fields.text("Status")?.as_deref().map(parse_status).transpose()?,
+        ..CheckDefinition::default()
+    };
+    let check = with_request(with_schedule(check, &mut fields)?, &mut fields)?;
+    finish(fields).map(|()| check)
+}
+
+fn with_schedule(check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, String> {
+    let (interval, timeout) = (fields.duration("Interval")?, fields.duration("Timeout")?);
+    let rise: u32 = fields.take("SuccessBeforePassing")?;
+    let fall: u32 = fields.take("FailuresBeforeCritical")?;
+    let degraded_fall: u32 = fields.take("FailuresBeforeWarning")?;
+    match (check.ttl.is_some(), check.http.is_some() != check.tcp.is_some(), interval) {
+        (true, false, None) => Ok(check),
+        (false, true, Some(interval)) => Ok(CheckDefinition {
+            interval: Some(Time(interval.max(INTERVAL_MIN))),
+            timeout: Some(Time(timeout.unwrap_or(TIMEOUT))),
+            rise: Some(rise.max(1)),
+            fall: Some(fall.max(1)),
+            degraded_fall: Some(degraded_fall).filter(|count| *count > 0),
+            ..check
+        }),
+        _ => Err("a check needs either TTL, or Interval with one of HTTP and TCP".to_owned()),
+    }
+}
+
+fn with_request(mut check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, String> {
+    let (method, body) = (fields.text("Method")?, fields.take("Body")?);
+    let headers: BTreeMap<String, Option<HeaderValues>> = fields.take("Header")?;
+    let disables_redirects: bool = fields.take("DisableRedirects")?;
+    if check.http.is_some() {
+        let headers = headers.into_iter().filter_map(|(name, values)| join_header(name, values?)).collect();
+        check = CheckDefinition { method, body, headers, follow_redirects: !disables_redirects, ..check };
+    }
+    check.tls = fields.take::<bool>("TCPUseTLS")? && check.tcp.is_some();
+    let tls = (fields.take("TLSSkipVerify")?, fields.text("TLSServerName")?);
+    if check.http.is_some() || check.tls {
+        (check.tls_skip_verify, check.tls_server_name) = tls;
+    }
+    Ok(check)
+}
+
+/// Returns a header with its values on one line, or `None` if it has none.
+fn join_header(name: String, values: HeaderValues) -> Option<(String, String)> {
+    let value = match values {
+        HeaderValues::One(value) => value,
+        HeaderValues::Many(values) if values.is_empty() => return None,
+        HeaderValues::Many(values) => {
+            values.join(if name.eq_ignore_ascii_case("cookie") { "; " } else { ", " })
+        }
+    };
+    Some((name, value))
+}
+
+fn check_id(id: String) -> Result<String, String> {
+    if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
+        return Err(format!("the check ID {id:?} is reserved for maintenance mode; use another ID"));
+    }
+    Ok(id)
+}
+
+/// Takes the fields that services and checks share, and rejects the rest.
+fn finish(mut fields: Fields) -> Result<(), String> {
+    // The request's own token has already decided about access.
+    fields.text("Token")?;
+    for name in ["Namespace", "Partition"] {
+        if fields.text(name)?.is_some_and(|value| value != "default") {
+            return Err(format!("field {name}: a cluster has one catalog; omit the field"));
+        }
+    }
+    fields.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn convert(body: &Value) -> Result<(String, Value), String> {
+        let (id, definition) = parse_service(body.to_string().as_bytes())?;
+        Ok((id, serde_json::to_value(definition).unwrap()))
+    }
+
+    #[test]
+    fn unset_fields_are_accepted_in_every_spelling() {
+        for body in [
+            json!({"name": "web"}),
+            json!({"ID": "", "NAME": "web", "Tags": null, "Port": 0, "Address": "", "Meta": null, "Weights": null,
+                "Check": null, "Checks": null, "Kind": "", "Connect": {"Native": false}, "Namespace": "default"}),
+            json!({"Name": "web", "enable_tag_override": true, "Check": {}, "Checks": [null, {"Header": {}, "TTL": ""}],
+                "Weights": {}, "Locality": null, "Ports": []}),
+        ] {
+            assert_eq!(
+                convert(&body),
+                Ok(("web".to_owned(), json!({"service": "web", "port": 0}))),
+                "{body}"
+            );
+        }
+    }
+
+    #[test]
+    fn checks_get_the_defaults_and_ids_that_clients_expect() {
+        let (id, single) =
+            convert(&json!({"Name": "myApp", "Checks": [{"TTL": 30_000_000_000_u64, "Timeout": "1s"}]}))
+                .unwrap();
+        assert_eq!((id.as_str(), &single["service"]), ("myApp", &json!("myapp")));
+        assert_eq!(
+            single["checks"],
+            json!([{"id": "service:myApp", "name": "Health of myApp", "ttl": "30s"}])
+        );
+        let (_, several) = convert(&json!({"Name": "a", "Check": {"Name": "n", "TCP": ":1", "Interval": "0.1s",
+            "TLSSkipVerify": true, "deregister_critical_service_after": "5s"},
+            "Checks": [{"name": "m", "http": "https://localhost/", "interval": "1m30s", "timeout": "2s", "method": "PUT",
+            "header": {"A": ["1", "2"], "B": []}, "body": "b", "tls_skip_verify": true, "TLSServerName": "s",
+            "FailuresBeforeCritical": 3, "FailuresBeforeWarning": 1, "SuccessBeforePassing": 2}]}))
+        .unwrap();
+        let expected = json!([
+            {"id": "service:a:1", "name": "n", "tcp": ":1", "interval": "1s", "timeout": "10s", "rise": 1, "fall": 1,
+                "deregister_after": "1m"},
+            {"id": "service:a:2", "name": "m", "http": "https://localhost/", "interval": "1m 30s", "timeout": "2s",
+                "rise": 2, "fall": 3, "degraded_fall": 1, "method": "PUT", "headers": {"A": "1, 2"}, "body": "b",
+                "follow_redirects": true, "tls_skip_verify": true, "tls_server_name": "s"},
+        ]);
+        assert_eq!(several["checks"], expected);
+    }
+
+    #[test]
+    fn fields_that_would_change_the_result_are_refused() {
+        for (key, value, cause) in [
+            ("name", json!("other"), "differ"),
+            ("Port", json!("80"), "field Port: invalid type"),
+            ("Colour", json!("blue"), "\"Colour\" is unknown"),
+            ("Connect", json!({"SidecarService": {}}), "no service mesh"),
+            ("Kind", json!("mesh-gateway"), "no service mesh"),
+            ("TaggedAddresses", json!({"wan": {"Address": "a"}}), "one address"),
+            ("Namespace", json!("team"), "one catalog"),
+            ("Check", json!({"args": ["true"], "interval": "1s"}), "script checks are refused"),
+            ("Check", json!({"GRPC": "localhost:1", "Interval": "1s"}), "field GRPC: this kind"),
+            ("Check", json!({"TCP": "localhost:1"}), "needs either TTL, or Interval"),
+            ("Check", json!({"TTL": "1s", "Interval": "1s"}), "needs either TTL, or Interval"),
+            ("Check", json!({"TTL": "soon"}), "field TTL: invalid duration"),
+            ("Check", json!({"TTL": "1s", "Status": "fine"}), "field Status"),
+            ("Check", json!({"TTL": "1s", "OutputMaxSize": 1}), "always 4096"),
+            ("Check", json!({"TTL": "1s", "CheckID": "_node_maintenance"}), "reserved"),
+        ] {
+            let error = convert(&json!({"Name": "web", key: value})).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+        assert!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap_err().contains("whole node"));
+    }
+}

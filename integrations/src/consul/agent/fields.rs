@@ -1,0 +1,98 @@
+//! Reads a JSON object as clients send it: with keys in any case, and with nulls or zero values for unset fields.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::consul::parameters::parse_duration;
+
+/// The fields of an object that the caller has not taken yet.
+#[derive(Debug)]
+pub(super) struct Fields(BTreeMap<String, (String, Value)>);
+
+impl Fields {
+    pub(super) fn parse(body: &[u8]) -> Result<Self, String> {
+        let object = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));
+        Self::new(object.map_err(|error| format!("the request body must be a JSON object: {error}"))?)
+    }
+
+    pub(super) fn new(object: Map<String, Value>) -> Result<Self, String> {
+        let mut fields: BTreeMap<String, (String, Value)> = BTreeMap::new();
+        for (key, value) in object.into_iter().filter(|(_, value)| !value.is_null()) {
+            if let Some((other, other_value)) = fields.get(&normalize(&key))
+                && *other_value != value
+            {
+                return Err(format!("the fields {other:?} and {key:?} differ; send only one"));
+            }
+            fields.insert(normalize(&key), (key, value));
+        }
+        Ok(Fields(fields))
+    }
+
+    /// Returns whether no field is set.
+    pub(super) fn is_unset(&self) -> bool {
+        self.0.values().all(|(_, value)| is_unset(value))
+    }
+
+    /// Takes a field, or returns its type's default.
+    pub(super) fn take<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, String> {
+        let Some((_, value)) = self.0.remove(&normalize(name)) else { return Ok(T::default()) };
+        serde_json::from_value(value).map_err(|error| format!("field {name}: {error}"))
+    }
+
+    /// Takes a text. An empty one counts as missing.
+    pub(super) fn text(&mut self, name: &str) -> Result<Option<String>, String> {
+        Ok(Some(self.take::<String>(name)?).filter(|text| !text.is_empty()))
+    }
+
+    /// Takes a duration, given as text or in nanoseconds. Zero counts as missing.
+    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, String> {
+        let duration = match self.take(name)? {
+            Value::String(text) if !text.is_empty() => parse_duration(&text),
+            value if is_unset(&value) => Ok(Duration::ZERO),
+            value => value
+                .as_u64()
+                .map(Duration::from_nanos)
+                .ok_or_else(|| "expected a duration such as \"10s\"".into()),
+        };
+        Ok(Some(duration.map_err(|error| format!("field {name}: {error}"))?).filter(|it| !it.is_zero()))
+    }
+
+    /// Fails if one of `names` is set. Ignoring it would change what the client gets.
+    pub(super) fn refuse(&mut self, names: &[&str], reason: &str) -> Result<(), String> {
+        for name in names {
+            if !is_unset(&self.take(name)?) {
+                return Err(format!("field {name}: {reason}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a field that nobody has taken is set.
+    pub(super) fn finish(self) -> Result<(), String> {
+        match self.0.values().find(|(_, value)| !is_unset(value)) {
+            Some((key, _)) => Err(format!("the field {key:?} is unknown or not supported; omit it")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Makes `ServiceID`, `serviceid` and `service_id` equal.
+fn normalize(key: &str) -> String {
+    key.replace('_', "").to_ascii_lowercase()
+}
+
+/// Returns whether a client sends `value` for a field that the program has not set. A nested object counts as set,
+/// because an empty one can request a feature with its defaults.
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(flag) => !flag,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(|value| !value.is_object() && is_unset(value)),
+    }
+}

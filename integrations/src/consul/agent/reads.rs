@@ -1,0 +1,298 @@
+//! The agent's routes that list this peer's own services and checks. They need no seed, and are empty on a seed.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use coterie_common::{Health, ServiceInstance};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{NODE_MAINTENANCE, NodeReason, SERVICE_MAINTENANCE};
+use crate::consul::error::ConsulError;
+use crate::consul::extractors::Name;
+use crate::consul::json::{CRITICAL, EmptyJson, ServiceJson, service_tags, status};
+use crate::consul::parameters::Parameters;
+use crate::consul::state::ConsulState;
+use crate::registrations::table::Registration;
+
+/// The default and the maximum of `wait`.
+const WAIT: Duration = Duration::from_secs(300);
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The parameters that choose a server. Clients send them on every route, and an agent asks no server for its own state.
+const CONSISTENCY: [&str; 3] = ["stale", "consistent", "cached"];
+
+/// An instance of this peer.
+struct Local {
+    instance: ServiceInstance,
+    tags: Vec<String>,
+    /// `None` for a service of the command line.
+    registration: Option<Registration>,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CheckJson {
+    node: String,
+    #[serde(rename = "CheckID")]
+    check_id: String,
+    name: String,
+    status: &'static str,
+    notes: String,
+    output: String,
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    service_name: String,
+    service_tags: Vec<String>,
+    r#type: &'static str,
+    definition: EmptyJson,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl CheckJson {
+    fn into_maintenance(self, check_id: String, name: &str, notes: String) -> Self {
+        CheckJson { check_id, name: name.to_owned(), status: CRITICAL, notes, r#type: "maintenance", ..self }
+    }
+}
+
+impl Local {
+    /// Returns all instances of this peer, ordered by ID.
+    fn all(state: &ConsulState) -> BTreeMap<String, Local> {
+        let Some(store) = state.http.node.registrations() else { return BTreeMap::new() };
+        let view = state.http.view().ok();
+        let member_tags = view.as_ref().and_then(|view| view.at(state.address())).map(|member| &member.tags);
+        let local = |instance: ServiceInstance, member_tags, registration| {
+            (
+                instance.id.clone(),
+                Local { tags: service_tags(&instance, member_tags), instance, registration },
+            )
+        };
+        let plain = store.host().advertisement().services.into_iter().map(|(name, service)| {
+            local(
+                ServiceInstance::new(name, service.port).with_health(service.is_healthy.into()),
+                member_tags,
+                None,
+            )
+        });
+        // The host's instances include the registered ones, whose later entries replace them.
+        let configured = store.host().instances().into_values().map(|instance| local(instance, None, None));
+        let registered = store.list().into_iter().map(|it| local(it.instance(), None, Some(it)));
+        let mut all = BTreeMap::new();
+        all.extend(plain.chain(configured).chain(registered));
+        all
+    }
+
+    fn service(&self) -> Value {
+        let mut service = json!(ServiceJson::new(&self.instance, self.tags.clone()));
+        if let Some(Registration { definition, .. }) = &self.registration {
+            let passing = definition.weight.unwrap_or(1);
+            service["Weights"] =
+                json!({"Passing": passing, "Warning": definition.degraded_weight.unwrap_or(passing)});
+        }
+        service
+    }
+
+    fn checks(&self, node: &str) -> Vec<CheckJson> {
+        let ServiceInstance { id, service, health, .. } = &self.instance;
+        let base = CheckJson {
+            node: node.to_owned(),
+            service_id: id.clone(),
+            service_name: service.clone(),
+            service_tags: self.tags.clone(),
+            ..CheckJson::default()
+        };
+        let Some(registration) = &self.registration else {
+            let (check_id, name) = (format!("service:{id}"), format!("Health of {service}"));
+            return vec![CheckJson { check_id, name, status: status(*health), ..base }];
+        };
+        let checks = registration.checks.iter().map(|check| CheckJson {
+            check_id: check.id().to_owned(),
+            name: check.definition.name.clone(),
+            status: status(check.health),
+            notes: check.definition.notes.clone(),
+            output: check.output.clone(),
+            r#type: check.kind(),
+            ..base.clone()
+        });
+        let drain = registration.drain_reason.clone().map(|reason| {
+            base.clone().into_maintenance(
+                format!("{SERVICE_MAINTENANCE}{id}"),
+                "Instance is draining",
+                reason,
+            )
+        });
+        checks.chain(drain).collect()
+    }
+}
+
+/// Returns the check that stands for this peer's maintenance mode, if it is draining.
+fn node_check(state: &ConsulState, node: &str, reason: &NodeReason) -> Option<CheckJson> {
+    let base = CheckJson { node: node.to_owned(), ..CheckJson::default() };
+    let is_draining = state.http.node.registrations()?.host().advertisement().is_draining;
+    is_draining.then(|| {
+        base.into_maintenance(NODE_MAINTENANCE.to_owned(), "Member is draining", reason.borrow().clone())
+    })
+}
+
+fn finish(parameters: &mut Parameters) -> Result<(), ConsulError> {
+    parameters.accept(&CONSISTENCY);
+    parameters.finish()
+}
+
+pub(super) async fn services(
+    State(state): State<ConsulState>,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    finish(&mut parameters)?;
+    let services: BTreeMap<_, _> =
+        Local::all(&state).into_iter().map(|(id, it)| (id, it.service())).collect();
+    Ok(parameters.json(&services))
+}
+
+pub(super) async fn checks(
+    State(state): State<ConsulState>,
+    Extension(reason): Extension<NodeReason>,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    finish(&mut parameters)?;
+    let node = state.node_name();
+    let of_services = Local::all(&state).into_values().flat_map(|local| local.checks(&node));
+    let checks = of_services.chain(node_check(&state, &node, &reason));
+    Ok(parameters.json(&checks.map(|check| (check.check_id.clone(), check)).collect::<BTreeMap<_, _>>()))
+}
+
+/// Returns one instance. With the `hash` of an earlier answer, waits until the definition differs.
+pub(super) async fn service(
+    State(state): State<ConsulState>,
+    Name(id): Name,
+    mut parameters: Parameters,
+) -> Result<Response, ConsulError> {
+    let known = parameters.text("hash")?;
+    let wait = parameters.duration("wait")?.filter(|wait| !wait.is_zero()).unwrap_or(WAIT).min(WAIT_MAX);
+    finish(&mut parameters)?;
+    let read = || {
+        let service = Local::all(&state).get(&id)?.service();
+        let mut hasher = DefaultHasher::new();
+        service.to_string().hash(&mut hasher);
+        Some((service, format!("{:x}", hasher.finish())))
+    };
+    if let Some((known, store)) = known.zip(state.http.node.registrations()) {
+        let _permit = state.http.acquire_reader_permit()?;
+        let mut changes = store.changes();
+        let changed = async {
+            while read().is_some_and(|(_, hash)| hash == known) && changes.changed().await.is_ok() {}
+        };
+        let _ = timeout(wait, changed).await;
+    }
+    let (mut service, hash) = read().ok_or_else(|| ConsulError::not_found(unknown("ID", &id)))?;
+    service["ContentHash"] = json!(hash);
+    Ok(([("x-consul-contenthash", hash)], parameters.json(&service)).into_response())
+}
+
+fn unknown(key: &str, value: &str) -> String {
+    format!("this node has no service with the {key} {value:?}")
+}
+
+/// The state of an instance and its node, from the best to the worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Summary {
+    Checked(Health),
+    Draining,
+}
+
+impl Summary {
+    fn text(self) -> &'static str {
+        match self {
+            Summary::Checked(health) => status(health),
+            Summary::Draining => "maintenance",
+        }
+    }
+
+    fn status_code(self) -> StatusCode {
+        match self {
+            Summary::Checked(Health::Healthy) => StatusCode::OK,
+            Summary::Checked(Health::Degraded) => StatusCode::TOO_MANY_REQUESTS,
+            Summary::Checked(Health::Unhealthy) | Summary::Draining => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+/// Returns the worst state among the selected instances, and an entry for each.
+fn health_of(
+    state: &ConsulState,
+    reason: &NodeReason,
+    is_selected: impl Fn(&ServiceInstance) -> bool,
+) -> (Option<Summary>, Vec<Value>) {
+    let node = state.node_name();
+    let node_check = node_check(state, &node, reason);
+    let (mut worst, mut entries) = (None, Vec::new());
+    for local in Local::all(state).into_values().filter(|local| is_selected(&local.instance)) {
+        let is_draining = node_check.is_some() || local.instance.is_draining;
+        let summary = if is_draining { Summary::Draining } else { Summary::Checked(local.instance.health) };
+        let checks: Vec<_> = local.checks(&node).into_iter().chain(node_check.clone()).collect();
+        entries
+            .push(json!({"AggregatedStatus": summary.text(), "Service": local.service(), "Checks": checks}));
+        worst = worst.max(Some(summary));
+    }
+    (worst, entries)
+}
+
+/// Answers with `body`, or with one word if the client asks for text. The status code gives the state too.
+fn answer_health(
+    mut parameters: Parameters,
+    headers: &HeaderMap,
+    summary: Result<Summary, String>,
+    body: &Value,
+) -> Result<Response, ConsulError> {
+    let wants_text = match parameters.text("format")?.as_deref() {
+        None => headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/plain")),
+        Some("text") => true,
+        Some("json") => false,
+        Some(other) => {
+            return Err(ConsulError::bad_request(format!("invalid format={other:?}; use text or json")));
+        }
+    };
+    finish(&mut parameters)?;
+    match summary {
+        Ok(summary) if wants_text => {
+            Ok((summary.status_code(), [(CONTENT_TYPE, "text/plain")], summary.text()).into_response())
+        }
+        Ok(summary) => Ok((summary.status_code(), parameters.json(body)).into_response()),
+        Err(unknown) if wants_text => Err(ConsulError::not_found(unknown)),
+        Err(_) => Ok((StatusCode::NOT_FOUND, parameters.json(body)).into_response()),
+    }
+}
+
+pub(super) async fn health_by_id(
+    State(state): State<ConsulState>,
+    Extension(reason): Extension<NodeReason>,
+    Name(id): Name,
+    parameters: Parameters,
+    headers: HeaderMap,
+) -> Result<Response, ConsulError> {
+    let (summary, mut entries) = health_of(&state, &reason, |instance| instance.id == id);
+    let body = entries
+        .pop()
+        .unwrap_or_else(|| json!({"AggregatedStatus": CRITICAL, "Service": null, "Checks": null}));
+    answer_health(parameters, &headers, summary.ok_or_else(|| unknown("ID", &id)), &body)
+}
+
+pub(super) async fn health_by_name(
+    State(state): State<ConsulState>,
+    Extension(reason): Extension<NodeReason>,
+    Name(name): Name,
+    parameters: Parameters,
+    headers: HeaderMap,
+) -> Result<Response, ConsulError> {
+    let (summary, entries) =
+        health_of(&state, &reason, |instance| instance.service.eq_ignore_ascii_case(&name));
+    answer_health(parameters, &headers, summary.ok_or_else(|| unknown("name", &name)), &Value::Array(entries))
+}
