@@ -37,7 +37,7 @@ fn registered_instance_reaches_other_members_and_repeats_cost_nothing() {
     assert_eq!(json(at, "/v1/registrations")[0]["drain_reason"], "new disk");
     expect(at, "PUT /v1/drain", "", 204, "");
     expect(at, "DELETE /v1/registrations/x%2F1:a/drain", "", 204, "");
-    register(at, "y", &json!({"service": "web"}));
+    register(at, "y", &json!({"service": "web", "tags": null, "metadata": null, "checks": null}));
     fixture.wait_for(&["web healthy draining", "x/1:a healthy draining", "y healthy draining"]);
     expect(at, "DELETE /v1/drain", "", 204, "");
     expect(at, "DELETE /v1/registrations/x%2F1:a", "", 204, "");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::net::options::parse_duration;
 use coterie_common::{Health, ServiceInstance};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 /// An instance of a service, and its checks.
@@ -22,10 +22,10 @@ pub(crate) struct Definition {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) address: Option<String>,
     /// Labels by which clients select instances.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "or_empty", skip_serializing_if = "is_default")]
     pub(crate) tags: Vec<String>,
     /// Further facts for clients.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "or_empty", skip_serializing_if = "is_default")]
     pub(crate) metadata: BTreeMap<String, String>,
     /// The instance's share of requests, from 1 to 65535. The default is 1.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -34,7 +34,7 @@ pub(crate) struct Definition {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) degraded_weight: Option<u16>,
     /// The checks. The instance has the worst health among them, and is healthy if it has none.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "or_empty", skip_serializing_if = "is_default")]
     pub(crate) checks: Vec<CheckDefinition>,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct CheckDefinition {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) method: Option<String>,
     /// The headers of the HTTP request.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "is_default")]
     pub(crate) headers: BTreeMap<String, String>,
     /// The body of the HTTP request.
     #[serde(skip_serializing_if = "is_default")]
@@ -151,6 +151,11 @@ impl From<Time> for String {
     fn from(time: Time) -> Self {
         humantime::format_duration(time.0).to_string()
     }
+}
+
+/// Reads `null` as an empty collection. Go encodes an empty slice or map that way.
+fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(input: D) -> Result<T, D::Error> {
+    Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

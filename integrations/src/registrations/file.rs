@@ -133,7 +133,7 @@ fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
                     .into(),
             );
         }
-        Some(format) if *format != FORMAT => {
+        Some(format) if format.is_u64() && *format != FORMAT => {
             return Err(format!("the file has format {format}, and this release reads only format {FORMAT}"));
         }
         Some(_) => {}

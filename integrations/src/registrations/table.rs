@@ -197,7 +197,8 @@ impl Table {
             (None, _, None) => return Err(UnknownCheck(format!("instance {id:?} has no TTL check"))),
         }
         let is_changed = new.instance() != before;
-        self.put(id, Some(new)).map(|()| is_changed)
+        self.put_health(id, new);
+        if self.is_stopped { Err(Stopping) } else { Ok(is_changed) }
     }
 
     /// Marks every instance unhealthy, and rejects all further changes. The file keeps the registrations.
