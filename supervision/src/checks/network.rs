@@ -181,6 +181,9 @@ async fn fetch(
         if next.authority.host != *host {
             return Err(failure("; a check follows no redirect to another host"));
         }
+        if url.is_https && !next.is_https {
+            return Err(failure("; a check follows no redirect from HTTPS to HTTP"));
+        }
         // Only 307 and 308 promise that the new location expects the same request.
         if code <= 303 && request.method != "HEAD" {
             (request.method, request.body) = ("GET".to_owned(), String::new());
