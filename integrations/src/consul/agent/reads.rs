@@ -58,6 +58,7 @@ struct CheckJson {
 }
 
 impl CheckJson {
+    /// Some clients recognise maintenance mode by the name of its check.
     fn into_maintenance(self, check_id: String, name: &str, notes: String) -> Self {
         CheckJson { check_id, name: name.to_owned(), status: CRITICAL, notes, r#type: "maintenance", ..self }
     }
@@ -125,7 +126,7 @@ impl Local {
         let drain = registration.drain_reason.clone().map(|reason| {
             base.clone().into_maintenance(
                 format!("{SERVICE_MAINTENANCE}{id}"),
-                "Instance is draining",
+                "Service Maintenance Mode",
                 reason,
             )
         });
@@ -138,7 +139,7 @@ fn node_check(state: &ConsulState, node: &str, reason: &NodeReason) -> Option<Ch
     let base = CheckJson { node: node.to_owned(), ..CheckJson::default() };
     let is_draining = state.http.node.registrations()?.host().advertisement().is_draining;
     is_draining.then(|| {
-        base.into_maintenance(NODE_MAINTENANCE.to_owned(), "Member is draining", reason.borrow().clone())
+        base.into_maintenance(NODE_MAINTENANCE.to_owned(), "Node Maintenance Mode", reason.borrow().clone())
     })
 }
 
