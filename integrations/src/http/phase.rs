@@ -19,6 +19,7 @@ use crate::http::candidates::is_candidate_path;
 use crate::http::priority::respond_on;
 use crate::http::problem::Problem;
 use crate::http::proxies;
+use crate::http::registrations::is_report_path;
 use crate::http::server::{HEALTHY, make_routes};
 use crate::http::state::HttpState;
 
@@ -69,7 +70,7 @@ impl Dispatcher {
         Dispatcher { phase, routes: Arc::default(), background: None, foreign_api: None }
     }
 
-    /// Returns a dispatcher that passes all requests to `background`, except those of candidates.
+    /// Returns a dispatcher that passes all requests to `background`, except those of candidates and TTL reports.
     pub(crate) fn with_background(&self, background: Handle) -> Self {
         Dispatcher { background: Some(background), ..self.clone() }
     }
@@ -94,7 +95,8 @@ impl Dispatcher {
     /// Answers a request that arrived at `port`.
     pub(crate) async fn respond(mut self, port: Port, mut request: Request) -> Response {
         proxies::normalize(&mut request);
-        let background = self.background.take().filter(|_| !is_candidate_path(request.uri().path()));
+        let path = request.uri().path();
+        let background = self.background.take().filter(|_| !is_candidate_path(path) && !is_report_path(path));
         let handler = async move { self.route(port, request).await };
         let mut response = match background {
             Some(background) => respond_on(&background, handler).await,

@@ -134,6 +134,11 @@ impl From<RegistrationError> for Problem {
     }
 }
 
+/// Returns whether `path` takes the reports of a TTL check. A report that waits behind other requests fails the check.
+pub(crate) fn is_report_path(path: &str) -> bool {
+    path.strip_prefix("/v1/registrations/").is_some_and(|rest| rest.ends_with("/health"))
+}
+
 fn store(shared: &HttpState) -> Result<Registrations, Problem> {
     let not_a_peer =
         || Problem::not_found("only `coterie peer` takes registrations; send this request to a peer");

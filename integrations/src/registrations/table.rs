@@ -324,7 +324,17 @@ impl Table {
         }
         let old = self.registrations.get(id);
         let mut kept = old.map(|old| old.checks.clone()).unwrap_or_default();
-        kept.retain(|old| others == OtherChecks::Keep || checks.iter().any(|check| check.id == old.id()));
+        // At another address or port, the last report came from another process.
+        let has_moved = old.is_some_and(|old| {
+            old.definition.port != definition.port || old.definition.address != definition.address
+        });
+        kept.retain(|old| {
+            if checks.iter().any(|check| check.id == old.id()) {
+                old.probe.is_some() || !has_moved
+            } else {
+                others == OtherChecks::Keep
+            }
+        });
         let drain_reason = old.and_then(|old| old.drain_reason.clone());
         let mut new =
             Registration { id: id.to_owned(), definition: Arc::new(definition), checks: kept, drain_reason };

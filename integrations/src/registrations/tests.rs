@@ -176,6 +176,14 @@ fn probe_keeps_its_result_unless_its_target_changes() {
 }
 
 #[test]
+fn ttl_check_starts_again_at_another_port() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"ttl": "10s", "initial_health": "healthy"}])).unwrap();
+    peer.register("web", json!({"service": "web", "port": 81, "checks": [{"ttl": "10s"}]})).unwrap();
+    assert_eq!(peer.healths(), [Some(Healthy), Some(Unhealthy)]);
+}
+
+#[test]
 fn refusal_returns_to_the_last_accepted_definition() {
     let mut peer = Peer::new();
     let at = |port: u16| json!({"service": "web", "port": port, "checks": [{"ttl": "10s", "deregister_after": "1m"}]});
