@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use coterie::Leadership;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -17,12 +18,15 @@ async fn write(store: &str, token: u64, value: &str) -> std::io::Result<String> 
 }
 
 /// Does the leader's work until the future is dropped.
-async fn work(store: &str, token: u64, value: &str) {
+async fn work(store: &str, leadership: &Leadership, value: &str) {
     loop {
-        match timeout(Duration::from_secs(1), write(store, token, value)).await {
-            Ok(Ok(answer)) => println!("{answer}"),
-            Ok(Err(error)) => eprintln!("cannot write to {store}: {error}"),
-            Err(_) => eprintln!("no answer from {store}"),
+        // After a pause, `lost` can be late. With leases, this check is not.
+        if leadership.is_leader() {
+            match timeout(Duration::from_secs(1), write(store, leadership.token(), value)).await {
+                Ok(Ok(answer)) => println!("{answer}"),
+                Ok(Err(error)) => eprintln!("cannot write to {store}: {error}"),
+                Err(_) => eprintln!("no answer from {store}"),
+            }
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -38,7 +42,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let leadership = member.election("writer").campaign().await?;
         println!("leading with token {}", leadership.token());
         tokio::select! {
-            () = work(&store, leadership.token(), &value) => {}
+            () = work(&store, &leadership, &value) => {}
             reason = leadership.lost() => println!("lost the leadership: {reason}"),
         }
     }
