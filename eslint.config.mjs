@@ -8,8 +8,8 @@ const recommended = [...builtinRules].filter(([, rule]) => rule.meta.docs.recomm
 
 // Add a browser or Node.js global here when a file first uses it.
 const globals = [
-  'AbortController', 'console', 'document', 'EventSource', 'EventTarget', 'fetch', 'MessageEvent', 'process',
-  'TextDecoderStream', 'URL', 'URLSearchParams', 'window',
+  'AbortController', 'AbortSignal', 'console', 'document', 'EventSource', 'EventTarget', 'fetch', 'MessageEvent',
+  'process', 'TextDecoderStream', 'URL', 'URLSearchParams', 'window',
 ];
 
 export default [

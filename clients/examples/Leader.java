@@ -1,0 +1,91 @@
+// Leader election through the HTTP API of a local peer. The leader writes to coterie/examples/fenced_store.rs.
+// Usage: [PEER_TOKEN=secret] java Leader.java http://127.0.0.1:8080 STORE_ADDRESS
+import java.io.*;
+import java.net.*;
+import java.net.http.*;
+import java.time.Duration;
+import java.util.concurrent.*;
+import java.util.regex.Pattern;
+import java.util.stream.*;
+
+public class Leader {
+    static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+    static volatile long deadline;
+
+    /** Makes a request, and throws unless the status is 2xx. The timeout ends with the head of the response. */
+    static Stream<String> send(String method, String url) throws IOException, InterruptedException {
+        var request = HttpRequest.newBuilder(URI.create(url)).method(method, HttpRequest.BodyPublishers.noBody());
+        var token = System.getenv().getOrDefault("PEER_TOKEN", "");
+        if (!token.isEmpty()) request.header("Authorization", "Bearer " + token);
+        var response = HTTP.send(request.timeout(Duration.ofSeconds(2)).build(), HttpResponse.BodyHandlers.ofLines());
+        if (response.statusCode() >= 300) throw new IOException(response.body().collect(Collectors.joining()));
+        return response.body();
+    }
+
+    /** Returns a word or a number of a flat JSON object, or "". The standard library has no JSON parser. */
+    static String field(String json, String key) {
+        var match = Pattern.compile("\"" + key + "\":\"?(\\w+)").matcher(json);
+        return match.find() ? match.group(1) : "";
+    }
+
+    /** One step of the work. The token lets the store reject it if it arrives late. */
+    static void write(String store, String token) {
+        if (System.nanoTime() - deadline >= 0) return;
+        try (var socket = new Socket()) {
+            socket.connect(new InetSocketAddress(store.split(":")[0], Integer.parseInt(store.split(":")[1])), 1000);
+            socket.setSoTimeout(1000);
+            socket.getOutputStream().write((token + " by Java " + ProcessHandle.current().pid() + "\n").getBytes());
+            System.out.print(new String(socket.getInputStream().readAllBytes()));
+        } catch (IOException error) {
+            System.err.println(error);
+        }
+    }
+
+    /** Runs one candidate until it ends, and returns or throws the cause. */
+    static String campaign(String peer, String store) throws IOException, InterruptedException {
+        var stream = send("POST", peer + "/v1/elections/writer/candidates");
+        var worker = Executors.newSingleThreadScheduledExecutor();
+        String candidate = null;
+        deadline = System.nanoTime();
+        try {
+            for (var lines = stream.iterator(); lines.hasNext(); ) {
+                var line = lines.next();
+                var event = field(line, "event");
+                if (event.equals("waiting")) {
+                    candidate = peer + "/v1/candidates/" + field(line, "candidate");
+                    System.out.println("waiting");
+                } else if (event.equals("heartbeat")) {
+                    long asked = System.nanoTime(); // Monotonic, and before the request: the answer may be delayed.
+                    var renewal = send("POST", candidate + "/renew").collect(Collectors.joining());
+                    deadline = asked + Long.parseLong(field(renewal, "valid_ms")) * 1_000_000;
+                } else if (event.equals("leading")) {
+                    var token = field(line, "token");
+                    System.out.println("leading with token " + token);
+                    worker.scheduleWithFixedDelay(() -> write(store, token), 0, 100, TimeUnit.MILLISECONDS);
+                } else if (event.equals("release") || event.equals("lost")) {
+                    return event + " " + field(line, "reason");
+                }
+            }
+            return "the peer closed the stream";
+        } finally {
+            worker.shutdown();
+            worker.awaitTermination(1, TimeUnit.DAYS); // The successor starts as soon as the candidate is deleted.
+            try (stream) {
+                if (candidate != null) send("DELETE", candidate).close();
+            } catch (IOException ignored) {
+                // The candidate is already gone, or it expires.
+            }
+        }
+    }
+
+    public static void main(String[] args) throws InterruptedException {
+        if (args.length != 2) throw new IllegalArgumentException("usage: java Leader.java PEER_URL STORE_ADDRESS");
+        for (; ; Thread.sleep(1000)) {
+            try {
+                System.out.println("ended: " + campaign(args[0], args[1]));
+            } catch (IOException | UncheckedIOException error) {
+                System.out.println("ended: " + error);
+            }
+        }
+    }
+}

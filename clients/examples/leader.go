@@ -1,0 +1,118 @@
+// Leader election through the HTTP API of a local peer. The leader writes to coterie/examples/fenced_store.rs.
+// Usage: [PEER_TOKEN=secret] go run leader.go http://127.0.0.1:8080 STORE_ADDRESS
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+var start = time.Now() // time.Since(start) reads the monotonic clock.
+var client = http.Client{Transport: &http.Transport{ResponseHeaderTimeout: 2 * time.Second}}
+
+// send makes a request. If that fails, it logs the cause and returns an empty body.
+func send(method, path string) io.ReadCloser {
+	request, err := http.NewRequest(method, os.Args[1]+path, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if token := os.Getenv("PEER_TOKEN"); token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		log.Print(err)
+		return http.NoBody
+	} else if response.StatusCode >= 300 {
+		defer response.Body.Close()
+		problem, _ := io.ReadAll(response.Body)
+		log.Printf("%s", problem)
+		return http.NoBody
+	}
+	return response.Body
+}
+
+// write is one step of the work. The token lets the store reject it if it arrives late.
+func write(token uint64) {
+	store, err := net.DialTimeout("tcp", os.Args[2], time.Second)
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	defer store.Close()
+	store.SetDeadline(time.Now().Add(time.Second))
+	fmt.Fprintf(store, "%d by Go %d\n", token, os.Getpid())
+	io.Copy(os.Stdout, store)
+}
+
+// campaign runs one candidate until it ends, and returns the cause.
+func campaign() string {
+	stream := send("POST", "/v1/elections/writer/candidates")
+	defer stream.Close()
+	var candidate string
+	var deadline atomic.Int64
+	var worker sync.WaitGroup
+	work, stop := context.WithCancel(context.Background())
+	defer func() {
+		stop()
+		worker.Wait() // The successor starts as soon as the candidate is deleted.
+		if candidate != "" {
+			send("DELETE", candidate).Close()
+		}
+	}()
+	for lines := json.NewDecoder(stream); ; {
+		var line struct {
+			Event, Candidate, Reason string
+			Token                    uint64
+		}
+		if lines.Decode(&line) != nil {
+			return "no stream from the peer"
+		}
+		switch line.Event {
+		case "waiting":
+			candidate = "/v1/candidates/" + line.Candidate
+			fmt.Println("waiting")
+		case "heartbeat":
+			asked := time.Since(start) // Before the request, because the answer may be delayed.
+			answer := send("POST", candidate+"/renew")
+			var renewal struct{ Valid_ms time.Duration }
+			err := json.NewDecoder(answer).Decode(&renewal)
+			answer.Close()
+			if err != nil {
+				return "the renewal failed"
+			}
+			deadline.Store(int64(asked + renewal.Valid_ms*time.Millisecond))
+		case "leading":
+			fmt.Println("leading with token", line.Token)
+			worker.Add(1)
+			go func() {
+				defer worker.Done()
+				for ; work.Err() == nil; time.Sleep(100 * time.Millisecond) {
+					if int64(time.Since(start)) < deadline.Load() {
+						write(line.Token)
+					}
+				}
+			}()
+		case "release", "lost":
+			return line.Event + " " + line.Reason
+		}
+	}
+}
+
+func main() {
+	if len(os.Args) != 3 {
+		log.Fatal("usage: leader PEER_URL STORE_ADDRESS")
+	}
+	for ; ; time.Sleep(time.Second) {
+		fmt.Println("ended:", campaign())
+	}
+}

@@ -1,0 +1,74 @@
+// Leader election through the HTTP API of a local peer. The leader writes to coterie/examples/fenced_store.rs.
+// Usage: [PEER_TOKEN=secret] node leader.mjs http://127.0.0.1:8080 STORE_ADDRESS
+import { connect } from 'node:net';
+import { performance } from 'node:perf_hooks';
+import { text } from 'node:stream/consumers';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const [peer, store] = process.argv.slice(2);
+if (!store) throw new Error('usage: node leader.mjs PEER_URL STORE_ADDRESS');
+const headers = process.env.PEER_TOKEN ? { Authorization: `Bearer ${process.env.PEER_TOKEN}` } : {};
+
+/** Makes a request, and throws unless the status is 2xx. */
+async function send(method, path, signal = AbortSignal.timeout(2000)) {
+  const response = await fetch(peer + path, { method, headers, signal });
+  if (!response.ok) throw new Error(await response.text());
+  return response;
+}
+
+async function* lines(response) {
+  let rest = '';
+  for await (const chunk of response.body.pipeThrough(new TextDecoderStream())) {
+    const parts = (rest + chunk).split('\n');
+    rest = parts.pop();
+    yield* parts.map((part) => JSON.parse(part));
+  }
+}
+
+/** One step of the work. The token lets the store reject it if it arrives late. */
+async function write(token) {
+  const [host, port] = store.split(':');
+  const socket = connect({ host, port, signal: AbortSignal.timeout(1000) });
+  socket.write(`${token} by Node ${process.pid}\n`);
+  await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));
+}
+
+/** Runs one candidate until it ends, and returns or throws the cause. */
+async function campaign() {
+  let candidate, worker;
+  let deadline = 0;
+  let hasEnded = false;
+  async function work(token) {
+    for (; !hasEnded; await sleep(100)) {
+      if (performance.now() < deadline) await write(token);
+    }
+  }
+  try {
+    for await (const line of lines(await send('POST', '/v1/elections/writer/candidates', null))) {
+      if (line.event === 'waiting') {
+        candidate = `/v1/candidates/${line.candidate}`;
+        console.log('waiting');
+      } else if (line.event === 'heartbeat') {
+        const asked = performance.now(); // Monotonic, and before the request, because the answer may be delayed.
+        const renewal = await (await send('POST', `${candidate}/renew`)).json();
+        deadline = asked + renewal.valid_ms;
+      } else if (line.event === 'leading') {
+        console.log(`leading with token ${line.token}`);
+        worker = work(line.token);
+      } else if (line.event === 'release' || line.event === 'lost') {
+        hasEnded = true;
+        await worker; // Leaving the loop closes the stream. Without leases, the successor then starts at once.
+        return `${line.event} ${line.reason ?? ''}`;
+      }
+    }
+    return 'the peer closed the stream';
+  } finally {
+    hasEnded = true;
+    await worker;
+    if (candidate) await send('DELETE', candidate).catch(() => {});
+  }
+}
+
+for (; ; await sleep(1000)) {
+  console.log('ended:', await campaign().catch((error) => (error.cause ?? error).message));
+}

@@ -1,0 +1,85 @@
+// A shard group through the HTTP API of a local peer. Each shard has its own coterie/examples/fenced_store.rs.
+// Usage: [PEER_TOKEN=secret] node shards.mjs http://127.0.0.1:8080 STORE_ADDRESS...
+import { connect } from 'node:net';
+import { performance } from 'node:perf_hooks';
+import { text } from 'node:stream/consumers';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const [peer, ...stores] = process.argv.slice(2);
+if (stores.length === 0) throw new Error('usage: node shards.mjs PEER_URL STORE_ADDRESS...');
+const headers = process.env.PEER_TOKEN ? { Authorization: `Bearer ${process.env.PEER_TOKEN}` } : {};
+
+/** Makes a request, and throws unless the status is 2xx. */
+async function send(method, path, body, signal = AbortSignal.timeout(2000)) {
+  const response = await fetch(peer + path, { method, headers, body, signal });
+  if (!response.ok) throw new Error(await response.text());
+  return response;
+}
+
+async function* lines(response) {
+  let rest = '';
+  for await (const chunk of response.body.pipeThrough(new TextDecoderStream())) {
+    const parts = (rest + chunk).split('\n');
+    rest = parts.pop();
+    yield* parts.map((part) => JSON.parse(part));
+  }
+  throw new Error('the peer closed the stream');
+}
+
+/** One step of the work. The token lets the store reject it if it arrives late. */
+async function write(store, token) {
+  const [host, port] = store.split(':');
+  const socket = connect({ host, port, signal: AbortSignal.timeout(1000) });
+  socket.write(`${token} by Node ${process.pid}\n`);
+  await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));
+}
+
+/** Runs one candidate until it ends, and throws the cause. */
+async function campaign() {
+  const end = new AbortController();
+  const workers = new Map();
+  let candidate;
+  let deadline = 0; // It covers all shards of this candidate.
+
+  async function work(line, stop) {
+    while (!stop.aborted) {
+      if (performance.now() < deadline) await write(stores[line.shard], line.token);
+      await sleep(100, null, { signal: stop }).catch(() => {});
+    }
+    if (end.signal.aborted) return;
+    await send('POST', `${candidate}/release`, JSON.stringify(line));
+    console.log(`released shard ${line.shard}`);
+  }
+
+  try {
+    const path = `/v1/shard-groups/writers/candidates?shards=${stores.length}`;
+    for await (const line of lines(await send('POST', path, null, end.signal))) {
+      if (line.event === 'waiting') {
+        candidate = `/v1/candidates/${line.candidate}`;
+        console.log('waiting');
+      } else if (line.event === 'heartbeat') {
+        const asked = performance.now(); // Monotonic, and before the request, because the answer may be delayed.
+        const renewal = await (await send('POST', `${candidate}/renew`)).json();
+        deadline = asked + renewal.valid_ms;
+      } else if (line.event === 'leading') {
+        console.log(`owning shard ${line.shard} with token ${line.token}`);
+        const stop = new AbortController();
+        workers.set(line.shard, { stop, done: work(line, stop.signal).catch((error) => end.abort(error)) });
+      } else if (line.event === 'release') {
+        workers.get(line.shard).stop.abort();
+      } else if (line.event === 'lost') {
+        throw new Error(`lost ${line.reason}`);
+      }
+    }
+  } finally {
+    end.abort();
+    for (const { stop } of workers.values()) stop.abort();
+    for (const { done } of workers.values()) await done;
+    // All work has stopped, so a successor need not wait.
+    if (candidate) await send('DELETE', candidate).catch(() => {});
+  }
+}
+
+for (; ; await sleep(1000)) {
+  await campaign().catch((error) => console.log('ended:', (error.cause ?? error).message));
+}
