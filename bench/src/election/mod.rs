@@ -4,6 +4,7 @@
 
 pub(super) mod candidate;
 mod contest;
+mod http_clients;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,10 @@ pub(super) struct ElectionArgs {
     /// Number of takeovers in each case
     #[arg(long, default_value_t = 20)]
     rounds: usize,
+    /// Also measure kill -9 of a client that campaigns over HTTP, such as a build of clients/examples/leader.go. Needs
+    /// the case kill
+    #[arg(long, value_name = "PROGRAM")]
+    http_client: Option<PathBuf>,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
@@ -86,6 +91,17 @@ pub(super) fn run(args: &ElectionArgs) -> Result<(), Failure> {
     if args.candidates < 3 || args.rounds < 1 {
         let problem = format!("--candidates {} --rounds {}", args.candidates, args.rounds);
         return Err(Failure::usage(format!("{problem}: needs at least three candidates and one round")));
+    }
+    if let Some(program) = &args.http_client {
+        let option = format!("--http-client {}", program.display());
+        if !args.cases.contains(&Case::Kill) {
+            return Err(Failure::usage(format!(
+                "{option}: needs kill in --cases, with which it is compared"
+            )));
+        }
+        if !program.is_file() {
+            return Err(Failure::usage(format!("{option}: no such file; give the path of the built client")));
+        }
     }
     let title = format!(
         "fault of the leader -> successor's code runs, {SERVERS} seeds, {} candidates, {} rounds",
@@ -135,6 +151,7 @@ impl Bench<'_> {
             let ratio = median_ratio(&ours, &detect);
             let line = format_args!("the takeover takes {ratio:.2} times as long as `coterie bench detect`");
             self.results.add("kill in detects", line, &[("median", ratio)]);
+            self.measure_http_client(&ours)?;
         }
         let Some(rounds) = self.etcd_rounds else { return Ok(()) };
         let EtcdResult { times, lease, gateway } = self.measure_etcd(case.ending(), rounds)?;
@@ -146,6 +163,19 @@ impl Bench<'_> {
         let line = format_args!("etcd takes {ratio:.1} times as long, with its shortest lease of {lease:?}");
         let values = [("times_as_long", ratio), ("etcd_lease_ms", lease.as_secs_f64() * 1e3)];
         self.results.add(&format!("{name} compared"), line, &values);
+        Ok(())
+    }
+
+    /// Measures the program of `--http-client`, if any, and compares it with the `kills` of members.
+    fn measure_http_client(&mut self, kills: &Series) -> Result<(), Failure> {
+        let Some(program) = &self.args.http_client else { return Ok(()) };
+        let directory = self.directory.join("http-client");
+        let times = http_clients::takeovers(program, &directory, self.args.candidates, self.args.rounds)?;
+        self.results.add_series("http client", &times);
+        let ratio = median_ratio(&times, kills);
+        let line =
+            format_args!("the takeover from an HTTP client takes {ratio:.2} times as long as from a member");
+        self.results.add("http client in kills", line, &[("median", ratio)]);
         Ok(())
     }
 
