@@ -22,6 +22,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("cargo update -p base2histogram", "cargo update -p base2histogram"),
     ("cargo package", "cargo package --quiet"),
     ("cargo run -p coterie --example chat", "chat_example_delivers_messages_and_changes"),
+    ("cargo run -p coterie --example fenced_store", "fenced_store_rejects_former_leader"),
     ("cargo run --release -p coterie-lab -- hosts", "target/optimized/lab hosts"),
     ("cargo run --release -p coterie-lab -- matrix", "cluster_recovers_from_leader_and_peer_faults"),
     ("cargo run --release -p coterie-lab -- soak", "wan_delay_and_loss_remove_no_member"),
@@ -85,6 +86,7 @@ const RUNNERS: &[(&str, &str)] = &[
     // The browser tests run the manual's nginx and HAProxy configurations.
     ("curl https://ops.example/", "python -m unittest discover -s cli/tests/page"),
     ("curl -N -H", "python -m unittest discover -s cli/tests/page"),
+    ("curl -s", "part_languages"),
     ("curl -X", "http_writes_return_after_the_commit"),
     ("curl -H", "https_follows_renewed_files_and_keeps_the_last_valid_ones"),
     ("curl localhost:8080", "compose_file_starts_and_scales"),
