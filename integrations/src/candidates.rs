@@ -3,7 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Number;
 use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
@@ -28,11 +30,30 @@ pub enum CandidateTarget {
 pub struct Holding {
     /// The fencing token.
     #[schema(format = "uint64", maximum = 18_446_744_073_709_551_615_usize)]
+    #[serde(deserialize_with = "read_token")]
     pub token: u64,
     /// The shard. It is absent in an election.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_shard", skip_serializing_if = "Option::is_none")]
     #[schema(format = "uint32", maximum = 4_294_967_295_usize)]
     pub shard: Option<u32>,
+}
+
+/// Accepts `12.0` too, as JSON Schema does. Some libraries read every number as a float, and write it back so.
+fn integer<E: Error>(number: &Number) -> Result<u64, E> {
+    let whole = || number.as_f64().filter(|it| *it >= 0.0 && it.fract() == 0.0).map(|it| it as u64);
+    number.as_u64().or_else(whole).ok_or_else(|| E::custom(format!("{number} is negative or has a fraction")))
+}
+
+fn read_token<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    integer(&Number::deserialize(input)?)
+}
+
+fn read_shard<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u32>, D::Error> {
+    let shard = |number| {
+        u32::try_from(integer::<D::Error>(&number)?)
+            .map_err(|_| Error::custom(format!("shard {number} is too large")))
+    };
+    Option::<Number>::deserialize(input)?.map(shard).transpose()
 }
 
 impl fmt::Display for Holding {

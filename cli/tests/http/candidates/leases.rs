@@ -10,7 +10,7 @@ use super::{ELECTION, form, group, lead, write};
 use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::candidate::{Candidate, Line};
 use crate::common::http::{http_address, json};
-use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_for_success, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, wait_for_success, wait_until};
 
 const LEASE: [&str; 2] = ["--lease", "3s"];
 
@@ -168,6 +168,22 @@ fn paused_peer_renews_nothing_after_its_removal() {
     // A client that held nothing keeps waiting through the rejoin.
     assert_eq!(pairs[0].successor.withdraw(), 204);
     assert!(waiting.expect("leading").token() > next[0].token());
+}
+
+/// The first renewal lasts 57 s, and the lease under which the client gets its next token does not cover that.
+#[test]
+fn renewal_from_before_the_leases_covers_no_leased_token() {
+    let (mut cluster, [peer]) = form(&[], &[]);
+    let (first, line) = lead(peer, ELECTION);
+    let second = Candidate::start(peer, ELECTION);
+    assert_eq!(first.release(&line.json), 204);
+    second.expect("leading");
+    cluster.restart_seed(&[&LEASE[..], &LONG_TIMEOUTS].concat());
+    wait_until("renewals within a lease", || {
+        second.renew().is_none_or(|valid| valid < Duration::from_secs(3))
+    });
+    second.withdraw();
+    first.expect_loss("lease_lapsed");
 }
 
 /// A second seed grants no leases, so the peer loses its majority of grants when that seed becomes a voter.

@@ -182,6 +182,9 @@ fn bad_requests_for_candidates_name_their_cause() {
         (peer, "DELETE /v1/candidates/1", "", 404, "has ended or is unknown"),
         (peer, &release, "", 400, "send a JSON object"),
         (peer, &release, r#"{"token":1,"shard":0}"#, 409, "does not hold shard 0 with token 1"),
+        (peer, &release, r#"{"token":1.798E15,"shard":0.0}"#, 409, "shard 0 with token 1798000000000000"),
+        (peer, &release, r#"{"token":1.5}"#, 400, "1.5 is negative or has a fraction"),
+        (peer, &release, r#"{"token":1,"shard":4294967296}"#, 400, "too large"),
         (peer, "GET /v1/elections/a/candidates", "", 405, "use POST"),
         (peer, "POST /v1/candidates/1", "", 405, "use DELETE"),
         (
