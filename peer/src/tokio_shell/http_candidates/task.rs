@@ -85,7 +85,7 @@ struct Candidate {
     slot: Slot,
     /// What the client holds, each with whether it was asked to release it.
     held: BTreeMap<Holding, bool>,
-    /// Whether the latest grant depends on the peer's lease.
+    /// Whether what the client holds depends on the peer's lease.
     needs_lease: bool,
     renewals: Renewals,
     heartbeat_at: Duration,
@@ -155,7 +155,7 @@ impl Candidate {
             Change::Granted { holdings, needs_lease } => {
                 // The client applies its deadline to the new tokens too. A renewal from before the cluster had leases
                 // may be too long for them.
-                if needs_lease && self.lease_end().is_some_and(|end| self.renewals.outlasts(end)) {
+                if needs_lease && self.lease_end().is_none_or(|end| self.renewals.outlasts(end)) {
                     return Err(Ending::Lost(LossReason::LeaseLapsed));
                 }
                 self.needs_lease = needs_lease;
@@ -200,6 +200,8 @@ impl Candidate {
         }
         self.renewals.postpone_expiry(now);
         self.slot.table.renewals.fetch_add(1, Ordering::Relaxed);
+        // A leadership from before the cluster had leases depends on them from its first lease on.
+        self.needs_lease |= lease_end.is_some();
         // A candidate that holds nothing cannot know whether its first token will need a lease.
         let may_act = !self.held.is_empty() && (lease_end.is_some() || !self.needs_lease);
         Ok(if may_act { self.renewals.grant(now, lease_end) } else { Duration::ZERO })
