@@ -10,7 +10,7 @@ import java.util.stream.*;
 
 public class Leader {
     static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
-    static volatile long deadline;
+    static volatile long deadline, wallDeadline; // The monotonic clock stops while the host is suspended.
 
     /** Makes a request, and throws unless the status is 2xx. The timeout ends with the head of the response. */
     static Stream<String> send(String method, String url) throws IOException, InterruptedException {
@@ -30,7 +30,7 @@ public class Leader {
 
     /** One step of the work. The token lets the store reject it if it arrives late. */
     static void write(String store, String token) {
-        if (System.nanoTime() - deadline >= 0) return;
+        if (System.nanoTime() - deadline >= 0 || System.currentTimeMillis() >= wallDeadline) return;
         try (var socket = new Socket()) {
             socket.connect(new InetSocketAddress(store.split(":")[0], Integer.parseInt(store.split(":")[1])), 1000);
             socket.setSoTimeout(1000);
@@ -55,9 +55,11 @@ public class Leader {
                     candidate = peer + "/v1/candidates/" + field(line, "candidate");
                     System.out.println("waiting");
                 } else if (event.equals("heartbeat")) {
-                    long asked = System.nanoTime(); // Monotonic, and before the request: the answer may be delayed.
+                    long asked = System.nanoTime(), wallAsked = System.currentTimeMillis(); // Before the request.
                     var renewal = send("POST", candidate + "/renew").collect(Collectors.joining());
-                    deadline = asked + Long.parseLong(field(renewal, "valid_ms")) * 1_000_000;
+                    long valid = Long.parseLong(field(renewal, "valid_ms"));
+                    deadline = asked + valid * 1_000_000;
+                    wallDeadline = wallAsked + valid;
                 } else if (event.equals("leading")) {
                     var token = field(line, "token");
                     System.out.println("leading with token " + token);

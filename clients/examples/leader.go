@@ -16,7 +16,6 @@ import (
 	"time"
 )
 
-var start = time.Now() // time.Since(start) reads the monotonic clock.
 var client = http.Client{Transport: &http.Transport{ResponseHeaderTimeout: 2 * time.Second}}
 
 // send makes a request. If that fails, it logs the cause and returns an empty body.
@@ -59,7 +58,7 @@ func campaign() string {
 	stream := send("POST", "/v1/elections/writer/candidates")
 	defer stream.Close()
 	var candidate string
-	var deadline atomic.Int64
+	var deadline atomic.Pointer[time.Time]
 	var worker sync.WaitGroup
 	work, stop := context.WithCancel(context.Background())
 	defer func() {
@@ -82,7 +81,7 @@ func campaign() string {
 			candidate = "/v1/candidates/" + line.Candidate
 			fmt.Println("waiting")
 		case "heartbeat":
-			asked := time.Since(start) // Before the request, because the answer may be delayed.
+			asked := time.Now() // Before the request, because the answer may be delayed.
 			answer := send("POST", candidate+"/renew")
 			var renewal struct{ Valid_ms time.Duration }
 			err := json.NewDecoder(answer).Decode(&renewal)
@@ -90,14 +89,16 @@ func campaign() string {
 			if err != nil {
 				return "the renewal failed"
 			}
-			deadline.Store(int64(asked + renewal.Valid_ms*time.Millisecond))
+			until := asked.Add(renewal.Valid_ms * time.Millisecond)
+			deadline.Store(&until)
 		case "leading":
 			fmt.Println("leading with token", line.Token)
 			worker.Add(1)
 			go func() {
 				defer worker.Done()
 				for ; work.Err() == nil; time.Sleep(100 * time.Millisecond) {
-					if int64(time.Since(start)) < deadline.Load() {
+					// The monotonic clock stops while the host is suspended. Round(0) selects the wall clock.
+					if now, until := time.Now(), deadline.Load(); until != nil && now.Before(*until) && now.Round(0).Before(*until) {
 						write(line.Token)
 					}
 				}

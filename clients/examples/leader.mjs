@@ -18,7 +18,7 @@ async function send(method, path, signal = AbortSignal.timeout(2000)) {
 
 async function* lines(response) {
   let rest = '';
-  for await (const chunk of response.body.pipeThrough(new TextDecoderStream())) {
+  for await (const chunk of response.body.pipeThrough(new TextDecoderStream()).values({ preventCancel: true })) {
     const parts = (rest + chunk).split('\n');
     rest = parts.pop();
     yield* parts.map((part) => JSON.parse(part));
@@ -35,37 +35,38 @@ async function write(token) {
 
 /** Runs one candidate until it ends, and returns or throws the cause. */
 async function campaign() {
+  const stream = new AbortController();
   let candidate, worker;
-  let deadline = 0;
+  let isValid = () => false;
   let hasEnded = false;
   async function work(token) {
     for (; !hasEnded; await sleep(100)) {
-      if (performance.now() < deadline) await write(token);
+      if (isValid()) await write(token);
     }
   }
   try {
-    for await (const line of lines(await send('POST', '/v1/elections/writer/candidates', null))) {
+    for await (const line of lines(await send('POST', '/v1/elections/writer/candidates', stream.signal))) {
       if (line.event === 'waiting') {
         candidate = `/v1/candidates/${line.candidate}`;
         console.log('waiting');
       } else if (line.event === 'heartbeat') {
-        const asked = performance.now(); // Monotonic, and before the request, because the answer may be delayed.
+        const [asked, wallAsked] = [performance.now(), Date.now()]; // Before the request, whose answer may be delayed.
         const renewal = await (await send('POST', `${candidate}/renew`)).json();
-        deadline = asked + renewal.valid_ms;
+        // The monotonic clock stops while the host is suspended, and the wall clock can be set back.
+        isValid = () => Math.max(performance.now() - asked, Date.now() - wallAsked) < renewal.valid_ms;
       } else if (line.event === 'leading') {
         console.log(`leading with token ${line.token}`);
         worker = work(line.token);
       } else if (line.event === 'release' || line.event === 'lost') {
-        hasEnded = true;
-        await worker; // Leaving the loop closes the stream. Without leases, the successor then starts at once.
         return `${line.event} ${line.reason ?? ''}`;
       }
     }
     return 'the peer closed the stream';
   } finally {
     hasEnded = true;
-    await worker;
+    await worker; // The successor starts as soon as the candidate is deleted.
     if (candidate) await send('DELETE', candidate).catch(() => {});
+    stream.abort();
   }
 }
 

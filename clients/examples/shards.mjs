@@ -18,7 +18,7 @@ async function send(method, path, body, signal = AbortSignal.timeout(2000)) {
 
 async function* lines(response) {
   let rest = '';
-  for await (const chunk of response.body.pipeThrough(new TextDecoderStream())) {
+  for await (const chunk of response.body.pipeThrough(new TextDecoderStream()).values({ preventCancel: true })) {
     const parts = (rest + chunk).split('\n');
     rest = parts.pop();
     yield* parts.map((part) => JSON.parse(part));
@@ -36,35 +36,38 @@ async function write(store, token) {
 
 /** Runs one candidate until it ends, and throws the cause. */
 async function campaign() {
-  const end = new AbortController();
+  const stream = new AbortController();
   const workers = new Map();
-  let candidate;
-  let deadline = 0; // It covers all shards of this candidate.
+  let candidate, failure;
+  let hasEnded = false;
+  let isValid = () => false; // It covers all shards of this candidate.
 
   async function work(line, stop) {
     while (!stop.aborted) {
-      if (performance.now() < deadline) await write(stores[line.shard], line.token);
+      if (isValid()) await write(stores[line.shard], line.token);
       await sleep(100, null, { signal: stop }).catch(() => {});
     }
-    if (end.signal.aborted) return;
+    if (hasEnded) return;
     await send('POST', `${candidate}/release`, JSON.stringify(line));
     console.log(`released shard ${line.shard}`);
   }
 
   try {
     const path = `/v1/shard-groups/writers/candidates?shards=${stores.length}`;
-    for await (const line of lines(await send('POST', path, null, end.signal))) {
+    for await (const line of lines(await send('POST', path, null, stream.signal))) {
+      if (failure) throw failure;
       if (line.event === 'waiting') {
         candidate = `/v1/candidates/${line.candidate}`;
         console.log('waiting');
       } else if (line.event === 'heartbeat') {
-        const asked = performance.now(); // Monotonic, and before the request, because the answer may be delayed.
+        const [asked, wallAsked] = [performance.now(), Date.now()]; // Before the request, whose answer may be delayed.
         const renewal = await (await send('POST', `${candidate}/renew`)).json();
-        deadline = asked + renewal.valid_ms;
+        // The monotonic clock stops while the host is suspended, and the wall clock can be set back.
+        isValid = () => Math.max(performance.now() - asked, Date.now() - wallAsked) < renewal.valid_ms;
       } else if (line.event === 'leading') {
         console.log(`owning shard ${line.shard} with token ${line.token}`);
         const stop = new AbortController();
-        workers.set(line.shard, { stop, done: work(line, stop.signal).catch((error) => end.abort(error)) });
+        workers.set(line.shard, { stop, done: work(line, stop.signal).catch((error) => { failure = error; }) });
       } else if (line.event === 'release') {
         workers.get(line.shard).stop.abort();
       } else if (line.event === 'lost') {
@@ -72,11 +75,12 @@ async function campaign() {
       }
     }
   } finally {
-    end.abort();
+    hasEnded = true;
     for (const { stop } of workers.values()) stop.abort();
     for (const { done } of workers.values()) await done;
     // All work has stopped, so a successor need not wait.
     if (candidate) await send('DELETE', candidate).catch(() => {});
+    stream.abort();
   }
 }
 

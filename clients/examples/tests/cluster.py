@@ -82,7 +82,7 @@ class Cluster:
         self.seed_list.write_text("".join(f"127.0.0.1,{port}\n" for port in ports))
         (directory / "http.token").write_text(token or "")
         for port in ports:
-            self.run("seed", [PROGRAM, "seed", "127.0.0.1", port, *(["--lease", "2s"] if has_leases else [])])
+            self.run("seed", [PROGRAM, "seed", "127.0.0.1", port, *(["--lease", "3s"] if has_leases else [])])
 
     def __enter__(self):
         return self

@@ -97,7 +97,7 @@ def test_shards_move_and_return_after_every_fault(tmp_path, has_leases):
 def test_client_that_ignores_its_deadline_fails_the_check(tmp_path):
     source = (EXAMPLES / "leader.mjs").read_text()
     faulty = tmp_path / "faulty.mjs"
-    faulty.write_text(source.replace("if (performance.now() < deadline) ", ""))
+    faulty.write_text(source.replace("if (isValid()) ", ""))
     assert faulty.read_text() != source
     with Cluster(tmp_path, has_leases=True) as cluster:
         store = Store(cluster)
