@@ -111,9 +111,9 @@ pub enum Command {
     Members(MembersArgs),
     /// List the instances of services
     ///
-    /// Prints one line per instance: the service, its address, its member, whether it is healthy, whether the member is
-    /// draining, and the member's tags. A service without instances is not an error. If the seed is out of sync with
-    /// the cluster, a warning on stderr says for how long.
+    /// Prints one line per instance: the service, its address, its member, whether it is healthy, whether it or its
+    /// member is draining, any ID, weight, tags and metadata of its own, and the member's tags. A service without
+    /// instances is not an error. If the seed is out of sync with the cluster, a warning on stderr says for how long.
     #[command(after_help = "Example:\n  coterie services web --format json")]
     Services(ServicesArgs),
     /// List the leaders of the elections

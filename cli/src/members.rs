@@ -59,7 +59,7 @@ struct MemberWithDegree<'a> {
 const BUILD_COLUMNS: &str = ",build,release,min_version,max_version";
 
 /// The characters with which a formula starts in a spreadsheet.
-const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
+pub(crate) const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 
 /// Formats the values of [`BUILD_COLUMNS`]. A release name never needs quotes.
 fn build_cells(build: &NodeBuild) -> String {
@@ -71,7 +71,7 @@ fn build_cells(build: &NodeBuild) -> String {
 }
 
 /// Formats tags as in the table, as one CSV cell that no spreadsheet takes for a formula.
-fn tags_cell(tags: &Tags) -> String {
+pub(crate) fn tags_cell(tags: &Tags) -> String {
     let word = |text: &str, is_key: bool| {
         // In many locales, a spreadsheet starts a new cell at a semicolon.
         let hides_formula = text

@@ -1,10 +1,12 @@
 //! `coterie services`: lists the instances of services as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
+use coterie_common::log_event::{Value, quoted};
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Catalog, Instance, MemberId, Version, View, check_service_name, format_tags};
+use coterie_common::{Endpoint, Health, MemberId, Version, View, check_service_name, format_tags};
 use coterie_integrations::ServicesJson;
 
+use crate::members::{FORMULA_STARTS, tags_cell};
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::snapshot::{Snapshot, fetch};
 
@@ -22,6 +24,10 @@ pub struct ServicesArgs {
     /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table", help_heading = "Output")]
     format: ServicesFormat,
+    /// Append the columns id, host, port, weight, health, instance_tags and metadata to CSV; the other formats always
+    /// have these details
+    #[arg(long, help_heading = "Output")]
+    details: bool,
 }
 
 /// Output formats of `coterie services`.
@@ -41,8 +47,8 @@ fn parse_name(name: &str) -> Result<String, String> {
 
 /// Prints the instances that one seed knows.
 pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
-    let ServicesArgs { name, seed, linearizable, format } = args;
-    let Snapshot { roster, mut catalog, status, cluster_version, .. } = fetch(&seed, linearizable).await?;
+    let ServicesArgs { name, seed, linearizable, format, details } = args;
+    let Snapshot { roster, catalog, status, cluster_version, .. } = fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
@@ -53,51 +59,122 @@ pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
         )));
     }
     let view = roster.view();
-    if let Some(name) = name {
-        catalog = only_service(&catalog, &name);
-    }
-    let instances: Vec<(&str, Instance)> = catalog
-        .names()
-        .flat_map(|name| catalog.instances(name).map(move |instance| (name, instance)))
-        .collect();
+    let names = catalog.names().filter(|service| name.as_deref().is_none_or(|wanted| wanted == *service));
+    let endpoints: Vec<&Endpoint> = names.flat_map(|service| catalog.endpoints(service)).collect();
     let output = match format {
-        ServicesFormat::Table => table(&view, &instances),
+        ServicesFormat::Table => table(&view, &endpoints),
         ServicesFormat::Json => {
-            serde_json::to_string(&ServicesJson::new(&view, &catalog)).map_err(Failure::running)?
+            let mut json = ServicesJson::new(&view, &catalog);
+            if let Some(name) = &name {
+                json.retain(name);
+            }
+            serde_json::to_string(&json).map_err(Failure::running)?
         }
-        ServicesFormat::Csv => csv(&instances),
+        ServicesFormat::Csv => csv(&endpoints, details),
     };
     print(&output).map(drop)
 }
 
-fn only_service(catalog: &Catalog, name: &str) -> Catalog {
-    let mut narrowed = Catalog::default();
-    for Instance { member, .. } in catalog.instances(name) {
-        let mut advertisement = catalog.of(member).cloned().unwrap_or_default();
-        advertisement.services.retain(|service, _| service == name);
-        narrowed.set(member, Some(advertisement));
-    }
-    narrowed
+fn is_healthy(endpoint: &Endpoint) -> bool {
+    endpoint.instance.health != Health::Unhealthy
 }
 
-fn table(view: &View, instances: &[(&str, Instance)]) -> String {
-    let available = instances.iter().filter(|(_, instance)| instance.is_available()).count();
-    let head = format!("epoch {}, {} instances, {available} available", view.epoch, instances.len());
-    let lines = instances.iter().map(|(name, instance)| {
-        let Instance { member, is_healthy, is_draining, .. } = *instance;
-        let tags = view.get(member).map(|member| format_tags(&member.tags)).unwrap_or_default();
-        let (address, member) = (instance.address(), member.address);
-        format!("{name} {address} member={member} healthy={is_healthy} draining={is_draining}{tags}")
+fn table(view: &View, endpoints: &[&Endpoint]) -> String {
+    let available = endpoints.iter().filter(|endpoint| endpoint.is_available()).count();
+    let head = format!("epoch {}, {} instances, {available} available", view.epoch, endpoints.len());
+    let lines = endpoints.iter().map(|endpoint| {
+        let tags = view.get(endpoint.member).map(|member| format_tags(&member.tags)).unwrap_or_default();
+        let address = if endpoint.instance.port == 0 { endpoint.host() } else { endpoint.authority() };
+        format!(
+            "{} {address} member={} healthy={} draining={}{}{tags}",
+            endpoint.instance.service,
+            endpoint.member.address,
+            is_healthy(endpoint),
+            endpoint.is_draining(),
+            table_details(endpoint)
+        )
     });
     [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
 }
 
-/// Formats the instances as CSV. No value needs quotes or can start a formula.
-fn csv(instances: &[(&str, Instance)]) -> String {
-    let head = "service,address,member,incarnation,healthy,draining".to_owned();
-    let rows = instances.iter().map(|(name, instance)| {
-        let Instance { member: MemberId { address, incarnation }, is_healthy, is_draining, .. } = *instance;
-        format!("{name},{},{address},{incarnation},{is_healthy},{is_draining}", instance.address())
+/// Formats the properties that differ from those of a plain service, with the names that `--service` gives them.
+///
+/// The parentheses separate them from the member's tags.
+fn table_details(endpoint: &Endpoint) -> String {
+    let instance = &endpoint.instance;
+    let metadata = instance.metadata.iter().map(|(key, value)| (format!("meta.{key}"), value.clone()));
+    let id = (instance.id != instance.service).then(|| format!(" id={}", Value::from(instance.id.as_str())));
+    let weight = (instance.weight != 1).then(|| format!(" weight={}", instance.weight));
+    let degraded = (instance.health == Health::Degraded).then(|| " degraded".to_owned());
+    let tags = instance.tags.iter().map(|tag| format!(" tag={}", Value::from(tag.as_str())));
+    let words = id.into_iter().chain(weight).chain(degraded).chain(tags);
+    let words: String = words.chain([format_tags(&metadata.collect())]).collect();
+    if words.is_empty() { words } else { format!(" ({})", words.trim_start()) }
+}
+
+/// Formats the instances as CSV. An instance without a port has an empty address.
+fn csv(endpoints: &[&Endpoint], has_details: bool) -> String {
+    let detail_columns = if has_details { ",id,host,port,weight,health,instance_tags,metadata" } else { "" };
+    let head = format!("service,address,member,incarnation,healthy,draining{detail_columns}");
+    let rows = endpoints.iter().map(|endpoint| {
+        let MemberId { address: member, incarnation } = endpoint.member;
+        let address =
+            if endpoint.instance.port == 0 { String::new() } else { word_cell(&endpoint.authority()) };
+        let details = if has_details { detail_cells(endpoint) } else { String::new() };
+        let (service, is_healthy, is_draining) =
+            (&endpoint.instance.service, is_healthy(endpoint), endpoint.is_draining());
+        format!("{service},{address},{member},{incarnation},{is_healthy},{is_draining}{details}")
     });
     [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+}
+
+fn detail_cells(endpoint: &Endpoint) -> String {
+    let instance = &endpoint.instance;
+    let port = if instance.port == 0 { String::new() } else { instance.port.to_string() };
+    let tags = cell(&instance.tags.iter().map(|tag| word(tag)).collect::<Vec<_>>().join(" "));
+    let (id, host, metadata) =
+        (word_cell(&instance.id), word_cell(&endpoint.host()), tags_cell(&instance.metadata));
+    format!(",{id},{host},{port},{},{},{tags},{metadata}", instance.weight, instance.health)
+}
+
+/// Formats `text` as one word. It becomes a JSON string if it has spaces or a spreadsheet could take it for a formula.
+fn word(text: &str) -> String {
+    // In many locales, a spreadsheet starts a new cell at a semicolon.
+    if text.starts_with(FORMULA_STARTS) || text.contains(';') {
+        quoted(text).replace(';', "\\u003b")
+    } else {
+        Value::from(text).to_string()
+    }
+}
+
+fn word_cell(text: &str) -> String {
+    cell(&word(text))
+}
+
+fn cell(text: &str) -> String {
+    if text.contains([',', '"']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Catalog, Incarnation, ServiceInstance};
+
+    use super::*;
+
+    #[test]
+    fn text_of_an_instance_is_neither_a_formula_nor_a_control_sequence() {
+        let member = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(4) };
+        let instance = ServiceInstance::new("web", 0).with_id("=1,2").with_tag("a;=b").with_tag("c d");
+        let mut catalog = Catalog::default();
+        catalog.set_instances(
+            member,
+            vec![instance.with_metadata("k", "v\x1b[2J").with_health(Health::Degraded)],
+        );
+        let endpoint = &catalog.endpoints("web")[0];
+        assert_eq!(table_details(endpoint), r#" (id==1,2 degraded tag=a;=b tag="c d" meta.k="v\u001b[2J")"#);
+        assert_eq!(
+            detail_cells(endpoint),
+            r#","""=1,2""",10.0.0.1,,1,degraded,"""a\u003b=b"" ""c d""","k=""v\u001b[2J""""#
+        );
+    }
 }

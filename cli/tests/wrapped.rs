@@ -10,8 +10,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use coterie::{Instance, LocalMember};
-use coterie_common::Address;
 use coterie_common::net::ports::free;
+use coterie_common::{Address, Endpoint, Health};
 use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
@@ -214,6 +214,28 @@ fn crash_makes_a_registered_instance_unhealthy_and_keeps_its_file() {
     client.wait_for("an unhealthy instance", |instance| !instance.is_healthy);
     peer.assert_exits_with(1);
     assert!(std::fs::read_to_string(file).unwrap().contains(r#""id": "web""#));
+}
+
+#[test]
+fn detailed_instances_drain_and_fail_with_the_command() {
+    let cluster = form(&["--lease", "60s"]);
+    let client = Client::join(&cluster);
+    let count = |service: &str, condition: fn(&Endpoint) -> bool| {
+        client.member.catalog().endpoints(service).iter().filter(|it| condition(it)).count()
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let services = |name: &str| format!("{name}:{port},id=checked,address=127.0.0.1,{name}:none");
+
+    let mut failing = Peer::serve(&cluster, &["--service", &services("web")], "");
+    wait_until("both instances", || count("web", Endpoint::is_available) == 2);
+    failing.type_line("1");
+    wait_until("their failure", || count("web", |it| it.instance.health == Health::Unhealthy) == 2);
+
+    let stopping = Peer::serve(&cluster, &["--service", &services("api"), "--drain-time", "10m"], "");
+    wait_until("both instances", || count("api", Endpoint::is_available) == 2);
+    stopping.signal(Signal::TERM);
+    wait_until("their drain", || count("api", Endpoint::is_draining) == 2);
 }
 
 #[test]

@@ -176,7 +176,7 @@ fn changed_services(catalog: &Catalog, changes: &[Change]) -> Catalog {
     for change in changes {
         match &change.event {
             Event::Joined(member) | Event::Updated(member) | Event::Replaced { new: member, .. } => {
-                part.set(member.id, catalog.of(member.id).cloned());
+                part.copy_member(catalog, member.id);
             }
             Event::Left(_) | Event::Died(..) => {}
         }

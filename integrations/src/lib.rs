@@ -19,7 +19,7 @@ mod hooks;
 mod http;
 mod known;
 mod node;
-#[cfg(feature = "consul")]
+#[cfg(any(feature = "consul", feature = "dns"))]
 mod node_names;
 mod options;
 mod registrations;

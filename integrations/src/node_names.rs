@@ -72,6 +72,7 @@ impl NodeNames {
     }
 
     /// Returns the name of `member`.
+    #[cfg(any(test, feature = "consul"))]
     pub(crate) fn name(&self, member: &Member) -> String {
         let tag = usable_tag(member).filter(|tag| self.owner(&tag.to_ascii_lowercase()) == Some(member.id));
         tag.map_or_else(|| generated_name(member.id.address), str::to_owned)

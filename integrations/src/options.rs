@@ -87,7 +87,7 @@ pub struct IntegrationArgs {
 
     /// Render the Jinja template IN to the file OUT when the view changes; repeatable
     ///
-    /// The template receives `epoch`, `members` and `services`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
+    /// The template receives `epoch`, `members`, `services` and `instances`. Example: haproxy.j2:/etc/haproxy/haproxy.cfg
     #[arg(long, value_name = "IN:OUT", env = "COTERIE_TEMPLATE")]
     #[arg(help_heading = "Hooks")]
     template: Vec<String>,
@@ -131,6 +131,11 @@ impl IntegrationArgs {
         IntegrationArgs { http_monitor, ..Self::default() }
     }
 
+    /// Fails if an option needs something that only a peer has.
+    pub fn check_for_seed(&self) -> Result<(), Failure> {
+        self.dns.check_for_seed()
+    }
+
     /// Binds the HTTP and DNS ports and reads the token, the certificate, the templates and the checkpoint.
     pub fn prepare(&self, auth: &Authenticator) -> Result<Integrations, Failure> {
         let templates = self.template.iter().flat_map(|list| split_templates(list)).map(|names| {
@@ -151,7 +156,7 @@ impl IntegrationArgs {
         })?;
         Ok(Integrations::new(
             http,
-            self.dns.start(auth)?,
+            self.dns.start(auth, self.consul.datacenter())?,
             ViewHooks::new(files, self.on_event.clone()).with_file_command(self.on_file_change.clone()),
             on_death,
         )?)

@@ -197,7 +197,7 @@ impl Integrations {
                 command.follow(auth.clone(), Arc::clone(&node), known.subscribe(), Arc::clone(&hooks)),
             )?;
         }
-        let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&*node, known.subscribe()));
+        let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&node, known.subscribe()));
         let runtime = match self.http {
             Some(RunningHttp { runtime, phase, token, orders, consul_counters: consul, .. }) => {
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();

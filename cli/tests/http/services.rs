@@ -49,6 +49,8 @@ fn seeds_and_peers_list_and_filter_instances() {
         let instance = json!({
             "address": draining.at.to_string(), "member": id.address.to_string(), "incarnation": id.incarnation.0,
             "healthy": true, "draining": true, "available": false, "tags": { "zone": "b" },
+            "id": "web", "host": draining.at.ip(), "port": draining.at.port(), "instance_tags": [], "metadata": {},
+            "weight": 1, "health": "healthy",
         });
         let listed = json(at, "/v1/services?tag=zone=b");
         assert_eq!(listed["services"], json!([{ "service": "web", "instances": [instance] }]));

@@ -49,6 +49,42 @@ class ServicesTest(PageCase):
         self.assertEqual(self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"], [])
         self.assert_readable("services", tabs=["members", "services"])
 
+    def test_instances_show_their_details_as_text(self):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        seed, peer, http = (reserve_port(self) for _ in range(3))
+        (self.directory / "config.txt").write_text(f"127.0.0.1:{seed}\n")
+        services = (
+            "web:8000,web:8001,id=canary,tag=<img src=x>,meta.version=<b>2,weight=5,"
+            f"db:5432,address=db.example,meta.long={'x' * 300},job:none"
+        )
+        check = ["--health-check", "canary=cmd:test ! -e broken", "--health-interval", "100ms"]
+        self.start("seed", "127.0.0.1", seed)
+        self.start("peer", "127.0.0.1", peer, "--http", http, "--service", services, *check)
+        probe = [PROGRAM, "peer", "--check", f"127.0.0.1:{peer}"]
+        wait("the peer", lambda: subprocess.run(probe, cwd=self.directory, capture_output=True).returncode == 0)
+        self.browser.get(f"http://127.0.0.1:{http}/")
+        self.open_tab("members")
+        self.expect("td.services", r"^web:8001 \(canary\) healthy db at db.example:5432 healthy job healthy web:8000")
+        self.expect_tab(
+            "services",
+            "db 1 1 .* at db.example:5432 healthy long=x+ job 1 1 .* no port healthy "
+            r"web 2 2 .* port 8001 \(canary\) healthy weight 5, tag <img src=x>, version=<b>2 ",
+        )
+        self.assertEqual(self.browser.all("#panel img, #panel .details b"), [])
+        (self.directory / "broken").touch()
+        self.expect_tab("services", r"web 1 2 .* port 8001 \(canary\) unhealthy")
+        self.expect_tab("events", r"web \(canary\) is unhealthy")
+        self.assert_readable("instances", tabs=["members", "services"])
+
+    def test_degraded_instance_is_available_and_a_draining_one_is_not(self):
+        members = view({}, {})
+        web = {"service": "web", "port": 80, "health": "healthy", "draining": False}
+        instances = [web | {"id": "a", "health": "degraded"}, web | {"id": "b", "draining": True}]
+        members["members"][1] |= {"instances": instances}
+        self.visit({"/v1/view": members})
+        self.expect_tab("services", r"web 1 2 .* \(a\) degraded .* \(b\) draining$")
+        self.assert_readable("degraded-instance", tabs=["services", "members"])
+
     def test_outages_that_only_the_seeds_see_reach_the_headline(self):
         blocked = {"leaders_without_grant": ["jobs"]}
         seeds = seed_list(ready(S1, **blocked), ready(S2, lost_services=["web"], **blocked), ready(S3))

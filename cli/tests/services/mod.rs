@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 mod changes;
 mod checks;
+mod instances;
 mod outages;
 
 use std::process::Output;

@@ -18,6 +18,21 @@ fn add_peer(cluster: &mut TestCluster, tags: &[&str]) -> usize {
 }
 
 #[test]
+fn haproxy_accepts_the_template_for_every_kind_of_instance() {
+    let files = tempfile::tempdir().unwrap();
+    let config = files.path().join("haproxy.cfg");
+    let option = format!("{}/../deploy/haproxy-services.j2:{}", env!("CARGO_MANIFEST_DIR"), config.display());
+    let services = "web:80,web:81,id=a_b,weight=999,web:82,id=named,address=localhost,web:none,id=portless";
+    let mut cluster = TestCluster::prepare(1, 1, &["--template", &option], &["--service", services]);
+    cluster.start_all();
+    let read = || std::fs::read_to_string(&config).unwrap_or_default();
+    wait_until("three servers", || read().matches("    server ").count() == 3);
+    assert!(read().contains(":81 weight 256 ") && read().contains(" localhost:82 weight 1 "), "{}", read());
+    let output = tool("haproxy").args(["-c", "-dW", "-f"]).arg(&config).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn haproxy_template_serves_only_web_members() {
     let files = tempfile::tempdir().unwrap();
     let template = files.path().join("haproxy.j2");

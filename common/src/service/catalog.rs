@@ -229,6 +229,13 @@ impl Catalog {
         self.replace(member, advertised, instances.into_iter().map(Arc::new).collect());
     }
 
+    /// Replaces the services of `member` in this copy with those in `other`, and shares its instances.
+    #[doc(hidden)]
+    pub fn copy_member(&mut self, other: &Catalog, member: MemberId) {
+        let advertised = other.advertised_by(member).cloned().unwrap_or_default();
+        self.replace(member, advertised, other.registered_by(member).to_vec());
+    }
+
     fn replace(
         &mut self,
         member: MemberId,

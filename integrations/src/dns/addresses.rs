@@ -2,8 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use coterie_common::Instance;
-
 /// An entry of a list that is sorted by IP address, so with IPv4 first.
 pub(super) trait Endpoint {
     fn socket(&self) -> SocketAddr;
@@ -12,12 +10,6 @@ pub(super) trait Endpoint {
 impl Endpoint for SocketAddr {
     fn socket(&self) -> SocketAddr {
         *self
-    }
-}
-
-impl Endpoint for Instance {
-    fn socket(&self) -> SocketAddr {
-        self.address()
     }
 }
 
@@ -32,9 +24,9 @@ fn start_index(length: usize, rotation: u32) -> usize {
 }
 
 /// Returns every entry once, beginning at the place that `rotation` selects.
-pub(super) fn rotated<E: Endpoint>(sorted: &[E], rotation: u32) -> impl Iterator<Item = SocketAddr> {
+pub(super) fn rotated<E>(sorted: &[E], rotation: u32) -> impl Iterator<Item = &E> {
     let (before, after) = sorted.split_at(start_index(sorted.len(), rotation));
-    after.iter().chain(before).map(Endpoint::socket)
+    after.iter().chain(before)
 }
 
 /// Returns every distinct IP address once, beginning at the place that `rotation` selects.
@@ -61,6 +53,12 @@ pub(super) fn ip_label(ip: IpAddr) -> String {
         }
         IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
     }
+}
+
+/// Parses the form that Consul gives an IPv4 address: 8 hexadecimal digits.
+pub(super) fn parse_hex_ipv4_label(label: &str) -> Option<IpAddr> {
+    let bits = u32::from_str_radix(label, 16).ok().filter(|bits| format!("{bits:08x}") == label)?;
+    Some(Ipv4Addr::from_bits(bits).into())
 }
 
 /// The inverse of [`ip_label`].

@@ -11,7 +11,6 @@ use coterie_common::net::Failure;
 use coterie_common::net::listener::accept;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::tcp::{self, Bound, TcpListener, TcpStream};
-use ipnet::IpNet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Handle};
@@ -20,6 +19,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::timeout;
 
 use super::counters::DnsCounters;
+use super::options::Settings;
 use super::responder::{Responder, Transport, count};
 use super::udp::{self, Ends};
 use crate::{KnownMembers, NodeApi};
@@ -45,18 +45,13 @@ pub(crate) struct DnsServer {
 }
 
 impl DnsServer {
-    /// Binds `at` and answers the clients in `allowed`, or all clients if it is empty.
-    pub(super) fn start(
-        at: SocketAddr,
-        domain: &str,
-        allowed: Vec<IpNet>,
-        addresses_max: usize,
-    ) -> Result<Self, Failure> {
+    /// Binds `at` and starts the thread.
+    pub(super) fn start(at: SocketAddr, settings: Settings) -> Result<Self, Failure> {
         let (listener, socket) = bind(at).map_err(|error| {
             Failure::running(format!("--dns {at}: cannot listen: {error}{}", bind_advice(at, &error)))
         })?;
         let address = listener.local_addr()?;
-        let responder = Arc::new(Responder::new(domain, allowed).with_addresses_max(addresses_max));
+        let responder = Arc::new(Responder::with_settings(settings));
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         {
@@ -81,8 +76,9 @@ impl DnsServer {
     }
 
     /// Answers from the state of `node` from now on. Returns the runtime of the server's thread.
-    pub(crate) fn serve(&self, node: &dyn NodeApi, known: watch::Receiver<KnownMembers>) -> Handle {
-        self.responder.follow(node.catalog(), known, node.leaders());
+    pub(crate) fn serve(&self, node: &Arc<dyn NodeApi>, known: watch::Receiver<KnownMembers>) -> Handle {
+        let own = Arc::clone(node);
+        self.responder.follow(node.catalog(), known, node.leaders(), Box::new(move || own.member_address()));
         self.runtime.clone()
     }
 }

@@ -15,15 +15,20 @@ mod listener;
 #[cfg(feature = "dns")]
 mod names;
 mod options;
+mod preference;
 #[cfg(feature = "dns")]
 mod responder;
 #[cfg(feature = "dns")]
 mod response;
+#[cfg(feature = "dns")]
+mod services;
 #[cfg(test)]
 #[cfg(feature = "dns")]
 mod tests;
 #[cfg(feature = "dns")]
 mod udp;
+#[cfg(feature = "dns")]
+mod zones;
 
 #[cfg(feature = "dns")]
 pub use client::{service_ports, service_query};

@@ -29,6 +29,12 @@ impl NameIndex {
         let (next, addresses) = self.0.range(labels.to_vec()..).next()?;
         if next == labels { Some(addresses) } else { next.starts_with(labels).then_some(&[]) }
     }
+
+    /// Returns whether a longer name ends with these reversed lower-case labels.
+    pub(super) fn has_names_below(&self, labels: &[String]) -> bool {
+        let mut later = self.0.range(labels.to_vec()..).map(|(key, _)| key);
+        later.find(|key| *key != labels).is_some_and(|key| key.starts_with(labels))
+    }
 }
 
 /// The members by the names that the hosts file gives them.

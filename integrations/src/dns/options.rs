@@ -8,6 +8,7 @@ use ipnet::IpNet;
 
 #[cfg(feature = "dns")]
 use super::DnsServer;
+use super::preference::Preference;
 use crate::options::parse_listen_address;
 
 /// The default of `--dns-domain`.
@@ -32,6 +33,9 @@ pub(crate) struct DnsArgs {
     dns: Option<SocketAddr>,
 
     /// Domain under which --dns serves its names
+    ///
+    /// Under the domain `consul`, the node also answers Consul's names, such as NAME.service.dc1.consul and
+    /// NAME.node.consul.
     #[arg(long, value_name = "DOMAIN", env = "COTERIE_DNS_DOMAIN", default_value = DEFAULT_DOMAIN)]
     #[arg(value_parser = parse_domain, help_heading = "DNS")]
     dns_domain: String,
@@ -49,11 +53,56 @@ pub(crate) struct DnsArgs {
     #[arg(long, value_name = "N", env = "COTERIE_DNS_MAX_ANSWERS", value_parser = clap::value_parser!(u16).range(1..))]
     #[arg(requires = "dns", help_heading = "DNS")]
     dns_max_answers: Option<u16>,
+
+    /// Answer only with instances whose member has this tag, or with all if none of them is available [example: zone]
+    ///
+    /// With only a KEY, the value is that of this peer's own tag. A seed has no tags, so it needs KEY=VALUE.
+    #[arg(
+        long,
+        value_name = "KEY[=VALUE]",
+        env = "COTERIE_DNS_PREFER",
+        requires = "dns",
+        help_heading = "DNS"
+    )]
+    dns_prefer: Option<Preference>,
+}
+
+/// The validated options that determine the answers.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "dns"), expect(dead_code, reason = "only the server reads them"))]
+pub(super) struct Settings {
+    pub(super) domain: String,
+    /// The optional label between Consul's names and the domain.
+    pub(super) datacenter: String,
+    /// The networks of the clients that get answers. Empty means all.
+    pub(super) allowed: Vec<IpNet>,
+    /// The maximum number of A or AAAA records in an answer.
+    pub(super) addresses_max: usize,
+    pub(super) preference: Option<Preference>,
+}
+
+#[cfg(feature = "dns")]
+impl Settings {
+    /// Returns settings without limits, a datacenter or a preference.
+    pub(super) fn for_domain(domain: &str) -> Self {
+        let (domain, datacenter) = (domain.to_owned(), String::new());
+        Settings { domain, datacenter, allowed: Vec::new(), addresses_max: usize::MAX, preference: None }
+    }
 }
 
 impl DnsArgs {
+    /// Fails if an option needs something that only a peer has.
+    pub(crate) fn check_for_seed(&self) -> Result<(), Failure> {
+        match &self.dns_prefer {
+            Some(Preference { key, value: None }) => Err(Failure::usage(format!(
+                "--dns-prefer {key:?}: a seed has no tags; write KEY=VALUE, as in zone=a"
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Starts the server if `--dns` is set. It answers SERVFAIL until it follows a node.
-    pub(crate) fn start(&self, auth: &Authenticator) -> Result<Option<DnsServer>, Failure> {
+    pub(crate) fn start(&self, auth: &Authenticator, datacenter: &str) -> Result<Option<DnsServer>, Failure> {
         let Some(at) = self.dns else { return Ok(None) };
         if auth.is_secure() && !at.ip().is_loopback() && self.dns_allow.is_empty() {
             return Err(Failure::usage(format!(
@@ -61,8 +110,14 @@ impl DnsArgs {
                  --dns-allow to name the networks that may read the members' addresses"
             )));
         }
-        let addresses_max = self.dns_max_answers.map_or(usize::MAX, usize::from);
-        DnsServer::start(at, &self.dns_domain, self.dns_allow.clone(), addresses_max).map(Some)
+        let settings = Settings {
+            domain: self.dns_domain.clone(),
+            datacenter: datacenter.to_owned(),
+            allowed: self.dns_allow.clone(),
+            addresses_max: self.dns_max_answers.map_or(usize::MAX, usize::from),
+            preference: self.dns_prefer.clone(),
+        };
+        DnsServer::start(at, settings).map(Some)
     }
 }
 
@@ -73,12 +128,7 @@ pub(crate) enum DnsServer {}
 
 #[cfg(not(feature = "dns"))]
 impl DnsServer {
-    fn start(
-        at: SocketAddr,
-        _domain: &str,
-        _allowed: Vec<IpNet>,
-        _addresses_max: usize,
-    ) -> Result<Self, Failure> {
+    fn start(at: SocketAddr, _settings: Settings) -> Result<Self, Failure> {
         Err(Failure::usage(format!(
             "--dns {at}: this program was built without DNS; build coterie-cli with its feature `dns`"
         )))
@@ -94,7 +144,7 @@ impl DnsServer {
 
     pub(crate) fn serve(
         &self,
-        _node: &dyn crate::NodeApi,
+        _node: &std::sync::Arc<dyn crate::NodeApi>,
         _known: tokio::sync::watch::Receiver<crate::KnownMembers>,
     ) -> tokio::runtime::Handle {
         match *self {}

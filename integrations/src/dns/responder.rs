@@ -1,30 +1,33 @@
 //! Turns a DNS request into its response.
 //!
-//! A query reads the node's current catalog, view or leaders. No cache or timer lies in between, so an answer changes
-//! as soon as the node's state does.
+//! A query reads the node's current catalog, view or leaders. Each index catches up within the query, so an answer
+//! changes as soon as the node's state does.
 
-use std::collections::BTreeSet;
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use coterie_common::{Catalog, KnownLeaders};
+use coterie_common::{Address, Catalog, KnownLeaders};
 use hickory_server::net::xfer::Protocol;
 use hickory_server::proto::op::{Edns, Header, MessageType, OpCode, Query, ResponseCode};
-use hickory_server::proto::rr::rdata::{A, AAAA, NS, SOA, SRV};
+use hickory_server::proto::rr::rdata::{A, AAAA, CNAME, NS, SOA, SRV};
 use hickory_server::proto::rr::{DNSClass, Name, RData, RecordType};
 use hickory_server::proto::serialize::binary::BinDecodable;
 use hickory_server::server::Request;
-use ipnet::IpNet;
 use tokio::sync::watch;
 
-use super::addresses::{Endpoint, by_family, ip_label, parse_ip_label, rotated, rotated_ips};
+use super::addresses::{by_family, ip_label, parse_hex_ipv4_label, parse_ip_label, rotated, rotated_ips};
 use super::counters::DnsCounters;
 use super::names::{LeaderNames, MemberNames, key};
-use super::options::DEFAULT_DOMAIN;
+use super::options::{DEFAULT_DOMAIN, Settings};
+use super::preference::Preference;
 use super::response::{Response, TTL_SECONDS};
+use super::services::{Host, Records, Server, ServiceNames};
 use super::udp::Ends;
+use super::zones::{CONSUL_DOMAIN, ServiceName, ServiceZoneName, parse_service_name, without_datacenter};
 use crate::KnownMembers;
+use crate::node_names::NodeNames;
 
 /// The maximum size of a UDP response to a client without EDNS.
 const PLAIN_UDP_BYTES_MAX: u16 = 512;
@@ -40,6 +43,12 @@ const ROTATION_STEP: u32 = 0x9E37_79B9;
 /// The refresh, retry and expiry times of the SOA record. Only secondary servers read them, and there are none.
 const SOA_SECONDS: i32 = 3_600;
 
+/// The priority of every SRV record.
+const SRV_PRIORITY: u16 = 1;
+
+/// Returns the address of the member that answers, or `None` on a seed.
+type OwnAddress = Box<dyn Fn() -> Option<Address> + Send + Sync>;
+
 /// How a request arrived, which determines the maximum size of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
@@ -53,10 +62,7 @@ pub enum Transport {
 #[derive(Debug)]
 pub struct Responder {
     domain: Name,
-    /// The networks of the clients that get answers. Empty means all.
-    allowed: Vec<IpNet>,
-    /// The maximum number of A or AAAA records in an answer.
-    addresses_max: usize,
+    settings: Settings,
     /// Unset until the node has started.
     sources: OnceLock<Sources>,
     rotation: AtomicU32,
@@ -64,13 +70,21 @@ pub struct Responder {
 }
 
 /// The state of the node, and the indexes over it.
-#[derive(Debug)]
 struct Sources {
     catalog: watch::Receiver<Option<Arc<Catalog>>>,
     known: watch::Receiver<KnownMembers>,
     leaders: watch::Receiver<KnownLeaders>,
     member_names: Mutex<MemberNames>,
     leader_names: Mutex<LeaderNames>,
+    service_names: Mutex<ServiceNames>,
+    node_names: Mutex<NodeNames>,
+    own_address: OwnAddress,
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sources").finish_non_exhaustive()
+    }
 }
 
 pub(super) fn count(counter: &AtomicU64) {
@@ -78,27 +92,27 @@ pub(super) fn count(counter: &AtomicU64) {
 }
 
 impl Responder {
-    /// Creates a responder without a node. `domain` must have passed the check of `--dns-domain`.
-    pub(super) fn new(domain: &str, allowed: Vec<IpNet>) -> Self {
+    /// Creates a responder without a node. The domain must have passed the check of `--dns-domain`.
+    pub(super) fn with_settings(settings: Settings) -> Self {
         Responder {
-            domain: Name::from_labels(domain.split('.').map(str::as_bytes)).unwrap_or_default(),
-            allowed,
-            addresses_max: usize::MAX,
+            domain: Name::from_labels(settings.domain.split('.').map(str::as_bytes)).unwrap_or_default(),
+            settings,
             sources: OnceLock::new(),
             rotation: AtomicU32::new(0),
             counters: Arc::default(),
         }
     }
 
-    pub(super) fn with_addresses_max(self, addresses_max: usize) -> Self {
-        Responder { addresses_max, ..self }
-    }
-
     /// Creates a responder for the services of a fixed catalog, under the default domain. Benchmarks use it.
     pub fn for_catalog(catalog: Arc<Catalog>) -> Self {
-        let responder = Responder::new(DEFAULT_DOMAIN, Vec::new());
+        let responder = Responder::with_settings(Settings::for_domain(DEFAULT_DOMAIN));
         let (known, leaders) = (watch::Sender::default(), watch::Sender::default());
-        responder.follow(watch::channel(Some(catalog)).1, known.subscribe(), leaders.subscribe());
+        responder.follow(
+            watch::channel(Some(catalog)).1,
+            known.subscribe(),
+            leaders.subscribe(),
+            Box::new(|| None),
+        );
         responder
     }
 
@@ -108,14 +122,23 @@ impl Responder {
         catalog: watch::Receiver<Option<Arc<Catalog>>>,
         known: watch::Receiver<KnownMembers>,
         leaders: watch::Receiver<KnownLeaders>,
+        own_address: OwnAddress,
     ) {
-        let (member_names, leader_names) = (Mutex::default(), Mutex::default());
-        self.sources.get_or_init(|| Sources { catalog, known, leaders, member_names, leader_names });
+        self.sources.get_or_init(|| Sources {
+            catalog,
+            known,
+            leaders,
+            member_names: Mutex::default(),
+            leader_names: Mutex::default(),
+            service_names: Mutex::default(),
+            node_names: Mutex::default(),
+            own_address,
+        });
     }
 
     pub(super) fn allows(&self, client: SocketAddr) -> bool {
-        let ip = client.ip().to_canonical();
-        self.allowed.is_empty() || self.allowed.iter().any(|network| network.contains(&ip))
+        let (ip, allowed) = (client.ip().to_canonical(), &self.settings.allowed);
+        allowed.is_empty() || allowed.iter().any(|network| network.contains(&ip))
     }
 
     /// Returns the response to a local client's `packet`, or `None` if the packet gets none.
@@ -187,41 +210,46 @@ impl Responder {
             return ResponseCode::Refused;
         }
         let Some(sources) = self.sources.get() else { return ResponseCode::ServFail };
-        let labels = question.name.iter().rev().skip(self.domain.iter().count());
-        let labels: Vec<_> =
-            labels.map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
-        let code = self.look_up(sources, &labels, question.query_type, asked, response);
+        let code = self.look_up(sources, &question.name, question.query_type, asked, response);
         if code != ResponseCode::ServFail && !response.has_answers() {
             response.add_authority(self.domain.clone(), self.soa(sources));
         }
         code
     }
 
-    /// Adds the records of the name that has `labels` below the domain. The labels are in reverse order.
+    /// Adds the records of `name`, which is in the domain.
     fn look_up(
         &self,
         sources: &Sources,
-        labels: &[String],
+        name: &Name,
         kind: RecordType,
         asked: IpAddr,
         response: &mut Response<'_>,
     ) -> ResponseCode {
+        let labels = name.iter().rev().skip(self.domain.iter().count());
+        let all_labels: Vec<_> =
+            labels.map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
+        let is_consul = self.settings.domain == CONSUL_DOMAIN;
+        let labels = without_datacenter(&all_labels, is_consul.then_some(&self.settings.datacenter));
         let words: Vec<&str> = labels.iter().map(String::as_str).collect();
+        let service_name = parse_service_name(&words, is_consul);
+        if let Some(ServiceZoneName::Service(name)) = &service_name {
+            return match self.service_records(sources, name) {
+                Ok(records) => self.add_service_records(sources, &records, kind, asked, response),
+                Err(code) => code,
+            };
+        }
+        let parse_ip =
+            |label| parse_ip_label(label).or_else(|| parse_hex_ipv4_label(label).filter(|_| is_consul));
         let exists = match words[..] {
-            [zone @ ("service" | "available"), "_tcp", name] => {
-                let name = name.strip_prefix('_').unwrap_or("");
-                return self.look_up_service(sources, zone, name, kind, response);
-            }
-            [zone @ ("service" | "available"), name] if name != "_tcp" => {
-                return self.look_up_service(sources, zone, name, kind, response);
-            }
-            ["addr", label] => parse_ip_label(label).is_some_and(|ip| {
+            ["addr", label] => parse_ip(label).is_some_and(|ip| {
                 if kind != RecordType::SRV {
                     self.add_records(&[SocketAddr::new(ip, 0)], kind, response);
                 }
                 true
             }),
             _ if !sources.known.borrow().is_loaded() => return ResponseCode::ServFail,
+            [] if !all_labels.is_empty() => true,
             [] => {
                 if matches!(kind, RecordType::SOA | RecordType::ANY) {
                     response.add_answer(&self.soa(sources));
@@ -241,8 +269,20 @@ impl Responder {
                 }
                 true
             }
-            ["service" | "available" | "member" | "leader" | "addr"] | ["service" | "available", "_tcp"] => {
-                true
+            ["member" | "leader" | "addr"] => true,
+            ["node", ..] if is_consul => {
+                let name = words[1..].iter().rev().copied().collect::<Vec<_>>().join(".");
+                let mut names = sources.node_names.lock().unwrap_or_else(PoisonError::into_inner);
+                names.update(sources.known.borrow().view());
+                if let Some(member) = names.find(&name) {
+                    if kind != RecordType::SRV {
+                        self.add_records(&[member.id.address.socket()], kind, response);
+                    }
+                    return ResponseCode::NoError;
+                }
+                // The name `db.eu` makes `eu` exist. The members are indexed under their `name` tags too.
+                let mut members = sources.member_names.lock().unwrap_or_else(PoisonError::into_inner);
+                name.is_empty() || members.catch_up(&sources.known.borrow()).has_names_below(&labels[1..])
             }
             ["member", ..] => {
                 let mut names = sources.member_names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -258,40 +298,70 @@ impl Responder {
                 let found = names.catch_up(announced).get(&labels[1..]);
                 found.inspect(|addresses| self.add_records(addresses, kind, response)).is_some()
             }
-            _ => false,
+            _ => service_name.is_some(),
         };
         if exists { ResponseCode::NoError } else { ResponseCode::NXDomain }
     }
 
-    /// Adds the available instances of the service `name`. In the zone `available`, a name exists only with such an
-    /// instance. HAProxy needs that, because it treats an empty answer like SERVFAIL.
-    fn look_up_service(
+    /// Returns the records of the available instances that `name` selects, or the code of the error.
+    fn service_records(
         &self,
         sources: &Sources,
-        zone: &str,
-        name: &str,
+        name: &ServiceName<'_>,
+    ) -> Result<Arc<Records>, ResponseCode> {
+        // Cloning the `Arc` releases the channel's lock, for which the node would otherwise wait.
+        let catalog = sources.catalog.borrow().clone().ok_or(ResponseCode::ServFail)?;
+        let known = sources.known.borrow();
+        if name.tag.is_some() && !known.is_loaded() {
+            return Err(ResponseCode::ServFail);
+        }
+        let preferred = self.settings.preference.as_ref().and_then(|Preference { key, value }| {
+            let own_value = || known.view().at((sources.own_address)()?)?.tags.get(key);
+            Some((key.as_str(), value.as_ref().or_else(own_value)?.as_str()))
+        });
+        let mut names = sources.service_names.lock().unwrap_or_else(PoisonError::into_inner);
+        names.catch_up(catalog, &known, preferred);
+        names.get(name, known.view()).ok_or(ResponseCode::NXDomain)
+    }
+
+    /// Adds those of `records` that have type `kind`, and returns the response code.
+    fn add_service_records(
+        &self,
+        sources: &Sources,
+        records: &Records,
         kind: RecordType,
+        asked: IpAddr,
         response: &mut Response<'_>,
     ) -> ResponseCode {
-        // Cloning the `Arc` releases the channel's lock, for which the node would otherwise wait.
-        let Some(catalog) = sources.catalog.borrow().clone() else { return ResponseCode::ServFail };
-        let exists = match zone {
-            "available" => !catalog.available(name).is_empty(),
-            _ => catalog.instances(name).next().is_some(),
-        };
-        if !exists {
-            return ResponseCode::NXDomain;
+        if kind == RecordType::SRV {
+            self.add_srv_records(rotated(&records.servers, self.next_rotation()).cloned(), response);
+        } else if !records.addresses.is_empty() {
+            self.add_records(&records.addresses, kind, response);
+        } else if let Some(alias) = rotated(&records.aliases, self.next_rotation()).next()
+            // An instance may name its own service, so the answer follows only one alias.
+            && !response.has_alias()
+            && response.add_answer(&RData::CNAME(CNAME(alias.clone())))
+            && kind != RecordType::CNAME
+            && self.domain.zone_of(alias)
+            && self.look_up(sources, alias, kind, asked, response) == ResponseCode::ServFail
+        {
+            return ResponseCode::ServFail;
         }
-        self.add_records(catalog.available(name), kind, response);
         ResponseCode::NoError
     }
 
+    fn next_rotation(&self) -> u32 {
+        self.rotation.fetch_add(ROTATION_STEP, Ordering::Relaxed)
+    }
+
     /// Adds the records of type `kind` for `sorted`, until the response is full.
-    fn add_records(&self, sorted: &[impl Endpoint], kind: RecordType, response: &mut Response<'_>) {
-        let rotation = self.rotation.fetch_add(ROTATION_STEP, Ordering::Relaxed);
+    fn add_records(&self, sorted: &[SocketAddr], kind: RecordType, response: &mut Response<'_>) {
+        let rotation = self.next_rotation();
+        let server =
+            |socket: &SocketAddr| Server { host: Host::Ip(socket.ip()), port: socket.port(), weight: 1 };
         let (v4, v6) = by_family(sorted);
         let family = match kind {
-            RecordType::SRV => return self.add_srv_records(rotated(sorted, rotation), response),
+            RecordType::SRV => return self.add_srv_records(rotated(sorted, rotation).map(server), response),
             RecordType::A => v4,
             RecordType::AAAA => v6,
             // RFC 8482 allows one type as the answer to ANY.
@@ -299,29 +369,29 @@ impl Responder {
             RecordType::ANY => v4,
             _ => return,
         };
-        for ip in rotated_ips(family, rotation).take(self.addresses_max) {
+        for ip in rotated_ips(family, rotation).take(self.settings.addresses_max) {
             if !response.add_answer(&address_data(ip)) {
                 break;
             }
         }
     }
 
-    /// Adds an SRV record for each endpoint, and then the addresses of their targets.
-    fn add_srv_records(&self, endpoints: impl Iterator<Item = SocketAddr>, response: &mut Response<'_>) {
-        let mut added = BTreeSet::new();
-        let mut targets = Vec::new();
-        for endpoint in endpoints {
-            let ip = endpoint.ip();
-            let is_new_target = added.range((ip, 0)..=(ip, u16::MAX)).next().is_none();
-            // Two members on one host may advertise the same port.
-            if !added.insert((ip, endpoint.port())) {
-                continue;
-            }
-            let target = self.name_below(&[&ip_label(ip), "addr"]);
-            if is_new_target {
-                targets.push((target.clone(), ip));
-            }
-            if !response.add_answer(&RData::SRV(SRV::new(1, 1, endpoint.port(), target))) {
+    /// Adds an SRV record for each of the rotated, sorted `servers`, and then the addresses of their targets.
+    fn add_srv_records(&self, servers: impl Iterator<Item = Server>, response: &mut Response<'_>) {
+        let mut targets = Vec::<(Name, IpAddr)>::new();
+        for Server { host, port, weight } in servers {
+            let target = match host {
+                Host::Name(name) => name,
+                Host::Ip(ip) => {
+                    let target = self.name_below(&[&ip_label(ip), "addr"]);
+                    // The servers of one address are adjacent, unless the rotation has split them.
+                    if [targets.first(), targets.last()].iter().flatten().all(|(_, other)| *other != ip) {
+                        targets.push((target.clone(), ip));
+                    }
+                    target
+                }
+            };
+            if !response.add_answer(&RData::SRV(SRV::new(SRV_PRIORITY, weight, port, target))) {
                 return;
             }
         }

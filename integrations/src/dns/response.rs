@@ -23,6 +23,8 @@ pub(super) struct Response<'a> {
     edns: Option<Edns>,
     /// The size that the message may have before its OPT record.
     bytes_max: usize,
+    /// The target of the last CNAME record, to which further answers belong.
+    alias: Option<Name>,
 }
 
 impl<'a> Response<'a> {
@@ -42,13 +44,18 @@ impl<'a> Response<'a> {
             question.emit(&mut encoder)?;
         }
         let bytes_max = usize::from(bytes_max) - if edns.is_some() { OPT_BYTES } else { 0 };
-        Ok(Response { encoder, header, edns, bytes_max })
+        Ok(Response { encoder, header, edns, bytes_max, alias: None })
     }
 
-    /// Adds a record for the question's name. If it does not fit, sets the truncation flag and returns `false`.
+    /// Adds a record for the question's name, or for its alias after a CNAME record. If the record does not fit, sets the
+    /// truncation flag and returns `false`.
     pub(super) fn add_answer(&mut self, data: &RData) -> bool {
+        let alias = self.alias.clone();
         let fits = self.append(|encoder| {
-            encoder.emit_u16(QUESTION_POINTER)?;
+            match &alias {
+                Some(alias) => alias.emit(encoder)?,
+                None => encoder.emit_u16(QUESTION_POINTER)?,
+            }
             data.record_type().emit(encoder)?;
             DNSClass::IN.emit(encoder)?;
             encoder.emit_u32(TTL_SECONDS)?;
@@ -57,6 +64,9 @@ impl<'a> Response<'a> {
             let length = encoder.len_since_place(&place) as u16;
             place.replace(encoder, length)
         });
+        if let RData::CNAME(target) = data {
+            self.alias = Some(target.0.clone());
+        }
         self.header.counts.answers += u16::from(fits);
         self.header.metadata.truncation |= !fits;
         fits
@@ -74,6 +84,10 @@ impl<'a> Response<'a> {
         let fits = self.append(|encoder| Record::from_rdata(name, TTL_SECONDS, data).emit(encoder));
         self.header.counts.additionals += u16::from(fits);
         fits
+    }
+
+    pub(super) fn has_alias(&self) -> bool {
+        self.alias.is_some()
     }
 
     pub(super) fn has_answers(&self) -> bool {

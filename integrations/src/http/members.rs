@@ -10,12 +10,15 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::message::ClusterId;
-use coterie_common::{Address, Advertisement, Catalog, Epoch, Member, Service, Tags, View};
+use coterie_common::{
+    Address, Advertisement, Catalog, Endpoint, Epoch, Member, MemberId, Service, Tags, View,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use crate::http::deaths::EndedJson;
+use crate::http::instances::InstanceDetailsJson;
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -30,7 +33,7 @@ pub struct MemberJson<'a> {
     incarnation: u64,
     /// The member's tags.
     tags: &'a BTreeMap<String, String>,
-    /// The member's services, by name.
+    /// The services that the member offers at a port of its own IP address, by name. `instances` is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     services: Option<BTreeMap<String, MemberServiceJson>>,
@@ -38,6 +41,30 @@ pub struct MemberJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     draining: Option<bool>,
+    /// All instances of the member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    instances: Option<Vec<MemberInstanceJson>>,
+}
+
+/// An instance that a member advertises.
+#[derive(Debug, Serialize, ToSchema)]
+struct MemberInstanceJson {
+    /// The name of the service.
+    service: String,
+    /// Whether the instance or its member is draining.
+    draining: bool,
+    #[serde(flatten)]
+    details: InstanceDetailsJson,
+}
+
+fn instances_of(catalog: &Catalog, member: MemberId) -> Vec<MemberInstanceJson> {
+    let describe = |endpoint: &Endpoint| MemberInstanceJson {
+        service: endpoint.instance.service.clone(),
+        draining: endpoint.is_draining(),
+        details: endpoint.into(),
+    };
+    catalog.endpoints_of(member).iter().map(describe).collect()
 }
 
 /// A service that a member advertises.
@@ -62,7 +89,8 @@ impl<'a> MemberJson<'a> {
     /// Describes `member` with its services and drain state, which the conversion from a `Member` omits.
     pub fn new(member: &'a Member, catalog: &Catalog) -> Self {
         let (services, draining) = services_of(catalog.of(member.id));
-        MemberJson { services: Some(services), draining: Some(draining), ..member.into() }
+        let instances = Some(instances_of(catalog, member.id));
+        MemberJson { services: Some(services), draining: Some(draining), instances, ..member.into() }
     }
 }
 
@@ -75,6 +103,7 @@ impl<'a> From<&'a Member> for MemberJson<'a> {
             tags: &member.tags,
             services: None,
             draining: None,
+            instances: None,
         }
     }
 }
@@ -121,6 +150,8 @@ pub(crate) struct AddressHistoryJson {
     services: BTreeMap<String, MemberServiceJson>,
     /// Whether the current member is draining.
     draining: bool,
+    /// All instances of the current member. Empty if the address has no member.
+    instances: Vec<MemberInstanceJson>,
     /// The departures from this address, newest first. Null if no seed answers.
     ended: Option<Vec<EndedJson>>,
 }
@@ -189,11 +220,16 @@ pub(crate) struct RequiredTags(Vec<(String, String)>);
 
 impl RequiredTags {
     pub(crate) fn parse(query: &[(String, String)]) -> Result<Self, Problem> {
-        let tags = query.iter().filter(|(name, _)| name == "tag").map(|(_, filter)| {
+        Self::parse_named("tag", query)
+    }
+
+    /// Parses the `KEY=VALUE` pairs of the repeatable `parameter`.
+    pub(crate) fn parse_named(parameter: &str, query: &[(String, String)]) -> Result<Self, Problem> {
+        let tags = query.iter().filter(|(name, _)| name == parameter).map(|(_, filter)| {
             let tag = filter.split_once('=').filter(|(key, _)| !key.is_empty());
             tag.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or_else(|| {
                 Problem::bad_request(format!(
-                    "invalid tag={filter}: expected KEY=VALUE, as in tag=role=cache"
+                    "invalid {parameter}={filter}: expected KEY=VALUE, as in {parameter}=role=cache"
                 ))
             })
         });
@@ -255,5 +291,7 @@ pub(crate) async fn member(
     let incarnation = member.map(|member| member.id.incarnation.0);
     let tags = member.map(|member| member.tags.clone()).unwrap_or_default();
     let (services, draining) = services_of(member.and_then(|member| catalog.of(member.id)));
-    Ok(Json(AddressHistoryJson { address: parsed.to_string(), incarnation, tags, services, draining, ended }))
+    let instances = member.map(|member| instances_of(&catalog, member.id)).unwrap_or_default();
+    let address = parsed.to_string();
+    Ok(Json(AddressHistoryJson { address, incarnation, tags, services, draining, instances, ended }))
 }

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use coterie_common::{Instance, Tags};
+use coterie_common::{Endpoint, Tags};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::http::instances::{address_of, is_healthy};
 use crate::http::members::TagFilter;
 use crate::http::problem::Problem;
-use crate::http::services::{Filter, ServiceName, StateQuery, check_catalog, check_name};
+use crate::http::services::{DetailsQuery, Filter, ServiceName, StateQuery, check_catalog, check_name};
 use crate::http::state::HttpState;
 
 const LABEL_PREFIX: &str = "__meta_coterie_";
@@ -21,7 +22,7 @@ const LABEL_PREFIX: &str = "__meta_coterie_";
 /// One instance as a target group of Prometheus.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct TargetGroupJson {
-    /// The address of the instance, as `IP:PORT`.
+    /// The address of the instance, as `IP:PORT` or `HOST:PORT`.
     targets: Vec<String>,
     /// The labels for relabeling. Each name starts with `__meta_coterie_`.
     labels: BTreeMap<String, String>,
@@ -42,9 +43,10 @@ pub(crate) struct TargetsQuery {
     params(
         ("service" = inline(Option<ServiceName>), Query, description = "Only instances of this service"),
         StateQuery,
-        ("tag" = inline(Option<Vec<TagFilter>>), Query, description = "A tag that the member must have, for example `zone=a`. Repeatable")
+        ("tag" = inline(Option<Vec<TagFilter>>), Query, description = "A tag that the member must have, for example `zone=a`. Repeatable"),
+        DetailsQuery
     ),
-    responses((status = 200, description = "One target group for each instance", body = [TargetGroupJson]), Problem)
+    responses((status = 200, description = "One target group for each instance that has a port", body = [TargetGroupJson]), Problem)
 )]
 pub(crate) async fn targets(
     State(shared): State<HttpState>,
@@ -56,38 +58,45 @@ pub(crate) async fn targets(
     check_catalog(&shared).await?;
     let (view, catalog) = shared.view_and_catalog()?;
     let names = catalog.names().filter(|name| service.as_deref().is_none_or(|wanted| wanted == *name));
-    let groups = names.flat_map(|name| {
-        let instances = filter.instances(&view, &catalog, name);
-        instances.into_iter().map(move |(instance, tags)| target_group(name, instance, tags))
-    });
-    Ok(Json(groups.collect()))
+    let instances = names.flat_map(|name| filter.instances(&view, &catalog, name));
+    Ok(Json(instances.filter_map(|(endpoint, tags)| target_group(endpoint, tags)).collect()))
 }
 
-fn target_group(service: &str, instance: Instance, tags: &Tags) -> TargetGroupJson {
-    let address = instance.address();
+/// Returns `None` for an instance without a port, because Prometheus would scrape port 80.
+fn target_group(endpoint: &Endpoint, tags: &Tags) -> Option<TargetGroupJson> {
+    let (address, instance) = (address_of(endpoint)?, &endpoint.instance);
     let own = [
-        ("service", service.to_owned()),
-        ("ip", address.ip().to_string()),
+        ("service", instance.service.clone()),
+        ("id", instance.id.clone()),
+        ("host", endpoint.host()),
         ("port", instance.port.to_string()),
-        ("member", instance.member.address.to_string()),
-        ("incarnation", instance.member.incarnation.0.to_string()),
-        ("healthy", instance.is_healthy.to_string()),
-        ("draining", instance.is_draining.to_string()),
-        ("available", instance.is_available().to_string()),
+        ("weight", instance.weight.to_string()),
+        ("member", endpoint.member.address.to_string()),
+        ("incarnation", endpoint.member.incarnation.0.to_string()),
+        ("health", instance.health.to_string()),
+        ("healthy", is_healthy(endpoint).to_string()),
+        ("draining", endpoint.is_draining().to_string()),
+        ("available", endpoint.is_available().to_string()),
     ];
-    let mut labels = tag_labels(tags);
+    let ip = endpoint.ip().map(|ip| ("ip", ip.to_string()));
+    // With the outer commas, the pattern `.*,canary,.*` matches a tag in any position.
+    let instance_tags =
+        (!instance.tags.is_empty()).then(|| ("instance_tags", format!(",{},", instance.tags.join(","))));
+    let mut labels = pair_labels("tag", tags);
+    labels.extend(pair_labels("metadata", &instance.metadata));
+    let own = own.into_iter().chain(ip).chain(instance_tags);
     labels.extend(own.map(|(name, value)| (format!("{LABEL_PREFIX}{name}"), value)));
-    TargetGroupJson { targets: vec![address.to_string()], labels }
+    Some(TargetGroupJson { targets: vec![address], labels })
 }
 
-/// Returns a label for each tag. Prometheus rejects the whole response if one label name is invalid.
+/// Returns a label for each pair. Prometheus rejects the whole response if one label name is invalid.
 ///
 /// If several keys give the same name, the key that needed no replacement wins, or else the first in byte order.
-fn tag_labels(tags: &Tags) -> BTreeMap<String, String> {
+fn pair_labels(kind: &str, pairs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
-    for (key, value) in tags {
+    for (key, value) in pairs {
         let valid_key = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let name = format!("{LABEL_PREFIX}tag_{valid_key}");
+        let name = format!("{LABEL_PREFIX}{kind}_{valid_key}");
         if valid_key == *key || !labels.contains_key(&name) {
             labels.insert(name, value.clone());
         }
@@ -97,14 +106,15 @@ fn tag_labels(tags: &Tags) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Incarnation, MemberId};
+    use coterie_common::{Address, Catalog, Incarnation, MemberId, ServiceInstance};
 
     use super::*;
 
     #[test]
     fn every_tag_key_gives_a_valid_label_name() {
         let keys = ["a-b", "a_b", "a~b", "c-d", "c.d", "größe", "1\n"];
-        let labels = tag_labels(&keys.into_iter().map(|key| (key.to_owned(), key.to_owned())).collect());
+        let labels =
+            pair_labels("tag", &keys.into_iter().map(|key| (key.to_owned(), key.to_owned())).collect());
         let labels =
             labels.iter().map(|(name, key)| (name.strip_prefix("__meta_coterie_tag_").unwrap(), &**key));
         assert_eq!(
@@ -117,8 +127,9 @@ mod tests {
     fn ipv6_target_has_brackets() {
         let address = Address::new(std::net::Ipv6Addr::LOCALHOST.into(), 6_001);
         let member = MemberId { address, incarnation: Incarnation(4) };
-        let instance = Instance { member, port: 80, is_healthy: true, is_draining: false };
-        let group = target_group("web", instance, &Tags::new());
+        let mut catalog = Catalog::default();
+        catalog.set_instances(member, vec![ServiceInstance::new("web", 80)]);
+        let group = target_group(&catalog.endpoints("web")[0], &Tags::new()).unwrap();
         assert_eq!((&*group.targets[0], &*group.labels["__meta_coterie_ip"]), ("[::1]:80", "::1"));
     }
 }

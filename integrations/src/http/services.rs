@@ -11,13 +11,14 @@ use axum::http::header::ETAG;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::{Catalog, Epoch, Instance, Tags, Version, View, check_service_name};
+use coterie_common::{Catalog, Endpoint, Epoch, Tags, Version, View, check_service_name};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::cursor::Cursor;
 use crate::http::cluster_version::version_below;
+use crate::http::instances::{InstanceDetailsJson, address_of, is_healthy};
 use crate::http::long_poll::{if_none_match, parse_wait};
 use crate::http::members::{RequiredTags, TagFilter};
 use crate::http::problem::Problem;
@@ -38,6 +39,11 @@ impl<'a> ServicesJson<'a> {
     pub fn new(view: &'a View, catalog: &'a Catalog) -> Self {
         ServicesJson { epoch: view.epoch.0, services: Filter::default().services(view, catalog) }
     }
+
+    /// Removes all services except `name`.
+    pub fn retain(&mut self, name: &str) {
+        self.services.retain(|service| service.service == name);
+    }
 }
 
 /// A service and its instances.
@@ -45,8 +51,12 @@ impl<'a> ServicesJson<'a> {
 pub(crate) struct ServiceJson<'a> {
     /// The name of the service.
     service: &'a str,
-    /// The matching instances.
+    /// The matching instances that have an IP address and a port.
     instances: Vec<InstanceJson<'a>>,
+    /// The matching instances that have a host name or no port. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    other_instances: Vec<InstanceJson<'a>>,
 }
 
 /// One service and its instances, at an epoch.
@@ -56,28 +66,36 @@ pub(crate) struct ServiceViewJson<'a> {
     epoch: u64,
     /// The name of the service.
     service: &'a str,
-    /// The matching instances.
+    /// The matching instances that have an IP address and a port.
     instances: Vec<InstanceJson<'a>>,
+    /// The matching instances that have a host name or no port. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    other_instances: Vec<InstanceJson<'a>>,
 }
 
-/// A service on one member.
+/// An instance of a service.
 #[derive(Debug, Hash, Serialize, ToSchema)]
 struct InstanceJson<'a> {
-    /// The address of the service, as `IP:PORT`.
-    address: String,
+    /// The address of the instance, as `IP:PORT`, or as `HOST:PORT` if it has a host name. Absent without a port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    address: Option<String>,
     /// The address of the member, as `IP:PORT`.
     member: String,
     /// The epoch at which the member joined.
     incarnation: u64,
-    /// Whether the member reports the service as healthy.
+    /// Whether the member reports the instance as healthy or degraded.
     healthy: bool,
-    /// Whether the member is draining.
+    /// Whether the instance or its member is draining.
     draining: bool,
     /// Whether the instance should get requests: it is healthy and not draining.
     available: bool,
     /// The member's tags.
     #[schema(value_type = std::collections::BTreeMap<String, String>)]
     tags: &'a Tags,
+    #[serde(flatten)]
+    details: InstanceDetailsJson,
 }
 
 /// A service's name.
@@ -94,7 +112,7 @@ pub(crate) struct StateQuery {
     available: Option<bool>,
     /// Only instances that are healthy, or only those that are not
     healthy: Option<bool>,
-    /// Only instances whose member is draining, or only the others
+    /// Only instances that are draining or whose member is, or only the others
     draining: Option<bool>,
 }
 
@@ -115,6 +133,8 @@ pub(crate) struct PollQuery {
 pub(crate) struct Filter {
     state: StateQuery,
     tags: RequiredTags,
+    instance_tags: Vec<String>,
+    metadata: RequiredTags,
 }
 
 impl FromRequestParts<HttpState> for Filter {
@@ -123,7 +143,13 @@ impl FromRequestParts<HttpState> for Filter {
     async fn from_request_parts(request: &mut Parts, _: &HttpState) -> Result<Self, Problem> {
         let Query(state) = Query::try_from_uri(&request.uri)?;
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri)?;
-        Ok(Filter { state, tags: RequiredTags::parse(&pairs)? })
+        let instance_tags = pairs.iter().filter(|(name, _)| name == "instance_tag");
+        Ok(Filter {
+            state,
+            tags: RequiredTags::parse(&pairs)?,
+            instance_tags: instance_tags.map(|(_, tag)| tag.clone()).collect(),
+            metadata: RequiredTags::parse_named("metadata", &pairs)?,
+        })
     }
 }
 
@@ -132,40 +158,61 @@ impl Filter {
     pub(crate) fn instances<'a>(
         &self,
         view: &'a View,
-        catalog: &Catalog,
+        catalog: &'a Catalog,
         service: &str,
-    ) -> Vec<(Instance, &'a Tags)> {
+    ) -> Vec<(&'a Endpoint, &'a Tags)> {
         let StateQuery { available, healthy, draining } = self.state;
-        let has_state = |instance: &Instance| {
-            available.is_none_or(|wanted| wanted == instance.is_available())
-                && healthy.is_none_or(|wanted| wanted == instance.is_healthy)
-                && draining.is_none_or(|wanted| wanted == instance.is_draining)
+        let is_match = |endpoint: &&Endpoint| {
+            available.is_none_or(|wanted| wanted == endpoint.is_available())
+                && healthy.is_none_or(|wanted| wanted == is_healthy(endpoint))
+                && draining.is_none_or(|wanted| wanted == endpoint.is_draining())
+                && self.instance_tags.iter().all(|tag| endpoint.instance.tags.contains(tag))
+                && self.metadata.are_in(&endpoint.instance.metadata)
         };
-        let with_tags = |instance: Instance| Some((instance, &view.get(instance.member)?.tags));
-        let instances = catalog.instances(service).filter(has_state).filter_map(with_tags);
+        let with_tags = |endpoint: &'a Endpoint| Some((endpoint, &view.get(endpoint.member)?.tags));
+        let instances = catalog.endpoints(service).iter().filter(is_match).filter_map(with_tags);
         instances.filter(|(_, tags)| self.tags.are_in(tags)).collect()
     }
 
-    fn service<'a>(&self, view: &'a View, catalog: &Catalog, service: &'a str) -> ServiceJson<'a> {
-        let describe = |(instance, tags): (Instance, &'a Tags)| InstanceJson {
-            address: instance.address().to_string(),
-            member: instance.member.address.to_string(),
-            incarnation: instance.member.incarnation.0,
-            healthy: instance.is_healthy,
-            draining: instance.is_draining,
-            available: instance.is_available(),
+    fn service<'a>(&self, view: &'a View, catalog: &'a Catalog, service: &'a str) -> ServiceJson<'a> {
+        let describe = |(endpoint, tags): (&Endpoint, &'a Tags)| InstanceJson {
+            address: address_of(endpoint),
+            member: endpoint.member.address.to_string(),
+            incarnation: endpoint.member.incarnation.0,
+            healthy: is_healthy(endpoint),
+            draining: endpoint.is_draining(),
+            available: endpoint.is_available(),
             tags,
+            details: endpoint.into(),
         };
+        // Released clients expect `IP:PORT` in every entry of `instances`.
+        let has_socket =
+            |(endpoint, _): &(&Endpoint, &Tags)| endpoint.ip().is_some() && endpoint.instance.port != 0;
+        let (instances, others): (Vec<_>, Vec<_>) =
+            self.instances(view, catalog, service).into_iter().partition(has_socket);
         ServiceJson {
             service,
-            instances: self.instances(view, catalog, service).into_iter().map(describe).collect(),
+            instances: instances.into_iter().map(describe).collect(),
+            other_instances: others.into_iter().map(describe).collect(),
         }
     }
 
     fn services<'a>(&self, view: &'a View, catalog: &'a Catalog) -> Vec<ServiceJson<'a>> {
         let services = catalog.names().map(|name| self.service(view, catalog, name));
-        services.filter(|service| !service.instances.is_empty()).collect()
+        services.filter(|it| !it.instances.is_empty() || !it.other_instances.is_empty()).collect()
     }
+}
+
+/// The query parameters that select instances by their own tags and metadata.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "it describes parameters")]
+pub(crate) struct DetailsQuery {
+    /// A tag that the instance must have, for example `canary`. Repeatable
+    instance_tag: Option<Vec<String>>,
+    /// An entry that the instance's metadata must have, for example `version=2`. Repeatable
+    #[param(inline)]
+    metadata: Option<Vec<TagFilter>>,
 }
 
 /// List services
@@ -178,6 +225,7 @@ impl Filter {
     params(
         StateQuery,
         ("tag" = inline(Option<Vec<TagFilter>>), Query, description = "A tag that the member must have, for example `zone=a`. Repeatable"),
+        DetailsQuery,
         PollQuery
     ),
     responses((status = 200, description = "The services", body = ServicesJson), (status = 304, description = "The matching instances have not changed"), Problem)
@@ -202,6 +250,7 @@ pub(crate) async fn services(
         ("name" = inline(ServiceName), Path, description = "The name of the service, for example `web`"),
         StateQuery,
         ("tag" = inline(Option<Vec<TagFilter>>), Query, description = "A tag that the member must have, for example `zone=a`. Repeatable"),
+        DetailsQuery,
         PollQuery
     ),
     responses((status = 200, description = "The service", body = ServiceViewJson), (status = 304, description = "The matching instances have not changed"), Problem)
@@ -279,8 +328,8 @@ async fn respond(
     Ok(match name {
         _ if client_etag == Some(etag) => (StatusCode::NOT_MODIFIED, header).into_response(),
         Some(name) => {
-            let ServiceJson { service, instances } = filter.service(&view, &catalog, name);
-            (header, Json(ServiceViewJson { epoch, service, instances })).into_response()
+            let ServiceJson { service, instances, other_instances } = filter.service(&view, &catalog, name);
+            (header, Json(ServiceViewJson { epoch, service, instances, other_instances })).into_response()
         }
         None => {
             (header, Json(ServicesJson { epoch, services: filter.services(&view, &catalog) })).into_response()

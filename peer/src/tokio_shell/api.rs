@@ -108,12 +108,8 @@ impl coterie_integrations::NodeApi for PeerApi {
         let registered = Registrations::metrics(self.2.as_ref());
         Box::pin(async move {
             let Some(status) = handle.status().await else { return Vec::new() };
-            metrics(&status)
-                .into_iter()
-                .chain(candidates)
-                .chain(registered)
-                .chain(service_metrics(&handle.services().desired()))
-                .collect()
+            let own = service_metrics(&handle.services().desired(), &handle.services().desired_instances());
+            metrics(&status).into_iter().chain(candidates).chain(registered).chain(own).collect()
         })
     }
 

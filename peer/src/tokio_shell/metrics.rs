@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::metric::{Metric, Metrics};
-use coterie_common::{Advertisement, Build, Histogram, Version};
+use coterie_common::{Advertisement, Build, Health, Histogram, ServiceInstance, Version};
 
 use super::node::PeerStatus;
 use crate::core::Counter;
@@ -39,13 +39,40 @@ fn held_shards_gauge(groups: &BTreeMap<String, usize>) -> Metric {
     Metric::gauge_family("shard_group_shards_held", help, series)
 }
 
-/// Returns the gauges for this peer's own services, with at most `SERVICES_PER_MEMBER_MAX` series in a family.
-pub(super) fn service_metrics(own: &Advertisement) -> [Metric; 2] {
-    let help = "For each `service` that this peer advertises: 1 if it is healthy, otherwise 0";
-    let series =
-        own.services.iter().map(|(name, it)| (vec![("service", name.clone())], u64::from(it.is_healthy)));
+/// Returns the gauges for this peer's own services and instances. The limits of a member bound the series.
+pub(super) fn service_metrics(
+    own: &Advertisement,
+    instances: &BTreeMap<String, ServiceInstance>,
+) -> [Metric; 4] {
+    let plain = own.services.iter().map(|(name, it)| (name, name, it.is_healthy, false));
+    let detailed =
+        instances.values().map(|it| (&it.service, &it.id, it.health != Health::Unhealthy, it.is_draining));
+    let mut services = BTreeMap::new();
+    let (mut healthy, mut draining) = (Vec::new(), Vec::new());
+    for (service, id, is_healthy, is_draining) in plain.chain(detailed) {
+        *services.entry(service).or_insert(true) &= is_healthy;
+        let labels = vec![("service", service.clone()), ("id", id.clone())];
+        healthy.push((labels.clone(), u64::from(is_healthy)));
+        draining.push((labels, u64::from(is_draining || own.is_draining)));
+    }
     [
-        Metric::gauge_family("service_healthy", help, series),
+        Metric::gauge_family(
+            "service_healthy",
+            "For each `service` that this peer advertises: 1 if none of its instances here is unhealthy, otherwise 0",
+            services
+                .into_iter()
+                .map(|(name, is_healthy)| (vec![("service", name.clone())], u64::from(is_healthy))),
+        ),
+        Metric::gauge_family(
+            "service_instance_healthy",
+            "For each instance of this peer, by `service` and `id`: 1 if it is healthy or degraded, otherwise 0",
+            healthy,
+        ),
+        Metric::gauge_family(
+            "service_instance_draining",
+            "For each instance of this peer, by `service` and `id`: 1 if it or the peer is in maintenance mode, otherwise 0",
+            draining,
+        ),
         Metric::gauge(
             "draining",
             "1 if this peer is in maintenance mode, otherwise 0",
@@ -110,6 +137,6 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(histograms)
         .chain([leading_gauge(&BTreeMap::new()), held_shards_gauge(&BTreeMap::new())])
         .chain(http_candidate_metrics(0, 0, 0))
-        .chain(service_metrics(&Advertisement::default()))
+        .chain(service_metrics(&Advertisement::default(), &BTreeMap::new()))
         .collect()
 }

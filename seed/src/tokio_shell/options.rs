@@ -219,6 +219,7 @@ impl SeedArgs {
         }
         process::survive_file_size_limit()?;
         coterie_supervision::child::reap_orphans();
+        self.integrations.check_for_seed()?;
         let (place, list) = self.node.place(Role::Seed)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
         let integrations = self.integrations.prepare(&auth)?;

@@ -69,6 +69,27 @@ fn seeds_and_peers_answer_and_follow_a_death() {
 }
 
 #[test]
+fn consul_names_have_weights_and_prefer_the_zone() {
+    let mut cluster = TestCluster::form_seeds(1, "--dns 0 --dns-domain consul --dns-prefer zone=b");
+    let far =
+        add_peer(&mut cluster, "--tag zone=b,name=far --service web:81,address=127.0.0.9,tag=v2,weight=5");
+    let options =
+        "--dns-domain consul --consul-datacenter eu --dns-prefer zone --tag zone=a --service web:82";
+    let near = add_peer(&mut cluster, options);
+    let [seed, peer] = [0, near].map(|node| cluster.server_address(node, "dns"));
+    let far_record = ["1 5 81 127-0-0-9.addr.consul.".to_owned()];
+    let near_record = [format!("1 1 82 {}", target(cluster.ip).replace("coterie", "consul"))];
+    wait_for_answers(peer, "_web._v2.service.eu.consul SRV", &far_record);
+    wait_for_answers(peer, "web.service.consul SRV", &near_record);
+    wait_for_answers(peer, "far.node.eu.consul", &[cluster.ip.to_string()]);
+    wait_for_answers(seed, "zone=a.web.service.dc1.consul SRV", &near_record);
+    wait_for_answers(seed, "web.service.consul SRV", &far_record);
+    cluster.kill(far);
+    wait_for_answers(seed, "web.service.consul SRV", &near_record);
+    assert_dig(seed, "v2.web.service.consul", &["NXDOMAIN"]);
+}
+
+#[test]
 fn ipv6_instance_has_an_aaaa_record_under_another_domain() {
     let ip = IpAddr::V6(Ipv6Addr::LOCALHOST);
     let seed_options = ["--dns", "[::1]:0", "--dns-domain", "Prod.Internal."];

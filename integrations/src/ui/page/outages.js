@@ -1,5 +1,6 @@
 // The services without an available instance, the elections without an acting leader, and the outages of shard groups.
 
+import { instancesOf, isAvailable } from './services.js';
 import { describeShardOutages } from './shards.js';
 
 /** Returns what each seed that answered reports under `key` of its status. */
@@ -9,15 +10,14 @@ const reports = ({ seeds }, key) => (seeds?.seeds ?? []).filter(({ status }) => 
 export const listServices = (cluster) => {
   const instances = new Map(reports(cluster, 'lost_services').flat().map((name) => [name, []]));
   for (const member of cluster.members.values()) {
-    for (const [name, { port, healthy }] of Object.entries(member.services ?? {})) {
-      if (!instances.has(name)) instances.set(name, []);
-      const state = !healthy ? 'unhealthy' : member.draining ? 'draining' : 'healthy';
-      instances.get(name).push({ member, port, state });
+    for (const instance of instancesOf(member)) {
+      if (!instances.has(instance.service)) instances.set(instance.service, []);
+      instances.get(instance.service).push({ ...instance, member });
     }
   }
   const rank = ({ available, instances: all }) => (available === 0 ? 0 : available < all.length ? 1 : 2);
   return [...instances]
-    .map(([name, all]) => ({ name, instances: all, available: all.filter(({ state }) => state === 'healthy').length }))
+    .map(([name, all]) => ({ name, instances: all, available: all.filter(isAvailable).length }))
     .sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
 };
 

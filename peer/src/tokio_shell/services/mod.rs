@@ -1,12 +1,13 @@
 //! The services that the `peer` program advertises, and their health checks.
 
+mod declaration;
 mod monitor;
 mod options;
 
 use std::collections::BTreeMap;
 
-use coterie_common::Service;
 use coterie_common::net::Failure;
+use coterie_common::{Service, ServiceInstance};
 use coterie_supervision::{CheckTarget, HealthCheck, spawn_checks_thread};
 use tokio::task::JoinSet;
 
@@ -18,13 +19,16 @@ pub(super) use options::{ChangeArgs, ServiceArgs};
 /// The validated services of the command line.
 #[derive(Debug)]
 pub(super) struct ServicePlan {
+    /// The instances by ID.
     services: BTreeMap<String, PlannedService>,
     schedule: Schedule,
 }
 
 #[derive(Debug)]
 struct PlannedService {
-    port: u16,
+    instance: ServiceInstance,
+    /// Whether the instance is only a name and a port, which cluster version 4 can store.
+    is_plain: bool,
     check: Option<HealthCheck>,
 }
 
@@ -38,9 +42,9 @@ impl ServicePlan {
         self.services.is_empty()
     }
 
-    /// Gives a TCP check to each service that has no check.
+    /// Gives a TCP check to each instance that has a port and no check.
     pub(super) fn with_default_tcp_check(mut self) -> Self {
-        for service in self.services.values_mut() {
+        for service in self.services.values_mut().filter(|service| service.instance.port != 0) {
             service.check.get_or_insert(HealthCheck::Tcp(CheckTarget::Service));
         }
         self
@@ -52,20 +56,41 @@ impl ServicePlan {
         if self.is_empty() {
             return Ok(running);
         }
-        let advertised = self.services.iter().map(|(name, service)| {
-            (name.clone(), Service { port: service.port, is_healthy: service.check.is_none() })
+        let (plain, detailed): (Vec<_>, Vec<_>) =
+            self.services.values().partition(|service| service.is_plain);
+        let plain = plain.into_iter().map(|PlannedService { instance, check, .. }| {
+            (instance.id.clone(), Service { port: instance.port, is_healthy: check.is_none() })
         });
-        let updated = handle.services().update(|own| own.services = advertised.collect());
+        let detailed = detailed.into_iter().map(|PlannedService { instance, check, .. }| {
+            (instance.id.clone(), instance.clone().with_health(check.is_none().into()))
+        });
+        let services = handle.services();
+        let updated = services.update(|own| own.services = plain.collect());
+        let updated = updated.and_then(|()| services.update_instances(|own| own.extend(detailed)));
         updated.map_err(|error| Failure::usage(format!("--service: {error}")))?;
         let mut thread = None;
-        for (name, PlannedService { port, check }) in self.services {
+        for PlannedService { instance, is_plain, check } in self.services.into_values() {
             let Some(check) = check else { continue };
             let runtime = thread.take().map_or_else(spawn_checks_thread, Ok)?;
-            let monitor = Monitor { handle: handle.clone(), name, port, check, schedule: self.schedule };
+            let check = at_own_address(check, &instance);
+            let monitor =
+                Monitor { handle: handle.clone(), instance, is_plain, check, schedule: self.schedule };
             running.0.spawn_on(monitor.run(), thread.insert(runtime));
         }
         Ok(running)
     }
+}
+
+/// Makes a check without a host connect to the address of `instance`, if that is not the member's.
+fn at_own_address(mut check: HealthCheck, instance: &ServiceInstance) -> HealthCheck {
+    if let HealthCheck::Tcp(target) | HealthCheck::Http(target, _) | HealthCheck::Https(target, _) =
+        &mut check
+        && *target == CheckTarget::Service
+        && let Some(host) = &instance.address
+    {
+        *target = CheckTarget::Named(host.clone(), instance.port);
+    }
+    check
 }
 
 impl RunningChecks {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::{Backoff, EventLine, Instant};
+use coterie_common::{Backoff, EventLine, Instant, ServiceInstance};
 use coterie_supervision::{HealthChange, HealthCheck, HealthTracker};
 
 use crate::tokio_shell::node::Handle;
@@ -24,11 +24,12 @@ pub(super) struct Schedule {
     pub(super) fall: u32,
 }
 
-/// The check of one service.
+/// The check of one instance.
 pub(super) struct Monitor {
     pub(super) handle: Handle,
-    pub(super) name: String,
-    pub(super) port: u16,
+    pub(super) instance: ServiceInstance,
+    /// Whether the instance is a service of the advertisement, and not a detailed instance.
+    pub(super) is_plain: bool,
     pub(super) check: HealthCheck,
     pub(super) schedule: Schedule,
 }
@@ -44,7 +45,8 @@ impl Monitor {
         let mut may_log_at = Instant::START;
         // The peer's address can change.
         while let Some(member) = self.handle.address().await {
-            let failure = self.check.run(SocketAddr::new(member.ip(), self.port), timeout).await.err();
+            let failure =
+                self.check.run(SocketAddr::new(member.ip(), self.instance.port), timeout).await.err();
             let now = clock.now();
             let change = health.handle_result(now, failure.is_none());
             match (change, failure) {
@@ -65,15 +67,25 @@ impl Monitor {
 
     async fn publish(&self, change: HealthChange, reason: &str) {
         // A change of health alone exceeds no limit, so this fails only if the peer has stopped.
-        let _ = self.handle.services().update(|own| {
-            if let Some(service) = own.services.get_mut(&self.name) {
-                service.is_healthy = change == HealthChange::Healthy;
-            }
-        });
+        let (services, id) = (self.handle.services(), &self.instance.id);
+        let is_healthy = change == HealthChange::Healthy;
+        let _ = if self.is_plain {
+            services.update(|own| {
+                if let Some(service) = own.services.get_mut(id) {
+                    service.is_healthy = is_healthy;
+                }
+            })
+        } else {
+            services.update_instances(|own| {
+                if let Some(instance) = own.get_mut(id) {
+                    instance.health = is_healthy.into();
+                }
+            })
+        };
         let line = match change {
             HealthChange::Healthy => self.event("SERVICE_HEALTHY"),
             HealthChange::Unhealthy { hold } => {
-                tracing::warn!("service {} is unhealthy: {reason}", self.name);
+                tracing::warn!("service {id} is unhealthy: {reason}");
                 self.event("SERVICE_UNHEALTHY").with("reason", reason).with("hold_seconds", hold.as_secs())
             }
         };
@@ -81,6 +93,7 @@ impl Monitor {
     }
 
     fn event(&self, name: &'static str) -> EventLine {
-        EventLine::new(name).with("service", self.name.as_str())
+        let line = EventLine::new(name).with("service", self.instance.service.as_str());
+        if self.is_plain { line } else { line.with("instance", self.instance.id.as_str()) }
     }
 }

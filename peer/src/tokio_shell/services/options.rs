@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use coterie_common::check_service_name;
+use coterie_common::check_instances;
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::net::Failure;
-use coterie_common::seed_list::parse_port;
-use coterie_supervision::parse_check_time;
+use coterie_supervision::{HealthCheck, parse_check_time};
 
+use super::declaration::{Declaration, Declarations, is_id, parse_declarations};
 use super::monitor::Schedule;
 use super::{PlannedService, ServicePlan};
 use crate::tokio_shell::node::{ChangePolicy, ChangeSource};
@@ -22,16 +22,20 @@ const COUNT_RANGE: RangeInclusive<i64> = 1..=100;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServiceArgs {
     /// Advertise a service at this port of the peer's IP address; repeatable or comma-separated [example: web:8000]
-    #[arg(long, value_name = "NAME:PORT", env = "COTERIE_SERVICE", value_parser = parse_service, value_delimiter = ',')]
+    ///
+    /// Attributes may follow each NAME:PORT: `id=ID`, `address=HOST`, `weight=N`, and any number of `tag=TAG` and
+    /// `meta.KEY=VALUE`, as in `web:8001,id=web-1,tag=canary,web:8002,id=web-2`. Write a comma in a value as `\,`. The
+    /// port `none` declares an instance without a port. Attributes and `none` need cluster version 5.
+    #[arg(long, value_name = "NAME:PORT", env = "COTERIE_SERVICE", value_parser = parse_declarations)]
     #[arg(help_heading = "Services")]
-    service: Vec<(String, u16)>,
+    service: Vec<Declarations>,
 
     /// Check a service by TCP, HTTP, HTTPS or a command; repeatable [example: web=http:/healthz]
     ///
     /// CHECK is `tcp`, `tcp://HOST:PORT`, `http:/PATH`, `http://HOST:PORT/PATH` or `cmd:COMMAND`. Write `https` for
     /// TLS; the certificate is not verified. Without a host, the peer connects to the advertised address of the service.
-    /// NAME may be omitted if there is only one service. One value may hold several named checks, as in
-    /// `web=http:/healthz,db=tcp`.
+    /// NAME is the instance's `id` if it has one, and may be omitted if there is only one instance. One value may hold
+    /// several named checks, as in `web=http:/healthz,db=tcp`.
     #[arg(long, value_name = "[NAME=]CHECK", env = "COTERIE_HEALTH_CHECK", help_heading = "Services")]
     health_check: Vec<String>,
 
@@ -80,19 +84,22 @@ impl ServiceArgs {
     /// Validates the options together.
     pub(in crate::tokio_shell) fn plan(&self) -> Result<ServicePlan, Failure> {
         let mut services = BTreeMap::new();
-        for (name, port) in &self.service {
-            if services.insert(name.clone(), PlannedService { port: *port, check: None }).is_some() {
+        for Declaration { instance, is_plain } in self.service.iter().flat_map(|list| list.0.clone()) {
+            let id = instance.id.clone();
+            if services.insert(id.clone(), PlannedService { instance, is_plain, check: None }).is_some() {
                 return Err(Failure::usage(format!(
-                    "--service: {name} is given twice; give each port its own name"
+                    "--service: {id} is given twice; give each port its own name, or each instance its own id="
                 )));
             }
         }
-        if services.len() > SERVICES_PER_MEMBER_MAX {
-            let count = services.len();
+        let count = services.values().filter(|service| service.is_plain).count();
+        if count > SERVICES_PER_MEMBER_MAX {
             return Err(Failure::usage(format!(
                 "--service: {count} services are given; the limit is {SERVICES_PER_MEMBER_MAX}"
             )));
         }
+        let detailed = services.values().filter(|service| !service.is_plain).map(|service| &service.instance);
+        check_instances(detailed).map_err(|error| Failure::usage(format!("--service: {error}")))?;
         for value in &self.health_check {
             for text in split_checks(value, |name| services.contains_key(name)) {
                 let invalid = |problem| Failure::usage(format!("--health-check {text:?}: {problem}"));
@@ -113,24 +120,35 @@ impl ServiceArgs {
 fn add_check(services: &mut BTreeMap<String, PlannedService>, text: &str) -> Result<(), String> {
     let (service, check) = match split_name(text) {
         Some((name, check)) => {
-            let unknown = || format!("there is no service {name}; add --service {name}:PORT");
-            (services.get_mut(name).ok_or_else(unknown)?, check)
+            let unknown = unknown_id(services, name);
+            (services.get_mut(name).ok_or(unknown)?, check)
         }
         None if services.len() > 1 => {
             return Err("there are several services; write NAME= before the check".to_owned());
         }
         None => (services.values_mut().next().ok_or("there is no service; add --service NAME:PORT")?, text),
     };
-    match service.check.replace(check.parse()?) {
+    let check: HealthCheck = check.parse()?;
+    if check.needs_service() && service.instance.port == 0 {
+        return Err("the instance has no port; write HOST:PORT in the check, or use a command".to_owned());
+    }
+    match service.check.replace(check) {
         Some(_) => Err("the service already has a check; combine both in one command".to_owned()),
         None => Ok(()),
     }
 }
 
+/// Returns the error for a check of `name`, which is not the ID of an instance.
+fn unknown_id(services: &BTreeMap<String, PlannedService>, name: &str) -> String {
+    match services.values().find(|service| service.instance.service == name) {
+        Some(service) => format!("write the id of an instance of {name}, such as {}", service.instance.id),
+        None => format!("there is no service {name}; add --service {name}:PORT"),
+    }
+}
+
 /// Splits `NAME=CHECK`. In a check without a name, a colon precedes any equals sign.
 fn split_name(text: &str) -> Option<(&str, &str)> {
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    text.split_once('=').filter(|(name, _)| !name.is_empty() && is_name(name))
+    text.split_once('=').filter(|(name, _)| is_id(name))
 }
 
 /// Splits a list of named checks. A command or a URL may contain commas, so a comma separates only if `NAME=` follows
@@ -154,12 +172,6 @@ fn split_checks(value: &str, is_service: impl Fn(&str) -> bool) -> Vec<&str> {
     }
     checks.push(value[start..].trim());
     checks
-}
-
-fn parse_service(text: &str) -> Result<(String, u16), String> {
-    let (name, port) = text.split_once(':').ok_or("expected NAME:PORT, such as web:8000")?;
-    check_service_name(name).map_err(|error| error.to_string())?;
-    Ok((name.to_owned(), parse_port(port)?))
 }
 
 #[cfg(test)]

@@ -17,8 +17,11 @@ use hickory_server::proto::rr::{Name, RData};
 use tokio::sync::watch;
 
 use super::addresses::{Endpoint, by_family, rotated_ips};
+use super::options::Settings;
 use super::{Responder, Transport, service_ports, service_query};
 use crate::KnownMembers;
+
+mod instances;
 
 fn id(address: &str) -> MemberId {
     let address: SocketAddr = address.parse().unwrap();
@@ -39,12 +42,24 @@ fn advertisement(service: &str, port: u16, is_healthy: bool) -> Advertisement {
 
 /// Returns a responder for `count` healthy instances of `web`, each on its own host.
 fn web_farm(count: usize) -> Responder {
+    web_farm_with(count, Settings::for_domain("coterie"))
+}
+
+fn web_farm_with(count: usize, settings: Settings) -> Responder {
     let mut catalog = Catalog::default();
     for index in 0..count {
         let member = id(&format!("192.168.{}.{}:6001", 100 + index / 100, 100 + index % 100));
         catalog.set(member, Some(advertisement("web", 80, true)));
     }
-    Responder::for_catalog(Arc::new(catalog))
+    let responder = Responder::with_settings(settings);
+    let (known, leaders) = (watch::Sender::default(), watch::Sender::default());
+    responder.follow(
+        watch::channel(Some(Arc::new(catalog))).1,
+        known.subscribe(),
+        leaders.subscribe(),
+        Box::new(|| None),
+    );
+    responder
 }
 
 struct Node {
@@ -66,8 +81,13 @@ fn node(members: &[Arc<Member>]) -> Node {
     catalog.set(id("10.0.0.5:1"), Some(advertisement("db", 5_432, false)));
     let (known, leaders) = (watch::Sender::<KnownMembers>::default(), watch::Sender::default());
     known.send_modify(|known| known.reset(View::new(Epoch(1), members.iter().cloned()), Arc::default()));
-    let responder = Responder::new("coterie", Vec::new());
-    responder.follow(watch::channel(Some(Arc::new(catalog))).1, known.subscribe(), leaders.subscribe());
+    let responder = Responder::with_settings(Settings::for_domain("coterie"));
+    responder.follow(
+        watch::channel(Some(Arc::new(catalog))).1,
+        known.subscribe(),
+        leaders.subscribe(),
+        Box::new(|| None),
+    );
     Node { responder, known, leaders }
 }
 
@@ -150,13 +170,13 @@ fn missing_name_differs_from_missing_data() {
 
 #[test]
 fn unknown_view_is_a_server_failure() {
-    let responder = Responder::new("coterie", Vec::new());
+    let responder = Responder::with_settings(Settings::for_domain("coterie"));
     for _ in ["before the node starts", "before the node has a view"] {
         for name in ["web.service.coterie", "a.member.coterie", "a.leader.coterie", "coterie"] {
             assert_eq!(ask(&responder, name, A).0, ServFail, "{name}");
         }
         let (known, leaders) = (watch::Sender::default(), watch::Sender::default());
-        responder.follow(watch::channel(None).1, known.subscribe(), leaders.subscribe());
+        responder.follow(watch::channel(None).1, known.subscribe(), leaders.subscribe(), Box::new(|| None));
     }
 }
 
@@ -296,7 +316,7 @@ fn domain_names_the_asked_node_as_its_server() {
 
 #[test]
 fn limit_on_addresses_rotates_without_truncation_and_spares_srv() {
-    let responder = web_farm(40).with_addresses_max(1);
+    let responder = web_farm_with(40, Settings { addresses_max: 1, ..Settings::for_domain("coterie") });
     let answer =
         |kind, transport| exchange(&responder, &query("web.service.coterie", kind, None), transport).0;
     let mut seen = BTreeSet::new();
