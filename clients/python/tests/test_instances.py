@@ -288,3 +288,28 @@ class SeedFaultTest(FaultTest):
             self.restart(nodes, seed.args)
             await until(lambda: len(seen) > 1, "the catalog of the restored cluster")
         self.assertEqual(seen, [[(former, DATABASE)], [(server.id(), DATABASE)]])
+
+
+class RustPeerTest(ClusterTest):
+    peer_options = (
+        *("--service", "web:8001,id=web-1,tag=canary,meta.version=2.1,weight=9"),
+        *("--service", "db:5432,address=db.example.com"),
+    )
+
+    def test_python_and_rust_read_each_others_instances(self):
+        (rust,) = self.watcher.view().with_tags({"name": "rust"})
+        declared = ServiceInstance("web", 8001, id="web-1", tags=["canary"], metadata={"version": "2.1"}, weight=9)
+        expected = [Endpoint(rust, DATABASE), Endpoint(rust, declared)]
+        first(it for it in self.watcher.catalog_changes() if it.endpoints_of(rust) == expected)
+
+        self.watcher.register(replace(CANARY, service="api", address="::1"), DEADLINE)
+        wait_until(lambda: self.get("/v1/services/api")["instances"], "the Rust peer to follow")
+        (shown,) = self.get("/v1/services/api")["instances"]
+        self.assertEqual(
+            [shown[key] for key in ("id", "address", "instance_tags", "metadata", "weight", "health", "available")],
+            [CANARY.id, "[::1]:8001", list(CANARY.tags), CANARY.metadata, 300, "degraded", True],
+        )
+
+        self.nodes._ask("drain", rust.address, "--config", str(self.nodes.config))
+        catalog = first(it for it in self.watcher.catalog_changes() if not it.available_endpoints("db"))
+        self.assertEqual(catalog.endpoints_of(rust), [replace(it, is_member_draining=True) for it in expected])
