@@ -60,8 +60,8 @@ struct RunningHttp {
     api: Option<SocketAddr>,
     /// The address of `--http-monitor`.
     monitor: Option<SocketAddr>,
-    /// The address of `--consul`.
-    consul: Option<SocketAddr>,
+    /// The address of `--consul`, and the runtime that serves it.
+    consul: Option<(SocketAddr, Handle)>,
     consul_counters: Arc<ConsulCounters>,
     runtime: Handle,
     phase: watch::Sender<Phase>,
@@ -85,7 +85,8 @@ impl BoundHttp {
             let tls = self.tls.as_ref().map(Reloading::subscribe);
             let port = if tls.is_some() { Port::Https } else { Port::Http };
             let dispatcher = dispatcher.with_background(runtime.clone());
-            let connections = spawn_connections_thread()?;
+            // A client must stop its work if its renewal is late.
+            let connections = spawn_connections_thread("http")?;
             let _inside = connections.enter();
             connections.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
@@ -93,10 +94,14 @@ impl BoundHttp {
             tracing::info!("--http-monitor listens at {}", listener.local_addr()?);
             runtime.spawn(Server { port: Port::Monitor, tls: None, dispatcher }.run(tcp::adopt(listener)?));
         }
-        let consul = self.consul.as_ref().map(|(listener, _)| listener.local_addr()).transpose()?;
+        let mut consul = None;
         let consul_counters = Arc::<ConsulCounters>::default();
         if let Some((listener, settings)) = self.consul {
             tracing::info!("--consul listens at {}", listener.local_addr()?);
+            // Proxies must not wait for a thread of low priority to learn of a death, and a late update fails a TTL check.
+            let runtime = spawn_connections_thread("consul")?;
+            let _inside = runtime.enter();
+            consul = Some((listener.local_addr()?, runtime.clone()));
             let api = settings.start(phase.subscribe(), Arc::clone(&consul_counters));
             let dispatcher = Dispatcher::for_foreign_api(phase.subscribe(), api);
             let tls = self.tls.as_ref().map(Reloading::subscribe);
@@ -145,7 +150,7 @@ impl Integrations {
 
     /// Returns the address of `--consul`, if that option is set.
     pub fn consul(&self) -> Option<SocketAddr> {
-        self.http.as_ref()?.consul
+        Some(self.http.as_ref()?.consul.as_ref()?.0)
     }
 
     /// Returns the address of `--dns`, if that option is set.
@@ -182,6 +187,7 @@ impl Integrations {
         }
         let known = Arc::new(watch::Sender::new(KnownMembers::default()));
         let hooks = Arc::new(HookHealth::default());
+        let consul_runtime = self.http.as_ref().and_then(|http| Some(http.consul.as_ref()?.1.clone()));
         if !self.view_hooks.is_idle() {
             // Use a separate thread, so that a slow disk does not delay HTTP requests.
             spawn_thread(
@@ -214,8 +220,8 @@ impl Integrations {
         };
         let (warned, commands) = (Arc::clone(&node), hooks.commands.clone());
         runtime.spawn(async move { hooks.warn(&*warned).await });
-        // DNS answers must not wait for a thread of low priority to learn of a death.
-        dns_runtime.unwrap_or(runtime).spawn(async move { node.follow(known).await });
+        // The answers of DNS and of `--consul` must not wait for a thread of low priority to learn of a death.
+        dns_runtime.or(consul_runtime).unwrap_or(runtime).spawn(async move { node.follow(known).await });
         Ok(commands)
     }
 }
@@ -232,12 +238,11 @@ fn spawn_integrations_thread() -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Starts the thread that reads and writes the connections to `--http`. It keeps the normal priority, because a client
-/// must stop its work if its renewal is late.
-fn spawn_connections_thread() -> io::Result<Handle> {
+/// Starts a thread called `name` that reads and writes the connections of one port. It keeps the normal priority.
+fn spawn_connections_thread(name: &str) -> io::Result<Handle> {
     let runtime = new_runtime()?;
     let handle = runtime.handle().clone();
-    let thread = std::thread::Builder::new().name("http".to_owned());
+    let thread = std::thread::Builder::new().name(name.to_owned());
     thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
     Ok(handle)
 }
