@@ -7,6 +7,7 @@ use coterie_local_cluster::NodeProcess;
 
 use super::{PORTS, add_peer, begin, finish, form, port, read, wait_for_items, wait_for_queries};
 use crate::common::backup::{lose_seeds, restore, save};
+use crate::common::http::http_request;
 use crate::common::{ClusterLogs, TestCluster, command, unique_ip, wait_until};
 
 #[test]
@@ -60,6 +61,12 @@ fn last_catalog_is_served_without_a_quorum() {
         for query in ["consistent", "max_stale=1ms"] {
             let failed = read(at, &format!("health/service/web?{query}"));
             assert!(failed.status == 503 && failed.body.contains("needs a quorum"), "{failed:?}");
+        }
+        for (limit, status) in
+            [("max-age=0", 503), ("max-age=3600", 200), ("max-age=0, stale-if-error=3600", 200)]
+        {
+            let request = format!("GET /v1/health/service/web?cached HTTP/1.1\r\nCache-Control: {limit}");
+            assert_eq!(http_request(at, &request, "").0, status, "{limit}");
         }
     }
 

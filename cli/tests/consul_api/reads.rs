@@ -113,6 +113,31 @@ fn parameters_select_and_order_instances() {
 }
 
 #[test]
+fn registered_instance_has_only_its_own_tags_and_shows_its_drain() {
+    let mut cluster = form(1);
+    let peer = add_peer(&mut cluster, "--tag zone=a");
+    let at = port(&cluster, peer);
+    let write = |route: &str, body: &str| {
+        let (status, _, error) = http_request(at, &format!("PUT /v1/agent/service/{route} HTTP/1.1"), body);
+        assert_eq!(status, 200, "{error}");
+    };
+    write(
+        "register",
+        r#"{"ID": "web-1", "Name": "web", "Address": "10.0.0.9", "Tags": ["v2"], "Meta": {"k": "v"}}"#,
+    );
+    let service = &read(at, "health/service/web?passing&tag=v2&node-meta=zone:a").json()[0]["Service"];
+    assert_eq!(
+        [&service["Tags"], &service["Address"], &service["Meta"]],
+        [&json!(["v2"]), &json!("10.0.0.9"), &json!({"k": "v"})]
+    );
+    write("maintenance/web-1?enable=true", "");
+    let checks = wait_for_items(at, "health/checks/web", 2);
+    assert_eq!(checks.column("/CheckID"), ["_service_maintenance:web-1", "service:web-1"]);
+    assert_eq!(checks.column("/Name")[0], "Service Maintenance Mode", "Spring Cloud looks for this name");
+    assert_eq!(read(at, "health/service/web?passing").json(), json!([]));
+}
+
+#[test]
 fn unsupported_requests_get_an_error_that_names_the_cause() {
     let cluster = form(1);
     let at = port(&cluster, 0);

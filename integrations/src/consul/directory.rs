@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::limits::CONSUL_VANISHED_SERVICES_KEPT;
-use coterie_common::{Catalog, MemberId, View};
+use coterie_common::{Catalog, Endpoint, MemberId, View};
 use tokio::sync::watch;
 
 use crate::node_names::NodeNames;
@@ -30,6 +30,11 @@ pub(super) enum Subject {
 /// Returns whether `member` is in maintenance mode.
 pub(super) fn is_draining(catalog: &Catalog, member: MemberId) -> bool {
     catalog.of(member).is_some_and(|advertisement| advertisement.is_draining)
+}
+
+/// Returns whether `endpoint` is a plain service, which is listed with the tags of its member.
+pub(super) fn is_plain(catalog: &Catalog, endpoint: &Endpoint) -> bool {
+    catalog.registered_by(endpoint.member).iter().all(|instance| instance.id != endpoint.instance.id)
 }
 
 /// The state that queries read, and the queries that wait for it to change.
@@ -70,12 +75,17 @@ impl Directory {
         }
         let changed_nodes = self.names.update(&view);
         let old = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
-        self.view = view;
+        let old_epoch = std::mem::replace(&mut self.view, view).epoch;
         let mut services = BTreeSet::<String>::new();
         let has_new_catalog = !Arc::ptr_eq(&old, &catalog);
         if has_new_catalog {
             let names = old.names().chain(catalog.names());
             services.extend(names.filter(|name| !catalog.has_same_endpoints(&old, name)).map(str::to_owned));
+            // An instance can replace a plain service with an equal endpoint, but it lacks the member's tags.
+            let updated = self.view.members().filter(|member| member.updated > old_epoch);
+            let endpoints = updated.flat_map(|member| catalog.endpoints_of(member.id));
+            let replaced = endpoints.filter(|it| is_plain(&old, it) != is_plain(&catalog, it));
+            services.extend(replaced.map(|it| it.instance.service.clone()));
         }
         // An instance is listed with the name and the tags of its member.
         for member in &changed_nodes {
@@ -136,7 +146,9 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Advertisement, Epoch, Incarnation, Member, RunId, ServiceInstance, Wire};
+    use coterie_common::{
+        Address, Advertisement, Epoch, Incarnation, Member, RunId, Service, ServiceInstance, Wire,
+    };
 
     use super::*;
 
@@ -196,6 +208,19 @@ mod tests {
         catalog.set(id(1), Some(Advertisement { is_draining: true, ..Advertisement::default() }));
         directory.update(Arc::clone(&directory.view), Arc::new(catalog));
         assert_eq!([Subject::Everything, Subject::Nodes].map(|subject| directory.index(&subject)), [6, 5]);
+    }
+
+    #[test]
+    fn plain_service_that_replaces_an_equal_instance_is_a_change() {
+        let mut directory = Directory::default();
+        update(&mut directory, 5, &[(1, "a", "web")]);
+        let mut catalog = Catalog::default();
+        let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
+        catalog.set(id(1), Some(Advertisement { services, is_draining: false }));
+        assert!(catalog.has_same_endpoints(&directory.catalog, "web"));
+        let member = Member { updated: Epoch(6), ..directory.view.get(id(1)).unwrap().clone() };
+        directory.update(Arc::new(View::new(Epoch(6), [Arc::new(member)])), Arc::new(catalog));
+        assert_eq!(directory.index(&service("web")), 6);
     }
 
     #[test]

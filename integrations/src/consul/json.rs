@@ -6,11 +6,14 @@ use std::net::IpAddr;
 use coterie_common::{Endpoint, Health, Member, ServiceInstance, Tags};
 use serde::Serialize;
 
-use super::directory::{Directory, Subject, is_draining};
+use super::directory::{Directory, Subject, is_draining, is_plain};
 
 pub(super) const PASSING: &str = "passing";
 pub(super) const WARNING: &str = "warning";
 pub(super) const CRITICAL: &str = "critical";
+
+/// The name of the check of a draining instance. Spring Cloud recognises maintenance by this exact name.
+pub(super) const INSTANCE_DRAIN_CHECK: &str = "Service Maintenance Mode";
 
 /// Returns the status of a check with this result.
 pub(super) fn status(health: Health) -> &'static str {
@@ -256,8 +259,7 @@ impl<'a> Renderer<'a> {
 
     /// Returns the tags of an instance of `member`.
     pub(super) fn tags(self, member: &Member, endpoint: &Endpoint) -> Vec<String> {
-        let registered = self.directory.catalog().registered_by(member.id);
-        let is_plain = registered.iter().all(|it| it.id != endpoint.instance.id);
+        let is_plain = is_plain(self.directory.catalog(), endpoint);
         service_tags(&endpoint.instance, is_plain.then_some(&member.tags))
     }
 
@@ -293,7 +295,7 @@ impl<'a> Renderer<'a> {
         let membership = self.membership_check(member);
         let drain = is_draining(self.directory.catalog(), member.id).then(|| CheckJson {
             check_id: "_node_maintenance".to_owned(),
-            name: "Member is draining",
+            name: "Node Maintenance Mode",
             status: CRITICAL,
             r#type: "maintenance",
             ..membership.clone()
@@ -316,7 +318,7 @@ impl<'a> Renderer<'a> {
         };
         let drain = instance.is_draining.then(|| CheckJson {
             check_id: format!("_service_maintenance:{}", instance.id),
-            name: "Instance is draining",
+            name: INSTANCE_DRAIN_CHECK,
             status: CRITICAL,
             r#type: "maintenance",
             ..health.clone()

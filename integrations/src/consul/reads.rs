@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
-use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use coterie_common::limits::CONSUL_WAIT_MAX;
 use tokio::sync::watch;
@@ -63,8 +64,20 @@ impl FromRequestParts<ConsulState> for Read {
             ));
         }
         let is_consistent = is_consistent || needs_leader;
+        let max_stale =
+            max_stale.into_iter().chain(cache_age_max(&request.headers).filter(|_| is_cached)).min();
         Ok(Read { state: state.clone(), parameters, index, wait, is_consistent, is_cached, max_stale })
     }
+}
+
+/// Returns the age up to which the client accepts a cached result, if `Cache-Control` limits it.
+fn cache_age_max(headers: &HeaderMap) -> Option<Duration> {
+    let directives = headers.get(CACHE_CONTROL)?.to_str().ok()?.to_ascii_lowercase();
+    let seconds =
+        |name: &str| directives.split(',').find_map(|it| it.trim().strip_prefix(name)?.parse::<u64>().ok());
+    let age = if directives.contains("must-revalidate") { 0 } else { seconds("max-age=")? };
+    // The limit matters only while the node is out of date, which is the case that `stale-if-error` describes.
+    Some(Duration::from_secs(age.max(seconds("stale-if-error=").unwrap_or(0))))
 }
 
 impl Read {

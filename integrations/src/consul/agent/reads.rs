@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::{NODE_MAINTENANCE, NodeReason, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::Name;
-use crate::consul::json::{CRITICAL, EmptyJson, ServiceJson, service_tags, status};
+use crate::consul::json::{CRITICAL, EmptyJson, INSTANCE_DRAIN_CHECK, ServiceJson, service_tags, status};
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
 use crate::registrations::table::Registration;
@@ -124,11 +124,7 @@ impl Local {
             ..base.clone()
         });
         let drain = registration.drain_reason.clone().map(|reason| {
-            base.clone().into_maintenance(
-                format!("{SERVICE_MAINTENANCE}{id}"),
-                "Service Maintenance Mode",
-                reason,
-            )
+            base.clone().into_maintenance(format!("{SERVICE_MAINTENANCE}{id}"), INSTANCE_DRAIN_CHECK, reason)
         });
         checks.chain(drain).collect()
     }
