@@ -26,9 +26,9 @@ use coterie_common::shard_group::{
 };
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
-    Epoch, Event, Finding, Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId, Message, Past,
-    RejectReason, Rejection, RunId, SecretKey, SeedKey, Service, ServiceUpdate, Timestamp, Token, Version,
-    VersionRange, Wire,
+    Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId,
+    MemberInstances, Message, Past, RejectReason, Rejection, RunId, SecretKey, SeedKey, Service,
+    ServiceInstance, ServiceUpdate, Timestamp, Token, Version, VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -518,7 +518,30 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         .into_iter()
         .chain(others)
         .chain(records())
+        .chain(instances())
         .collect()
+}
+
+fn instances() -> [(Message, &'static str); 2] {
+    let instance = ServiceInstance::new("web", 80)
+        .with_id("a")
+        .with_address("db")
+        .with_tag("t")
+        .with_metadata("k", "v")
+        .with_weight(3)
+        .with_health(Health::Degraded);
+    let committed =
+        MemberInstances { member: id(6001), sequence: 5, instances: vec![Arc::new(instance.clone())] };
+    let update = RecordUpdate { member: id(6001), sequence: 5, record: Record::Instances(vec![instance]) };
+    let own = OwnRequest::new(&SecretKey::from_bytes([7; 32]), OwnAction::Record(update));
+    [
+        (SessionMessage::Own(own), "05040c04007f000001fb7117fb7117050101016103776562500102646201017401016b0176030100ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c97b4ca4ea1f27833a784d5084907a5e18fe30b388b0f39b209986f9b48ee619bd1ba785b12832ee0a883fe9c62cfc95c486d0fcbb34e6e7c96f05b9d31cd580a"),
+        (
+            SessionMessage::Instances([Arc::new(committed)].into()),
+            "05043d01007f000001fb7117fb71170501016103776562500102646201017401016b0176030100",
+        ),
+    ]
+    .map(|(message, bytes)| (Message::Session(message), bytes))
 }
 
 fn records() -> [(Message, &'static str); 7] {

@@ -65,9 +65,9 @@ impl Instances {
         }
     }
 
-    /// Returns an error of the last outcome, if there is one.
-    pub(crate) fn first_error(&self) -> Option<&ServiceError> {
-        self.outcome.as_ref()?.values().next()
+    /// Describes one error of the last outcome, if there is any.
+    pub(crate) fn first_error(&self) -> Option<String> {
+        self.outcome.as_ref()?.first_key_value().map(|(id, error)| format!("instance {id:?}: {error}"))
     }
 
     /// Handles the part of the catalog that came with the view at `epoch`.

@@ -21,7 +21,7 @@ impl Peer {
                 self.instances.handle_unsupported(self.cx.now, me, &rejection);
             }
         }
-        let reason = self.instances.first_error().map(ToString::to_string);
+        let reason = self.instances.first_error();
         self.cx.set_warning("an instance of this peer is not registered", reason);
     }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX};
+use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, INSTANCES_PER_MEMBER_MAX};
 use coterie_common::record::Refusals;
-use coterie_common::{Epoch, MemberId, MemberInstances, RejectReason, Rejection, ServiceInstance};
+use coterie_common::{Epoch, Health, MemberId, MemberInstances, RejectReason, Rejection, ServiceInstance};
 use serde::{Deserialize, Serialize};
 
 use super::records::RecordStore;
@@ -25,8 +25,27 @@ struct Stored {
     /// The index of the entry that committed the record.
     epoch: Epoch,
     accepted: Arc<MemberInstances>,
-    /// The refused instances, each with its position in the record.
-    refused: Refusals,
+    /// The positions of the refused instances in the record, one bit each, so that refusals take little memory.
+    refused: BTreeMap<Refusal, u128>,
+}
+
+const _: () = assert!(INSTANCES_PER_MEMBER_MAX <= u128::BITS as usize);
+
+/// The limit of the cluster that an instance would exceed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Refusal {
+    Count,
+    Bytes,
+}
+
+impl Refusal {
+    fn rejection(self) -> Rejection {
+        let limit = match self {
+            Refusal::Count => format!("{INSTANCES_MAX} service instances"),
+            Refusal::Bytes => format!("{ALL_INSTANCE_BYTES_MAX} bytes for all instances"),
+        };
+        Rejection::new(RejectReason::Limit, format!("the cluster would exceed the limit of {limit}"))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -47,13 +66,11 @@ impl Usage {
     }
 
     /// Checks the cluster's limits. `advertised` is the number of services in all advertisements.
-    fn check(self, advertised: usize) -> Result<(), String> {
+    fn check(self, advertised: usize) -> Result<(), Refusal> {
         if self.count + advertised > INSTANCES_MAX {
-            Err(format!("the cluster would exceed the limit of {INSTANCES_MAX} service instances"))
+            Err(Refusal::Count)
         } else if self.bytes > ALL_INSTANCE_BYTES_MAX {
-            Err(format!(
-                "the cluster would exceed the limit of {ALL_INSTANCE_BYTES_MAX} bytes for all instances"
-            ))
+            Err(Refusal::Bytes)
         } else {
             Ok(())
         }
@@ -82,8 +99,8 @@ impl Instances {
                 self.usage.remove(old);
             }
         }
-        let (mut instances, mut refused) = (Vec::new(), Refusals::new());
-        for (position, new) in (0..).zip(wanted) {
+        let (mut instances, mut refused) = (Vec::new(), BTreeMap::<Refusal, u128>::new());
+        for (position, new) in wanted.iter().enumerate() {
             let old = kept.get(new.id.as_str()).copied();
             if let Some(same) = old.filter(|old| ***old == *new) {
                 instances.push(Arc::clone(same));
@@ -97,9 +114,8 @@ impl Instances {
                     self.usage = usage;
                     instances.push(Arc::new(new.clone()));
                 }
-                Err(limit) => {
-                    let detail = format!("instance {:?} of {} is refused: {limit}", new.id, new.service);
-                    refused.push((position, Rejection::new(RejectReason::Limit, detail)));
+                Err(refusal) => {
+                    *refused.entry(refusal).or_default() |= 1 << position;
                     instances.extend(old.map(|old| with_health_of(old, new)));
                 }
             }
@@ -127,7 +143,7 @@ impl Instances {
 /// Returns `old` with the state of `new`. If `new` is elsewhere, its state does not describe `old`, which is then unhealthy.
 fn with_health_of(old: &ServiceInstance, new: &ServiceInstance) -> Arc<ServiceInstance> {
     let mut instance =
-        old.clone().with_health(if is_same_target(old, new) { new.health } else { false.into() });
+        old.clone().with_health(if is_same_target(old, new) { new.health } else { Health::Unhealthy });
     instance.is_draining = new.is_draining;
     Arc::new(instance)
 }
@@ -145,7 +161,12 @@ impl RecordStore for Instances {
     }
 
     fn refusals(&self, member: MemberId) -> Refusals {
-        self.records.get(&member).map(|stored| stored.refused.clone()).unwrap_or_default()
+        let mut refusals = Refusals::new();
+        for (refusal, positions) in self.records.get(&member).iter().flat_map(|stored| &stored.refused) {
+            let refused = (0..u128::BITS).filter(|position| positions >> position & 1 == 1);
+            refusals.extend(refused.map(|position| (position.into(), refusal.rejection())));
+        }
+        refusals
     }
 
     fn check(&self, has_record: &dyn Fn(MemberId) -> bool) -> Result<(), String> {
@@ -163,7 +184,7 @@ impl RecordStore for Instances {
         if actual != self.usage {
             return Err(format!("wrong total of the instances: stored {:?}, actual {actual:?}", self.usage));
         }
-        actual.check(0)
+        actual.check(0).map_err(|refusal| refusal.rejection().detail)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -175,3 +196,6 @@ impl RecordStore for Instances {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,6 +5,8 @@ use coterie_common::limits::{ADDRESS_BAR_TIME, FORMER_ADDRESSES_KEPT};
 use coterie_common::message::{
     BallotId, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
 };
+use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::shard_group::Candidacy;
 use coterie_common::{Finding, Incarnation, MemberId, SecretKey};
 
 use super::*;
@@ -218,4 +220,30 @@ fn counted_token_never_readmits_the_address_and_keeps_its_use() {
     cluster.now = cluster.now.after(ADDRESS_BAR_TIME);
     assert!(cluster.join(1, &token).unwrap_err().contains("revoked for this address"));
     cluster.join(1, &cluster.token(2, 1)).unwrap();
+}
+
+#[test]
+fn group_of_a_revoked_candidate_stays_and_that_of_a_leaver_ends() {
+    let mut cluster = Cluster::at(Version::FIFTH);
+    let [revoked, leaver] = [1, 2].map(|port| {
+        let member = cluster.join(port, &cluster.token(port.into(), 1)).unwrap();
+        let candidacy = Candidacy {
+            number: 1,
+            group: format!("g{port}"),
+            shards: 2,
+            is_withdrawing: false,
+            released: Vec::new(),
+        };
+        let action = OwnAction::Record(RecordUpdate {
+            member,
+            sequence: 1,
+            record: Record::ShardGroups(vec![candidacy]),
+        });
+        cluster.apply(Body::Own(OwnRequest::new(&Cluster::member_key(member.incarnation.0), action)));
+        member
+    });
+    cluster.revoke(Revoked::Member(revoked));
+    cluster.leave(leaver);
+    let groups = cluster.registry.records().shard_groups().summaries(cluster.now);
+    assert_eq!(groups.iter().map(|it| (it.name.as_str(), it.unowned)).collect::<Vec<_>>(), [("g1", 2)]);
 }

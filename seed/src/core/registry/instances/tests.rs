@@ -1,0 +1,177 @@
+//! Tests of registered instances: their limits, urgency and snapshots, and what older clients get.
+
+use std::net::Ipv6Addr;
+
+use coterie_common::codec::from_bytes;
+use coterie_common::limits::{MEMBERS_MAX, MESSAGE_BYTES_MAX};
+use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
+use coterie_common::record::{Record, RecordKind, RecordUpdate};
+use coterie_common::{
+    Address, Advertisement, Incarnation, Message, SecretKey, Service, ServiceUpdate, Timestamp, Version,
+};
+
+use super::*;
+use crate::core::entry::{Applied, Body, Entry};
+use crate::core::registry::tests::{bootstrapped, id, join};
+use crate::core::registry::{Registry, restored_from, successor_of};
+
+fn web(id: &str, port: u16) -> ServiceInstance {
+    ServiceInstance::new("web", port).with_id(id)
+}
+
+fn with_member(version: Version) -> (Registry, MemberId) {
+    let mut registry = bootstrapped(1);
+    registry.apply(2, &Entry::new(Body::Upgrade(version)));
+    registry.apply(3, &join(1, 10, 0, &[0]));
+    (registry, id(1, 3))
+}
+
+fn apply(registry: &mut Registry, action: OwnAction) -> Applied {
+    let entry = Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), action)));
+    let applied = registry.apply(registry.applied() + 1, &entry).applied;
+    registry.verify();
+    applied
+}
+
+fn register(registry: &mut Registry, member: MemberId, instances: &[ServiceInstance]) -> Applied {
+    let (sequence, record) = (registry.applied(), Record::Instances(instances.to_vec()));
+    apply(registry, OwnAction::Record(RecordUpdate { member, sequence, record }))
+}
+
+fn advertise(registry: &mut Registry, member: MemberId, advertisement: Advertisement) -> Applied {
+    apply(
+        registry,
+        OwnAction::Services(ServiceUpdate { member, sequence: registry.applied(), advertisement }),
+    )
+}
+
+fn api() -> Advertisement {
+    Advertisement {
+        services: [("api".to_owned(), Service { port: 70, is_healthy: true })].into(),
+        is_draining: false,
+    }
+}
+
+#[test]
+fn instances_need_the_fifth_version_and_a_valid_newer_record() {
+    let (mut registry, member) = with_member(Version::FOURTH);
+    assert!(matches!(register(&mut registry, member, &[web("a", 80)]), Applied::Rejected(_)));
+    let (mut registry, member) = with_member(Version::FIFTH);
+    assert!(matches!(register(&mut registry, member, &[web("b", 80), web("a", 81)]), Applied::Rejected(_)));
+    assert_eq!(registry.whole_catalog(), None);
+    register(&mut registry, member, &[web("a", 80)]);
+    let epoch = registry.epoch();
+    apply(
+        &mut registry,
+        OwnAction::Record(RecordUpdate { member, sequence: 1, record: Record::Instances(Vec::new()) }),
+    );
+    assert_eq!((registry.epoch(), registry.registered_by(member).len()), (epoch, 1));
+    assert_eq!(registry.lapse_sequence(member), None, "changes of health must not delay a lapse");
+}
+
+#[test]
+fn only_the_loss_of_an_available_target_is_urgent() {
+    let (mut registry, member) = with_member(Version::FIFTH);
+    let mut in_maintenance = web("a", 81);
+    in_maintenance.is_draining = true;
+    for (instances, is_urgent) in [
+        (vec![web("a", 80)], false),
+        (vec![web("a", 80).with_tag("new").with_health(Health::Degraded)], false),
+        (vec![web("a", 81)], true),
+        (vec![in_maintenance], true),
+        (vec![web("a", 81)], false),
+        (vec![web("a", 81).with_health(Health::Unhealthy)], true),
+        (vec![web("b", 82)], false),
+    ] {
+        register(&mut registry, member, &instances);
+        assert_eq!(registry.last_withdrawal() == registry.epoch(), is_urgent, "{instances:?}");
+    }
+    advertise(&mut registry, member, Advertisement { is_draining: true, ..Advertisement::default() });
+    assert_eq!(registry.last_withdrawal(), registry.epoch());
+}
+
+#[test]
+fn older_clients_get_the_first_available_instance_at_the_members_address() {
+    let (mut registry, member) = with_member(Version::FIFTH);
+    advertise(&mut registry, member, api());
+    let failed = |instance: ServiceInstance| instance.with_health(Health::Unhealthy);
+    for (instances, expected) in [
+        (vec![web("a", 80).with_address("10.9.9.9"), web("b", 0), web("c", 80).with_address("db")], "api:70"),
+        (vec![failed(web("a", 80)), web("b", 81).with_address("127.0.0.1"), web("c", 82)], "api:70,web:81"),
+        (vec![failed(web("a", 80)), failed(web("b", 81))], "api:70,web:80:unhealthy"),
+        (vec![web("api", 80)], "web:80"),
+        (vec![], "api:70"),
+    ] {
+        register(&mut registry, member, &instances);
+        let older = registry.catalog_for_older_clients(&registry.whole_catalog().unwrap());
+        assert_eq!(older.members[0].advertisement.to_string(), expected);
+    }
+}
+
+#[test]
+fn full_cluster_refuses_growth_and_accepts_health() {
+    let mut store = Instances::default();
+    let large = |name: &str| web(name, 80).with_tag("x".repeat(7_984));
+    assert_eq!(large("a").size() * 250, ALL_INSTANCE_BYTES_MAX);
+    for port in 1..=125 {
+        store.update(1, id(port, 1), 1, &[large("a"), large("b")], 0);
+    }
+    let member = id(1, 1);
+    let moved = ServiceInstance::new("web", 81).with_id("b").with_tag("x".repeat(7_985));
+    let wanted = [large("a").with_tag("more").with_health(Health::Degraded), moved, web("c", 80)];
+    store.update(2, member, 2, &wanted, 0);
+    let refusals = store.refusals(member);
+    assert_eq!(refusals.iter().map(|(position, _)| *position).collect::<Vec<_>>(), [0, 1, 2]);
+    assert_eq!(refusals[0].1.detail, "the cluster would exceed the limit of 2000000 bytes for all instances");
+    let kept = [large("a").with_health(Health::Degraded), large("b").with_health(Health::Unhealthy)];
+    assert_eq!(store.of(member).unwrap().1.instances, kept.map(Arc::new));
+
+    store.remove_member(3, id(2, 1), false);
+    store.update(4, member, 3, &wanted, 0);
+    assert_eq!((store.refusals(member), store.check(&|_| true)), (Vec::new(), Ok(())));
+}
+
+#[test]
+fn advertised_and_registered_instances_share_one_limit() {
+    let (mut registry, member) = with_member(Version::FIFTH);
+    advertise(&mut registry, member, api());
+    let many: Vec<_> = (0..INSTANCES_PER_MEMBER_MAX).map(|n| web(&format!("{n:03}"), 80)).collect();
+    let mut last = member;
+    for port in (2..).take(INSTANCES_MAX.div_ceil(many.len())) {
+        last = id(port, registry.applied() + 1);
+        registry.apply(last.incarnation.0, &join(port, 10, 0, &[0]));
+        let update = RecordUpdate { member: last, sequence: 1, record: Record::Instances(many.clone()) };
+        let member = registry.member(last).cloned().unwrap();
+        // This skips the signature and the check of the registry, which would dominate the test's run time.
+        registry.update_instances(last.incarnation.0, &member, &update, &mut Vec::new()).unwrap();
+    }
+    assert_eq!(registry.records.instances().count(), INSTANCES_MAX - 1);
+    let refusals = registry.records.refusals(last, RecordKind::Instances);
+    assert_eq!(refusals.last().map(|(position, _)| *position), Some(127));
+    assert!(matches!(advertise(&mut registry, last, api()), Applied::Rejected(_)));
+}
+
+#[test]
+fn largest_list_of_instances_fits_one_message() {
+    let address = Address::new(Ipv6Addr::from([0x2001; 8]).into(), u16::MAX);
+    let instance = web("a", 80).with_tag("x".repeat(66));
+    assert_eq!(instance.size() * MEMBERS_MAX, ALL_INSTANCE_BYTES_MAX);
+    let member = MemberId { address, incarnation: Incarnation(u64::MAX) };
+    let record =
+        Arc::new(MemberInstances { member, sequence: u64::MAX, instances: vec![Arc::new(instance)] });
+    let bytes =
+        to_bytes(&Message::Session(SessionMessage::Instances(vec![record; MEMBERS_MAX].into()))).len();
+    assert!(bytes < MESSAGE_BYTES_MAX, "{bytes}");
+}
+
+#[test]
+fn snapshot_and_successor_keep_instances_and_restore_drops_them() {
+    let (mut registry, member) = with_member(Version::FIFTH);
+    register(&mut registry, member, &[web("a", 80).with_metadata("k", "v")]);
+    assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
+    let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
+    let successor = successor_of(registry.clone(), seed.clone(), 100).whole_catalog().unwrap();
+    assert_eq!((successor.epoch, successor.instances[0].instances.len()), (Epoch(100), 1));
+    let restored = restored_from(registry, seed, 100, Timestamp::default());
+    assert_eq!(restored.whole_catalog().unwrap().instances, []);
+}
