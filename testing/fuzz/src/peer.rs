@@ -136,6 +136,9 @@ fn inputs(
         14 => Input::Session { seed, message: Message::Versions(Build::own(Version::LATEST)) },
         // The shell passes only valid advertisements.
         17 if stream.below(4) == 0 => Input::PauseCampaigns,
+        17 if stream.below(3) == 0 => Input::SetInstances(
+            Some(services::instances(stream)).filter(|it| coterie_common::check_instances(it).is_ok())?,
+        ),
         17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     };

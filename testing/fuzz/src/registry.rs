@@ -117,6 +117,7 @@ fn update(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
     let action = match choice {
         ..96 => elections::update(stream, member),
         96..176 => shard_groups::update(stream, member),
+        176..216 => OwnAction::Record(services::record(stream, member)),
         _ => OwnAction::Services(services::update(stream, member)),
     };
     Entry::new(Body::Own(OwnRequest::new(&key_of(number), action)))

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
+use coterie_common::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
 use coterie_common::{
     Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, Member, MemberId,
-    RejectReason, Service, ServiceUpdate, View,
+    MemberInstances, RejectReason, Service, ServiceInstance, ServiceUpdate, View,
 };
 
 use crate::elections;
@@ -23,6 +24,25 @@ pub(crate) fn advertisement(stream: &mut Stream<'_>) -> Advertisement {
 
 pub(crate) fn update(stream: &mut Stream<'_>, member: MemberId) -> ServiceUpdate {
     ServiceUpdate { member, sequence: stream.below(8), advertisement: advertisement(stream) }
+}
+
+/// Generates instances, which may be invalid, out of order, or have the name of an advertised service as their ID.
+pub(crate) fn instances(stream: &mut Stream<'_>) -> Vec<ServiceInstance> {
+    let instance = |stream: &mut Stream<'_>| {
+        let instance = ServiceInstance::new(elections::name(stream), stream.below(4) as u16)
+            .with_id(elections::name(stream))
+            .with_health((stream.below(2) == 0).into());
+        match stream.below(4) {
+            0 => instance.with_address(String::from_utf8_lossy(stream.slice())),
+            1 => instance.with_address("192.0.2.1"),
+            _ => instance,
+        }
+    };
+    (0..stream.below(4)).map(|_| instance(stream)).collect()
+}
+
+pub(crate) fn record(stream: &mut Stream<'_>, member: MemberId) -> RecordUpdate {
+    RecordUpdate { member, sequence: stream.below(8), record: Record::Instances(instances(stream)) }
 }
 
 /// Generates what a seed sends to a peer that has `view`: a rejection, or a catalog and a change of the view. The
@@ -48,6 +68,20 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
     match stream.below(8) {
         0 => vec![catalog],
         1 => vec![changes],
+        2 | 3 => {
+            let (sequence, instances) =
+                (stream.below(8), instances(stream).into_iter().map(Arc::new).collect());
+            let record = Arc::new(MemberInstances { member: other, sequence, instances });
+            let result =
+                Ok((0..stream.below(3)).map(|position| (position, RejectReason::Limit.into())).collect());
+            let answer = RecordAnswer { kind: RecordKind::Instances, sequence, result };
+            vec![
+                SessionMessage::Instances([record].into()),
+                catalog,
+                changes,
+                SessionMessage::RecordUpdated(answer),
+            ]
+        }
         _ => vec![catalog, changes],
     }
 }
@@ -61,7 +95,15 @@ pub(crate) fn check_catalog(catalog: &Catalog) -> Vec<MemberId> {
         for instance in catalog.instances(name) {
             let advertised = catalog.of(instance.member).and_then(|it| it.services.get(name));
             assert_eq!(advertised, Some(&Service { port: instance.port, is_healthy: instance.is_healthy }));
-            members.push(instance.member);
+        }
+        let endpoints = catalog.endpoints(name);
+        assert!(catalog.available_endpoints(name).iter().eq(endpoints.iter().filter(|it| it.is_available())));
+        assert!(
+            catalog.instances(name).all(|instance| endpoints.iter().any(|it| it.member == instance.member))
+        );
+        for endpoint in endpoints {
+            assert!(catalog.endpoints_of(endpoint.member).contains(endpoint));
+            members.push(endpoint.member);
         }
     }
     members

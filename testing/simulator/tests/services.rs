@@ -16,6 +16,8 @@ use coterie_simulator::sink::Sink;
 const HEALTHY: u8 = 0b11;
 const UNHEALTHY: u8 = 0b01;
 const DRAINING: u8 = 0b1_0011;
+const INSTANCES: u8 = 0b1110_0000;
+const FAILED_INSTANCE: u8 = 0b0010_0000;
 
 /// Returns a plan in which peers 0 and 1 advertise a healthy service after 2 s, and `faults` follow.
 fn plan(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
@@ -28,10 +30,16 @@ fn plan(faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
 
 /// Runs a plan under all invariants, and returns the number of updates that peer 0 saw committed.
 fn commits(plan: &Plan) -> usize {
+    count_events(plan, "SERVICES")
+}
+
+fn count_events(plan: &Plan, name: &'static str) -> usize {
     let count = Rc::new(RefCell::new(0));
     let seen = Rc::clone(&count);
     let sink = Sink::to(move |line| {
-        if let [_, "peer", "0", "SERVICES", ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
+        if let [_, "peer", "0", event, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+            && event == name
+        {
             *seen.borrow_mut() += 1;
         }
     });
@@ -75,4 +83,63 @@ fn old_peer_runs_beside_services() {
     let faults =
         [(900, Fault::Install(old, Version::THIRD)), (1_000, Fault::Kill(old)), (1_100, Fault::Start(old))];
     assert_eq!(commits(&plan(faults.into_iter().chain([(3_000, Fault::Advertise(3, HEALTHY))]))), 1);
+}
+
+#[test]
+fn instances_return_after_rejoin_and_restore_and_survive_a_new_cluster() {
+    let (first, second) =
+        ((2_500, Fault::Advertise(0, INSTANCES)), (4_000, Fault::Advertise(0, FAILED_INSTANCE)));
+    for (faults, expected) in [
+        (vec![(5_000, Fault::Pause(Host::Peer(0), Duration::from_secs(8)))], 3),
+        (vec![(3_000, Fault::BackUpSeeds), (5_000, Fault::RestoreSeeds(Duration::from_millis(100)))], 3),
+        (vec![(5_000, Fault::ForceNewCluster)], 2),
+    ] {
+        let plan = plan(faults.into_iter().chain([first.clone(), second.clone()]));
+        assert_eq!(count_events(&plan, "INSTANCES"), expected);
+    }
+}
+
+#[test]
+fn peer_of_version_4_runs_beside_instances() {
+    let old = Host::Peer(3);
+    let plan = plan([
+        (900, Fault::Install(old, Version::FOURTH)),
+        (1_000, Fault::Kill(old)),
+        (1_100, Fault::Start(old)),
+        (3_000, Fault::Advertise(0, INSTANCES)),
+        (4_000, Fault::Advertise(0, FAILED_INSTANCE)),
+        (5_000, Fault::Advertise(0, INSTANCES | DRAINING)),
+        (6_000, Fault::Advertise(0, 0)),
+    ]);
+    assert_eq!(count_events(&plan, "INSTANCES"), 4);
+}
+
+#[test]
+fn draining_peer_commits_its_drain_before_its_instances_when_it_rejoins() {
+    let pause = Fault::Pause(Host::Peer(2), Duration::from_secs(8));
+    let plan = plan([
+        (2_500, Fault::Advertise(2, INSTANCES | DRAINING)),
+        (3_000, pause),
+        (5_000, Fault::Advertise(1, UNHEALTHY)),
+    ]);
+    let events = Rc::new(RefCell::new(Vec::new()));
+    let seen = Rc::clone(&events);
+    let sink = Sink::to(move |line| {
+        if let [_, "peer", "2", event @ ("SERVICES" | "INSTANCES"), ..] =
+            line.split_whitespace().collect::<Vec<_>>()[..]
+        {
+            seen.borrow_mut().push(event.to_owned());
+        }
+    });
+    run_traced(&plan, None, sink).unwrap_or_else(|violation| panic!("{violation}"));
+    assert_eq!(events.take(), ["SERVICES", "INSTANCES", "SERVICES", "INSTANCES"]);
+}
+
+#[test]
+fn invariant_finds_missing_instances() {
+    let faults = vec![(2_000, Fault::Advertise(0, INSTANCES))];
+    let plan =
+        Plan { injected_bug: Some(InjectedBug::CatalogLeavesOneOut), ..Plan::new(0, plan([]).swarm, faults) };
+    let violation = run(&plan, Some("catalogs")).unwrap_err();
+    assert!(violation.invariant == "catalogs" && violation.message.contains("canary"), "{violation}");
 }

@@ -157,6 +157,8 @@ pub enum Observed<'a> {
     LeadersChanged { peer: Address, leaders: &'a Leaders },
     /// The application of a peer replaces its services.
     Advertising { peer: Address, advertisement: &'a Advertisement },
+    /// The application of a peer replaces its registered instances.
+    InstancesSet { peer: Address, instances: &'a [coterie_common::ServiceInstance] },
     /// A peer's view has changed to that of `epoch`, and the peer holds this catalog with it.
     CatalogHeld { peer: Address, epoch: Epoch, catalog: &'a Catalog },
     /// The application of a peer starts a candidacy in a shard group. No other candidacy of the run has this ID.

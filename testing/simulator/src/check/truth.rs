@@ -127,11 +127,7 @@ impl Truth {
         let Some(whole) = registry.whole_catalog() else { return };
         catalogs.entry(whole.epoch).or_insert_with(|| {
             let mut catalog = Catalog::default();
-            catalog.epoch = whole.epoch;
-            whole
-                .members
-                .iter()
-                .for_each(|update| catalog.set(update.member, Some(update.advertisement.clone())));
+            catalog.merge(&whole, |_| true);
             catalog
         });
     }

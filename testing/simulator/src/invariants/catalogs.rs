@@ -4,11 +4,14 @@
 //! After the seeds have returned to older copies, later changes can make a peer's view and services equal to theirs before
 //! it detects that. Its catalog may then name another epoch of its last change, until the next one.
 //!
-//! A program that does not support services has an empty catalog. `agreement` compares the seeds' registries.
+//! A program that does not support services has an empty catalog, and one without registered instances has what an
+//! advertisement can express of them. `agreement` compares the seeds' registries.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{Address, Advertisement, Catalog, Epoch, Instant, Version};
+use coterie_common::{Address, Advertisement, Catalog, Epoch, Instant, MemberId, ServiceInstance, Version};
+use coterie_peer::core::Peer;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
@@ -19,18 +22,60 @@ use crate::check::truth::Truth;
 pub(super) struct Catalogs {
     /// The last advertisement of each running application.
     desired: BTreeMap<Address, Advertisement>,
-    /// The hosts whose installed program does not support services.
-    installed_old: BTreeSet<Address>,
-    /// The hosts whose running program does not support services.
-    running_old: BTreeSet<Address>,
+    /// The last registered instances of each running application.
+    registered: BTreeMap<Address, Vec<ServiceInstance>>,
+    /// The highest version of the program that was last installed on each host.
+    installed: BTreeMap<Address, Version>,
+    /// The highest version of the program that each host runs.
+    running: BTreeMap<Address, Version>,
     /// After a restore, the peers that have since started or shown the log's catalog with its epoch.
     exact_since_restore: Option<BTreeSet<Address>>,
 }
 
+/// Returns what a program of version 4 has instead of `catalog`.
+fn without_registrations(catalog: &Catalog) -> Catalog {
+    let mut older = catalog.clone();
+    members_with_endpoints(catalog).for_each(|member| older.set(member, catalog.of(member).cloned()));
+    older
+}
+
+fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
+    catalog.names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
+}
+
 impl Catalogs {
+    fn version_of(&self, peer: Address) -> Version {
+        self.running.get(&peer).copied().unwrap_or(Version::LATEST)
+    }
+
+    /// Returns the catalog that `peer` must have with the view at `epoch`.
+    fn expected<'a>(&self, peer: Address, epoch: Epoch, truth: &'a Truth) -> Cow<'a, Catalog> {
+        match truth.catalog_at(epoch).filter(|_| self.version_of(peer) >= Version::FOURTH) {
+            Some(logged) if self.version_of(peer) == Version::FOURTH => {
+                Cow::Owned(without_registrations(logged))
+            }
+            logged => logged.map(Cow::Borrowed).unwrap_or_default(),
+        }
+    }
+
+    /// Describes how the log or the outcome at `peer` differs from the instances that its application has registered.
+    fn find_missing_instances(&self, peer: Address, core: &Peer, truth: &Truth) -> Option<String> {
+        let desired = self.registered.get(&peer).map_or(&[][..], Vec::as_slice);
+        let logged = truth.registry().registered_by(core.member()?);
+        let errors = core.instances_outcome().map(|errors| errors.len());
+        let is_settled = if truth.registry().version() < Version::FIFTH {
+            // A draining peer holds its instances back while the seeds reject its drain.
+            errors == Some(desired.len()) || matches!(core.services_outcome(), Some(Err(_)))
+        } else {
+            errors == Some(0) && logged.iter().map(AsRef::as_ref).eq(desired)
+        };
+        (!is_settled).then(|| {
+            format!("{peer} registers {desired:?} with {errors:?} errors, and the log has {logged:?}")
+        })
+    }
+
     fn compare(&self, peer: Address, epoch: Epoch, catalog: &Catalog, truth: &Truth) -> Result<(), String> {
-        let none = Catalog::default();
-        let logged = truth.catalog_at(epoch).filter(|_| !self.running_old.contains(&peer)).unwrap_or(&none);
+        let logged = &*self.expected(peer, epoch, truth);
         let may_keep_epoch = self.exact_since_restore.as_ref().is_some_and(|exact| !exact.contains(&peer));
         let has_same_services = || {
             let mut catalog = catalog.clone();
@@ -40,7 +85,7 @@ impl Catalogs {
         if catalog != logged && !(may_keep_epoch && has_same_services()) {
             return Err(format!("at epoch {epoch}, {peer} has {catalog:?}, but the log has {logged:?}"));
         }
-        let mut members = catalog.names().flat_map(|name| catalog.instances(name)).map(|it| it.member);
+        let mut members = members_with_endpoints(catalog);
         let former = members.find(|id| truth.removal_of(*id).is_some_and(|(removed, _)| removed <= epoch));
         former.map_or(Ok(()), |id| {
             Err(format!("at epoch {epoch}, {peer} has a service of the former member {id}"))
@@ -56,8 +101,10 @@ impl Invariant for Catalogs {
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         match *observed {
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
-                if let Some(exact) = &mut self.exact_since_restore
-                    && truth.catalog_at(epoch) == Some(catalog)
+                if self.exact_since_restore.is_some()
+                    && truth.catalog_at(epoch).is_some()
+                    && *self.expected(peer, epoch, truth) == *catalog
+                    && let Some(exact) = &mut self.exact_since_restore
                 {
                     exact.insert(peer);
                 }
@@ -67,15 +114,17 @@ impl Invariant for Catalogs {
             Observed::Advertising { peer, advertisement } => {
                 drop(self.desired.insert(peer, advertisement.clone()));
             }
-            Observed::Installed { host, max_version } if max_version < Version::FOURTH => {
-                self.installed_old.insert(host.address());
+            Observed::InstancesSet { peer, instances } => {
+                drop(self.registered.insert(peer, instances.to_vec()))
             }
-            Observed::Installed { host, .. } => drop(self.installed_old.remove(&host.address())),
+            Observed::Installed { host, max_version } => {
+                self.installed.insert(host.address(), max_version);
+            }
             Observed::Started { host } => {
                 self.desired.remove(&host.address());
                 self.exact_since_restore.iter_mut().for_each(|exact| _ = exact.insert(host.address()));
-                self.running_old.remove(&host.address());
-                self.running_old.extend(self.installed_old.get(&host.address()));
+                self.registered.remove(&host.address());
+                self.running.extend(self.installed.get_key_value(&host.address()));
             }
             _ => {}
         }
@@ -90,15 +139,19 @@ impl Invariant for Catalogs {
             if let Err(difference) = self.compare(*peer, core.view().epoch, core.catalog()?, truth) {
                 return Some(difference);
             }
+            if let Some(difference) = self.find_missing_instances(*peer, core, truth) {
+                return Some(difference);
+            }
             let desired = self.desired.get(peer).filter(|desired| !desired.is_empty());
             let outcome = core.services_outcome();
-            if registry.version() < Version::FOURTH || self.running_old.contains(peer) {
+            if registry.version() < Version::FOURTH || self.version_of(*peer) < Version::FOURTH {
                 let is_rejected = matches!(outcome, Some(Err(_)));
                 return desired
                     .filter(|_| !is_rejected)
                     .map(|_| format!("{peer} does not know of its rejection"));
             }
-            let logged = truth.catalog_at(registry.epoch()).and_then(|catalog| catalog.of(core.member()?));
+            let logged =
+                truth.catalog_at(registry.epoch()).and_then(|catalog| catalog.advertised_by(core.member()?));
             (logged != desired || outcome != Some(Ok(()))).then(|| {
                 format!("{peer} advertises {desired:?} with {outcome:?}, and the log has {logged:?}")
             })

@@ -136,7 +136,8 @@ pub enum Fault {
     #[serde(alias = "Carry")]
     SetTags(usize),
     /// A peer replaces its services. From the lowest, the bits of the number mean: it has `web`, `web` is healthy, it
-    /// has `api`, `api` is healthy, and it is draining. A restart of the peer forgets them.
+    /// has `api`, `api` is healthy, and it is draining. The next bits register instances of `web`: it has
+    /// one at its own address, that one is healthy, and it has one elsewhere. A restart of the peer forgets them all.
     Advertise(usize, u8),
     /// A peer's application starts a task that campaigns in the election with this number. The task campaigns again
     /// after each loss, rejection and restart of the peer. A program without elections does not run it.

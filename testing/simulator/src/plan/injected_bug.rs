@@ -151,7 +151,7 @@ pub enum InjectedBug {
     LapsesDropped,
     /// Updates that end the last campaign of a member are dropped.
     ResignationsDropped,
-    /// Seeds omit the last member from the services that belong to a push.
+    /// Seeds omit the last member from the services that belong to a push, and all registered instances.
     CatalogLeavesOneOut,
     /// Updates that start maintenance mode are dropped.
     DrainsDropped,

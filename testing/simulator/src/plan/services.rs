@@ -27,7 +27,9 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
             None => rng.random_range(0..until),
         };
         loop {
-            faults.push((at, Fault::Advertise(peer, rng.random_range(0..32))));
+            // The time selects the registered instances, so that they take nothing from the RNG of pinned runs.
+            let instances = ((at % 8) as u8) << 5;
+            faults.push((at, Fault::Advertise(peer, rng.random_range(0..32) | instances)));
             if rng.random_bool(0.4) {
                 break;
             }

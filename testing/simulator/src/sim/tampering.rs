@@ -201,6 +201,7 @@ impl Simulation {
             (InjectedBug::CatalogLeavesOneOut, SessionMessage::Catalog(update)) => {
                 Arc::make_mut(update).members.pop();
             }
+            (InjectedBug::CatalogLeavesOneOut, SessionMessage::Instances(_)) => return None,
             (
                 InjectedBug::DrainsDropped,
                 SessionMessage::Own(OwnRequest { action: OwnAction::Services(update), .. }),
