@@ -18,6 +18,9 @@ impl LocalMember {
     /// available, `make_service` creates the client for it. That function runs while the balancer is polled, so it must
     /// not block. The call itself sends nothing.
     ///
+    /// The stream has one [instance](crate::Catalog::instances) per member. For all registered instances, use
+    /// [`discover_endpoints`](Self::discover_endpoints).
+    ///
     /// ```no_run
     /// use tower::balance::p2c::Balance;
     /// use tower::load::{CompleteOnResponse, PendingRequestsDiscover};

@@ -5,6 +5,8 @@ mod death_cursor;
 mod deaths;
 #[cfg(feature = "tower")]
 mod discover;
+#[cfg(feature = "tower")]
+mod discover_endpoints;
 mod election;
 mod error;
 pub mod evidence;
@@ -41,6 +43,8 @@ pub use coterie_peer::core::LossReason;
 pub use deaths::{DeathEvent, Deaths};
 #[cfg(feature = "tower")]
 pub use discover::Discover;
+#[cfg(feature = "tower")]
+pub use discover_endpoints::DiscoverEndpoints;
 pub use election::{Election, Leader, LeaderChanges, Leadership};
 pub use error::Error;
 pub use join::{Join, join};

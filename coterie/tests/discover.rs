@@ -154,3 +154,25 @@ async fn balancer_survives_a_rejoin_with_reset_epochs() {
     serve(&a, b'c').await;
     wait_for_backends(&mut balancer, "c").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn endpoints_are_inserted_and_replaced_by_id() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let mut endpoints = member.discover_endpoints("web", |endpoint| endpoint.authority()).unwrap();
+    let mut next = async || match with_deadline("a change", endpoints.next()).await.unwrap() {
+        Ok(Change::Insert((_, id), authority)) => format!("+{id} {authority}"),
+        Ok(Change::Remove((_, id))) => format!("-{id}"),
+        Err(error) => format!("{error:?}"),
+    };
+    let web = |id: &str| coterie::ServiceInstance::new("web", 80).with_id(id);
+    member.register(web("a")).await.unwrap();
+    member.register(web("b").with_address("db")).await.unwrap();
+    assert_eq!([next().await, next().await], ["+a 127.0.0.1:80", "+b db:80"]);
+    member.register(web("b").with_address("db-2")).await.unwrap();
+    member.deregister("a").await.unwrap();
+    assert_eq!([next().await, next().await, next().await], ["-a", "-b", "+b db-2:80"]);
+    member.leave().await;
+    while next().await != "Ended" {}
+    assert_eq!(next().await, "Ended");
+}

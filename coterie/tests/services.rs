@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coterie::testing::TestCluster;
-use coterie::{Catalog, Error, LocalMember};
+use coterie::{Catalog, Endpoint, Error, Health, LocalMember, ServiceInstance};
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_test_support::with_deadline;
 use futures_util::FutureExt;
@@ -124,4 +124,58 @@ async fn member_keeps_its_catalog_without_a_quorum() {
     cluster.seeds.remove(0).stop().await;
     assert!(matches!(member.set_healthy("web", false).await, Err(Error::Unsure(_))));
     assert_eq!(ports(&member.catalog()), [81]);
+}
+
+fn authorities(catalog: &Catalog) -> Vec<String> {
+    catalog.available_endpoints("web").iter().map(Endpoint::authority).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instances_reach_every_member_and_end_with_their_own() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let member = join(&cluster).await;
+    let canary = ServiceInstance::new("web", 82).with_id("b").with_tag("canary").with_metadata("k", "v");
+    let (plain, first, second) = tokio::join!(
+        member.advertise("web", 81),
+        member.register(ServiceInstance::new("web", 80).with_id("a").with_address("2001:db8::1")),
+        member.register(canary.clone().with_weight(5)),
+    );
+    assert_eq!((plain, first, second), (Ok(()), Ok(()), Ok(())));
+    assert_eq!(authorities(&member.catalog()), ["[2001:db8::1]:80", "127.0.0.1:82", "127.0.0.1:81"]);
+    let reader = join(&cluster).await;
+    assert_eq!(*reader.catalog().endpoints("web")[1].instance, canary.with_weight(5));
+    assert_eq!(ports(&reader.catalog()), [81], "an `Instance` is one per member");
+
+    member.set_healthy("web", false).await.unwrap();
+    member.set_instance_health("b", Health::Degraded).await.unwrap();
+    member.set_instance_draining("a", true).await.unwrap();
+    assert_eq!(authorities(&member.catalog()), ["127.0.0.1:82"]);
+    wait_for_ports(&reader, &[82]).await;
+    member.set_draining(true).await.unwrap();
+    assert_eq!(authorities(&member.catalog()), [""; 0]);
+    member.set_draining(false).await.unwrap();
+    member.withdraw("web").await.unwrap();
+    member.deregister("a").await.unwrap();
+    assert_eq!(member.catalog().endpoints("web").len(), 1);
+
+    drop(member);
+    let mut changes = reader.catalog_changes();
+    with_deadline("the death", async { while changes.next().await.unwrap().names().count() > 0 {} }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_registrations_are_rejected_and_change_nothing() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = join(&cluster).await;
+    let web = ServiceInstance::new("web", 80);
+    member.advertise("api", 81).await.unwrap();
+    member.register(web.clone()).await.unwrap();
+    let before = member.catalog();
+    assert!(matches!(member.register(web.clone().with_id("api")).await, Err(Error::Usage(_))));
+    assert!(matches!(member.advertise("web", 81).await, Err(Error::Usage(_))));
+    assert!(matches!(member.register(web.clone().with_weight(0)).await, Err(Error::Usage(_))));
+    assert!(matches!(member.register(web.clone().with_tag("x".repeat(9_000))).await, Err(Error::Limit(_))));
+    assert!(matches!(member.set_instance_health("api", Health::Healthy).await, Err(Error::Usage(_))));
+    assert_eq!((member.deregister("none").await, member.register(web).await), (Ok(()), Ok(())));
+    assert_eq!(member.catalog(), before);
 }
