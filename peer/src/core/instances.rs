@@ -52,8 +52,12 @@ impl Instances {
         self.sender.mark_changed();
     }
 
-    /// Returns whether an update was sent under the ID `me`.
-    pub(crate) fn has_sent_as(&self, me: MemberId) -> bool {
+    /// Returns whether the catalog shows an update of `me`.
+    pub(crate) fn is_in_catalog(&self, me: MemberId) -> bool {
+        self.has_sent_as(me) && self.shown > 0
+    }
+
+    fn has_sent_as(&self, me: MemberId) -> bool {
         self.sent_as == Some(me)
     }
 

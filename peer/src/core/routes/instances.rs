@@ -27,11 +27,11 @@ impl Peer {
 
     /// Returns this peer's ID, if it may send its instances.
     ///
-    /// A draining peer that has just joined first commits its drain. Its instances would otherwise get requests.
+    /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
     fn member_for_instances(&self) -> Option<MemberId> {
         let me = self.membership.id().filter(|_| self.membership.is_member())?;
         let awaits_drain = self.services.is_draining() && !self.services.is_committed(Some(me));
-        (!awaits_drain || self.instances.has_sent_as(me)).then_some(me)
+        (!awaits_drain || self.instances.is_in_catalog(me)).then_some(me)
     }
 
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.
