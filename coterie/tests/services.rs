@@ -179,3 +179,25 @@ async fn invalid_registrations_are_rejected_and_change_nothing() {
     assert_eq!((member.deregister("none").await, member.register(web).await), (Ok(()), Ok(())));
     assert_eq!(member.catalog(), before);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn registration_commits_while_another_instance_keeps_changing() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let member = join(&cluster).await;
+    let churn = async {
+        for port in (1..=u16::MAX).cycle() {
+            let _ = member.register(ServiceInstance::new("api", port)).now_or_never();
+            tokio::task::yield_now().await;
+        }
+    };
+    let changes = async {
+        member.register(ServiceInstance::new("web", 80)).await.unwrap();
+        assert_eq!(ports(&member.catalog()), [80]);
+        member.deregister("web").await.unwrap();
+        assert_eq!(ports(&member.catalog()), [0; 0]);
+    };
+    tokio::select! {
+        () = churn => unreachable!(),
+        () = changes => {}
+    }
+}

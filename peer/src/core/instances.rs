@@ -3,7 +3,7 @@
 //! An update is complete when a seed has answered it and the catalog shows it. The answer carries the refusals. The
 //! catalog lets the application read its own change, and reveals when the seeds have lost it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use coterie_common::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
@@ -17,11 +17,20 @@ use crate::core::resend::REJECTED_RESEND;
 /// The error of each instance that the seeds have not accepted, by ID.
 pub type InstanceErrors = BTreeMap<String, ServiceError>;
 
+/// The number of incomplete updates whose revision is kept. Without a quorum, every change adds one.
+const OPEN_UPDATES_MAX: usize = 64;
+
 /// This peer's record of instances.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Instances {
     /// Ordered by ID.
     desired: Vec<ServiceInstance>,
+    /// The number of times that the application has set `desired`.
+    revision: u64,
+    /// The sequence number and the revision of each update that is not complete, oldest first.
+    open: VecDeque<(u64, u64)>,
+    /// The last revision that the seeds have accepted without a refusal.
+    accepted: u64,
     sender: RecordSender,
     /// The member ID under which an update was last sent. The seeds have no instances of any later one.
     sent_as: Option<MemberId>,
@@ -40,6 +49,7 @@ pub(crate) struct Instances {
 impl Instances {
     /// Replaces the desired instances. The shell has checked them.
     pub(crate) fn set(&mut self, instances: Vec<ServiceInstance>) {
+        self.revision += 1;
         if instances != self.desired {
             self.desired = instances;
             self.restart();
@@ -69,19 +79,25 @@ impl Instances {
         }
     }
 
+    /// Returns how many times the application has set the instances since those that the seeds last accepted completely.
+    pub(crate) fn changes_since_accepted(&self) -> u64 {
+        self.revision - self.accepted
+    }
+
     /// Describes one error of the last outcome, if there is any.
     pub(crate) fn first_error(&self) -> Option<String> {
         self.outcome.as_ref()?.first_key_value().map(|(id, error)| format!("instance {id:?}: {error}"))
     }
 
-    /// Handles the part of the catalog that came with the view at `epoch`.
-    pub(crate) fn handle_catalog(&mut self, cx: &mut Context, update: &CatalogUpdate, epoch: Epoch) {
+    /// Handles the part of the catalog that came with the view at `epoch`. Returns whether it shows a new update from
+    /// this peer.
+    pub(crate) fn handle_catalog(&mut self, cx: &mut Context, update: &CatalogUpdate, epoch: Epoch) -> bool {
         let own = update.instances.iter().find(|it| Some(it.member) == self.sent_as);
-        if let Some(own) = own.filter(|own| own.sequence != self.shown) {
-            self.shown = own.sequence;
-            cx.log(own.line(epoch));
-            self.complete(cx.now);
-        }
+        let Some(own) = own.filter(|own| own.sequence != self.shown) else { return false };
+        self.shown = own.sequence;
+        cx.log(own.line(epoch));
+        self.complete(cx.now);
+        true
     }
 
     /// Handles the catalog that came with a whole view. After a recovery, it may lack a committed update.
@@ -104,10 +120,12 @@ impl Instances {
 
     /// Handles a seed's answer to the update with `sequence`. A temporary failure is left to the next resend.
     pub(crate) fn handle_answer(&mut self, now: Instant, sequence: u64, result: Result<Refusals, Rejection>) {
+        if self.answer.as_ref().is_some_and(|(committed, _)| sequence <= *committed) {
+            return;
+        }
         match result {
             Ok(refused) => {
-                let is_newer = self.answer.as_ref().is_none_or(|(last, _)| *last < sequence);
-                if is_newer && sequence < self.sender.next_sequence() {
+                if sequence < self.sender.next_sequence() {
                     self.answer = Some((sequence, refused));
                     self.complete(now);
                 }
@@ -128,6 +146,11 @@ impl Instances {
             return;
         };
         self.sender.confirm(*sequence);
+        while let Some((sent, revision)) = self.open.pop_front_if(|(sent, _)| sent <= sequence) {
+            if sent == *sequence && refused.is_empty() {
+                self.accepted = revision;
+            }
+        }
         if self.sender.is_current(*sequence) {
             let errors = refused.iter().filter_map(|(position, rejection)| {
                 let instance = self.desired.get(usize::try_from(*position).ok()?)?;
@@ -148,8 +171,12 @@ impl Instances {
     fn reject(&mut self, now: Instant, rejection: &Rejection) {
         self.sender.cancel();
         self.awaits_upgrade = true;
-        let errors = self.desired.iter().map(|instance| (instance.id.clone(), rejection.into()));
-        self.set_outcome(now, errors.collect());
+        self.set_outcome(now, self.errors_from(rejection));
+    }
+
+    /// Returns `rejection` as the error of every desired instance.
+    pub(crate) fn errors_from(&self, rejection: &Rejection) -> InstanceErrors {
+        self.desired.iter().map(|instance| (instance.id.clone(), rejection.into())).collect()
     }
 
     fn set_outcome(&mut self, now: Instant, errors: InstanceErrors) {
@@ -183,7 +210,14 @@ impl Instances {
         } else if self.retry_at.take_if(|at| now >= *at).is_some() {
             self.sender.mark_changed();
         }
-        self.sender.next_update(now, me, || Record::Instances(self.desired.clone()))
+        let sequence = self.sender.next_sequence();
+        self.sender.next_update(now, me, || {
+            if self.open.len() == OPEN_UPDATES_MAX {
+                self.open.pop_front();
+            }
+            self.open.push_back((sequence, self.revision));
+            Record::Instances(self.desired.clone())
+        })
     }
 
     /// Forgets the updates sent, because the seeds have another history in which member IDs may repeat.

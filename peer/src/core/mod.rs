@@ -249,7 +249,17 @@ impl Peer {
 
     /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
     pub fn instances_outcome(&self) -> Option<InstanceErrors> {
-        self.instances.outcome(self.member())
+        // Instances wait for a drain, so they share its rejection.
+        self.instances.outcome(self.member()).or_else(|| {
+            let rejection = self.services.rejection().filter(|_| self.services.is_draining())?;
+            self.member_for_instances().is_none().then(|| self.instances.errors_from(rejection))
+        })
+    }
+
+    /// Returns the number of [`Input::SetInstances`] since the last one that the seeds have accepted completely. While the
+    /// instances keep changing, this shows progress although there is no [outcome](Self::instances_outcome).
+    pub fn instance_changes_since_accepted(&self) -> u64 {
+        self.instances.changes_since_accepted()
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

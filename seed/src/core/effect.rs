@@ -215,6 +215,13 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
+    /// Send one message on many sessions. The shell encodes it once per wire format, and reports nothing.
+    SendShared {
+        /// The sessions.
+        to: Vec<SessionId>,
+        /// The message.
+        message: Message,
+    },
     /// Close a session after its queued messages are written. The core does not refer to it again.
     Close {
         /// The session that the effect applies to.

@@ -332,6 +332,7 @@ impl Seen {
             seed::Effect::Log(line) => self.observe_log_line(host, line),
             seed::Effect::Warn(text) => self.observe(&Observed::Warned { by: host, text }),
             seed::Effect::Push { .. }
+            | seed::Effect::SendShared { .. }
             | seed::Effect::Grant { .. }
             | seed::Effect::Close { .. }
             | seed::Effect::Seeds { .. }

@@ -28,7 +28,7 @@ impl Peer {
     /// Returns this peer's ID, if it may send its instances.
     ///
     /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
-    fn member_for_instances(&self) -> Option<MemberId> {
+    pub(in crate::core) fn member_for_instances(&self) -> Option<MemberId> {
         let me = self.membership.id().filter(|_| self.membership.is_member())?;
         let awaits_drain = self.services.is_draining() && !self.services.is_committed(Some(me));
         (!awaits_drain || self.instances.is_in_catalog(me)).then_some(me)

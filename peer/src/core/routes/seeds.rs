@@ -210,13 +210,11 @@ impl Peer {
         }
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
-        if let Some(update) = &services {
-            self.instances.handle_catalog(&mut self.cx, update, epoch);
-        }
-        if let Some(update) = services
-            && self.services.apply(&mut self.cx, &update, self.membership.view())
-        {
-            self.membership.handle_own_services_changed(self.cx.now);
+        if let Some(update) = services {
+            let has_own_services = self.services.apply(&mut self.cx, &update, self.membership.view());
+            if self.instances.handle_catalog(&mut self.cx, &update, epoch) || has_own_services {
+                self.membership.handle_own_services_changed(self.cx.now);
+            }
         }
         delta.changes().iter().for_each(|change| self.count_change(change));
         self.handle_view_delta(Some(delta));

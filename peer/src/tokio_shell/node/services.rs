@@ -30,6 +30,10 @@ struct Progress {
     revisions: Revisions,
     advertisement: Option<Result<(), ServiceError>>,
     instances: Option<InstanceErrors>,
+    /// The number of times that the core has received the instances.
+    instance_inputs: u64,
+    /// The last of those times whose instances the seeds have accepted completely.
+    accepted_input: u64,
 }
 
 /// The application's end: it changes this peer's advertisement and reads the catalog.
@@ -138,10 +142,11 @@ impl Services {
     pub async fn instance_committed(&self, id: &str) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().revisions.instances;
         let mut progress = self.progress.clone();
+        let received = progress.wait_for(|it| it.revisions.instances >= revision).await;
+        let input = received.map(|it| it.instance_inputs).map_err(|_| ServiceError::Stopped)?;
         let decided =
-            progress.wait_for(|it| it.revisions.instances >= revision && it.instances.is_some()).await;
-        let errors =
-            decided.ok().and_then(|progress| progress.instances.clone()).ok_or(ServiceError::Stopped)?;
+            progress.wait_for(|it| it.instances.is_some() || (input > 0 && it.accepted_input >= input)).await;
+        let errors = decided.map_err(|_| ServiceError::Stopped)?.instances.clone().unwrap_or_default();
         errors.get(id).cloned().map_or(Ok(()), Err)
     }
 }
@@ -165,6 +170,8 @@ pub(super) struct ServiceChannels {
     desired: watch::Receiver<Desired>,
     /// The last revisions that the core has received.
     revisions: Revisions,
+    /// The number of times that the core has received the instances.
+    instance_inputs: u64,
     progress: watch::Sender<Progress>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
 }
@@ -179,6 +186,7 @@ impl ServiceChannels {
             ServiceChannels {
                 desired: desired.1,
                 revisions: Revisions::default(),
+                instance_inputs: 0,
                 progress: progress.0,
                 catalog: catalog.0,
             },
@@ -192,6 +200,7 @@ impl ServiceChannels {
         // The advertisement goes first, because it may drain the instances.
         Some(if desired.revisions.advertisement == self.revisions.advertisement {
             self.revisions.instances = desired.revisions.instances;
+            self.instance_inputs += 1;
             Input::SetInstances(desired.instances.values().cloned().collect())
         } else {
             self.revisions.advertisement = desired.revisions.advertisement;
@@ -210,6 +219,8 @@ impl ServiceChannels {
             revisions: self.revisions,
             advertisement: core.services_outcome(),
             instances: core.instances_outcome(),
+            instance_inputs: self.instance_inputs,
+            accepted_input: self.instance_inputs.saturating_sub(core.instance_changes_since_accepted()),
         };
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);

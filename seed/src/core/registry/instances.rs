@@ -129,6 +129,11 @@ impl Instances {
         self.usage.count
     }
 
+    /// Returns the size of all instances, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.usage.bytes
+    }
+
     /// Returns the instances of `member`, with the epoch at which they were committed.
     pub(super) fn of(&self, member: MemberId) -> Option<(Epoch, &Arc<MemberInstances>)> {
         self.records.get(&member).map(|stored| (stored.epoch, &stored.accepted))

@@ -144,7 +144,7 @@ impl Seed {
     /// removed member needs the session to register again.
     pub(super) fn handle_changes_since(&mut self, id: SessionId, epoch: Epoch) {
         let has_missed_much = self.registry.epoch().0.saturating_sub(epoch.0) > FEW_CHANGES;
-        let members = self.registry.members().len();
+        let members = self.registry.whole_view_cost();
         let is_too_often = has_missed_much && !self.sessions.allow_full_list(self.cx.now, id, members);
         if is_too_often || !self.leadership.has_known_leader() {
             return self.cx.count(Counter::RequestsDropped);

@@ -82,7 +82,7 @@ impl Seed {
                 "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
             ));
         }
-        let members = self.registry.members().len();
+        let members = self.registry.whole_view_cost();
         let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
         is_too_much.then(|| {
             format!(

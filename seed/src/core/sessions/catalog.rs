@@ -4,11 +4,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Change, Epoch, Version};
+use coterie_common::{CatalogUpdate, Change, Epoch, Message, Version};
 
 use super::Sessions;
 use crate::core::context::Context;
-use crate::core::effect::SessionId;
+use crate::core::effect::{Effect, SessionId};
 use crate::core::registry::Registry;
 
 impl Sessions {
@@ -45,13 +45,13 @@ impl Sessions {
             let update = older.get_or_insert_with(|| Arc::new(registry.catalog_for_older_clients(&update)));
             self.send(cx, id, SessionMessage::Catalog(Arc::clone(update)));
         }
-        let instances: Arc<[_]> = std::mem::take(&mut update.instances).into();
-        let update = Arc::new(update);
-        for id in at(Version::FIFTH..=Version(u8::MAX)) {
-            if !instances.is_empty() {
-                self.send(cx, id, SessionMessage::Instances(Arc::clone(&instances)));
-            }
-            self.send(cx, id, SessionMessage::Catalog(Arc::clone(&update)));
+        let current: Vec<SessionId> = at(Version::FIFTH..=Version(u8::MAX)).collect();
+        if !update.instances.is_empty() {
+            let message =
+                Message::Session(SessionMessage::Instances(std::mem::take(&mut update.instances).into()));
+            cx.emit(Effect::SendShared { to: current.clone(), message });
         }
+        let update = Arc::new(update);
+        current.into_iter().for_each(|id| self.send(cx, id, SessionMessage::Catalog(Arc::clone(&update))));
     }
 }

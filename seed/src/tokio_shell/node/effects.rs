@@ -25,7 +25,8 @@ impl Node {
                 lease.granted.take_if(|_| self.log.store.voters_at() > self.core.registry().applied());
                 self.send(to.0, &Message::Session(SessionMessage::Lease(lease)));
             }
-            Effect::Push { to, message } => self.push(to, &message),
+            Effect::Push { to, message } => self.send_shared(to, &message, true),
+            Effect::SendShared { to, message } => self.send_shared(to, &message, false),
             Effect::Close { session, reason } => {
                 self.send(session.0, &Message::Close(reason));
                 if let Some(connection) = self.connections.remove(session.0) {
@@ -67,9 +68,9 @@ impl Node {
         }
     }
 
-    /// Sends a message to many sessions, encoding it once per wire format. Each connection reports when it has written
-    /// the message.
-    fn push(&mut self, to: Vec<SessionId>, message: &Message) {
+    /// Sends a message to many sessions, encoding it once per wire format. If it `is_push`, each connection reports when it
+    /// has written the message.
+    fn send_shared(&mut self, to: Vec<SessionId>, message: &Message, is_push: bool) {
         let mut encoded: BTreeMap<(Wire, bool), bytes::Bytes> = BTreeMap::new();
         for SessionId(id) in to {
             let Some(connection) = self.connections.get(id) else { continue };
@@ -85,7 +86,8 @@ impl Node {
             };
             let frames = encoded.entry((wire, is_extended)).or_insert_with(encode).clone();
             match connection.outbox.send(frames, message.is_urgent()) {
-                Ok(()) => connection.outbox.mark(),
+                Ok(()) if is_push => connection.outbox.mark(),
+                Ok(()) => {}
                 Err(_) => self.cut_off(id),
             }
         }

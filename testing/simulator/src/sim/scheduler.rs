@@ -149,6 +149,7 @@ pub(super) fn work_of_seed(effects: &[SeedEffect], members: usize) -> Work {
                 work.frames += to.len() as u32;
                 work.members += members as u32;
             }
+            SeedEffect::SendShared { to, .. } => work.frames += to.len() as u32,
             SeedEffect::Probe(order) => work.connections += order.connect_schedule().len() as u32,
             _ => {}
         }

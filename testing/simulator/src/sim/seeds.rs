@@ -154,6 +154,9 @@ impl Simulation {
                 lease.granted.take_if(|_| is_checked && replica.voters_at() >= replica.applied);
                 self.send_to_session(to, host, Message::Session(SessionMessage::Lease(lease)));
             }
+            Effect::SendShared { to, message } => {
+                to.into_iter().for_each(|session| self.send_to_session(session, host, message.clone()));
+            }
             Effect::Push { to, message } => {
                 for session in to {
                     self.send_to_session(session, host, message.clone());
