@@ -59,7 +59,8 @@ pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
         )));
     }
     let view = roster.view();
-    let names = catalog.names().filter(|service| name.as_deref().is_none_or(|wanted| wanted == *service));
+    let names =
+        catalog.endpoint_names().filter(|service| name.as_deref().is_none_or(|wanted| wanted == *service));
     let endpoints: Vec<&Endpoint> = names.flat_map(|service| catalog.endpoints(service)).collect();
     let output = match format {
         ServicesFormat::Table => table(&view, &endpoints),

@@ -155,6 +155,9 @@ async fn instances_reach_every_member_and_end_with_their_own() {
     assert_eq!(authorities(&member.catalog()), [""; 0]);
     member.set_draining(false).await.unwrap();
     member.withdraw("web").await.unwrap();
+    member.register(ServiceInstance::new("db", 80).with_id("a").with_address("db")).await.unwrap();
+    assert_eq!(member.catalog().names().collect::<Vec<_>>(), ["web"]);
+    assert_eq!(member.catalog().endpoint_names().collect::<Vec<_>>(), ["db", "web"]);
     member.deregister("a").await.unwrap();
     assert_eq!(member.catalog().endpoints("web").len(), 1);
 

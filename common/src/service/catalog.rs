@@ -140,8 +140,13 @@ fn splice<T>(
 }
 
 impl Catalog {
-    /// Returns the names of the services that have an endpoint, in alphabetical order.
+    /// Returns the names of the services that have an [instance](Self::instances), in alphabetical order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.services.iter().filter(|(_, instances)| !instances.all.is_empty()).map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the names of the services that have an endpoint, in alphabetical order.
+    pub fn endpoint_names(&self) -> impl Iterator<Item = &str> {
         self.services.keys().map(String::as_str)
     }
 

@@ -38,7 +38,7 @@ pub(super) async fn services(mut read: Read) -> Result<Response, ConsulError> {
     read.respond(Subject::Services, |renderer, parameters| {
         let (view, catalog) = (renderer.directory.view(), renderer.directory.catalog());
         let mut services = BTreeMap::<&str, BTreeSet<String>>::new();
-        for name in catalog.names() {
+        for name in catalog.endpoint_names() {
             for endpoint in catalog.endpoints(name) {
                 if let Some(member) = view.get(endpoint.member).filter(|member| selection.has_node(member)) {
                     services.entry(name).or_default().extend(renderer.tags(member, endpoint));

@@ -79,7 +79,7 @@ impl Directory {
         let mut services = BTreeSet::<String>::new();
         let has_new_catalog = !Arc::ptr_eq(&old, &catalog);
         if has_new_catalog {
-            let names = old.names().chain(catalog.names());
+            let names = old.endpoint_names().chain(catalog.endpoint_names());
             services.extend(names.filter(|name| !catalog.has_same_endpoints(&old, name)).map(str::to_owned));
             // An instance can replace a plain service with an equal endpoint, but it lacks the member's tags.
             let updated = self.view.members().filter(|member| member.updated > old_epoch);

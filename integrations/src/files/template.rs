@@ -201,7 +201,7 @@ impl Template {
         };
         let members: BTreeMap<_, _> = view.members().map(|member| (member.id, member)).collect();
         let (mut services, mut instances) = (BTreeMap::new(), BTreeMap::new());
-        for name in catalog.names() {
+        for name in catalog.endpoint_names() {
             let (mut one_per_member, mut all) = (Vec::new(), Vec::new());
             let mut listed = BTreeSet::new();
             for endpoint in catalog.available_endpoints(name) {

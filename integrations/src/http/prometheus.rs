@@ -57,7 +57,8 @@ pub(crate) async fn targets(
     service.as_deref().map(check_name).transpose()?;
     check_catalog(&shared).await?;
     let (view, catalog) = shared.view_and_catalog()?;
-    let names = catalog.names().filter(|name| service.as_deref().is_none_or(|wanted| wanted == *name));
+    let names =
+        catalog.endpoint_names().filter(|name| service.as_deref().is_none_or(|wanted| wanted == *name));
     let instances = names.flat_map(|name| filter.instances(&view, &catalog, name));
     Ok(Json(instances.filter_map(|(endpoint, tags)| target_group(endpoint, tags)).collect()))
 }

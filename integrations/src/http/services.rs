@@ -198,7 +198,7 @@ impl Filter {
     }
 
     fn services<'a>(&self, view: &'a View, catalog: &'a Catalog) -> Vec<ServiceJson<'a>> {
-        let services = catalog.names().map(|name| self.service(view, catalog, name));
+        let services = catalog.endpoint_names().map(|name| self.service(view, catalog, name));
         services.filter(|it| !it.instances.is_empty() || !it.other_instances.is_empty()).collect()
     }
 }
@@ -275,7 +275,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
 pub(crate) async fn check_catalog(shared: &HttpState) -> Result<(), Problem> {
     let (view, catalog) = shared.view_and_catalog()?;
     let needed = Version::FOURTH;
-    if catalog.names().next().is_none()
+    if catalog.endpoint_names().next().is_none()
         && let Some(version) = version_below(shared, &view, needed).await
     {
         let detail = format!(

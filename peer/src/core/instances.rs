@@ -43,7 +43,7 @@ pub(crate) struct Instances {
     /// When to send `desired` again, because it was not accepted completely.
     retry_at: Option<Instant>,
     /// Whether a seed has rejected an update for the cluster's version. Another seed may have committed an earlier one.
-    awaits_upgrade: bool,
+    is_rejected: bool,
 }
 
 impl Instances {
@@ -170,7 +170,7 @@ impl Instances {
 
     fn reject(&mut self, now: Instant, rejection: &Rejection) {
         self.sender.cancel();
-        self.awaits_upgrade = true;
+        self.is_rejected = true;
         self.set_outcome(now, self.errors_from(rejection));
     }
 
@@ -186,7 +186,7 @@ impl Instances {
 
     /// Handles a seed's announcement that the cluster version supports instances.
     pub(crate) fn handle_upgraded(&mut self) {
-        if std::mem::take(&mut self.awaits_upgrade) {
+        if std::mem::take(&mut self.is_rejected) {
             self.restart();
         }
     }

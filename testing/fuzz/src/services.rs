@@ -89,7 +89,7 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
 /// Checks that the catalog's index matches its advertisements. Returns the members that have an instance.
 pub(crate) fn check_catalog(catalog: &Catalog) -> Vec<MemberId> {
     let mut members = Vec::new();
-    for name in catalog.names() {
+    for name in catalog.endpoint_names() {
         let available: Vec<_> = catalog.instances(name).filter(Instance::is_available).collect();
         assert_eq!(catalog.available(name), available);
         for instance in catalog.instances(name) {

@@ -30,8 +30,8 @@ impl Peer {
     /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
     pub(in crate::core) fn member_for_instances(&self) -> Option<MemberId> {
         let me = self.membership.id().filter(|_| self.membership.is_member())?;
-        let awaits_drain = self.services.is_draining() && !self.services.is_committed(Some(me));
-        (!awaits_drain || self.instances.is_in_catalog(me)).then_some(me)
+        let needs_drain = self.services.is_draining() && !self.services.is_committed(Some(me));
+        (!needs_drain || self.instances.is_in_catalog(me)).then_some(me)
     }
 
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.

@@ -40,7 +40,7 @@ fn without_registrations(catalog: &Catalog) -> Catalog {
 }
 
 fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
-    catalog.names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
+    catalog.endpoint_names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
 }
 
 impl Catalogs {
