@@ -146,7 +146,7 @@ impl Instances {
             return;
         };
         self.sender.confirm(*sequence);
-        while let Some((sent, revision)) = self.open.pop_front_if(|(sent, _)| sent <= sequence) {
+        while let Some((sent, revision)) = self.open.pop_front_if(|(sent, _)| *sent <= *sequence) {
             if sent == *sequence && refused.is_empty() {
                 self.accepted = revision;
             }

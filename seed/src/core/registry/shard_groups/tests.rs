@@ -50,8 +50,8 @@ impl Log {
         assert_eq!(self.subscriber.1, self.store.table("jobs"));
     }
 
-    fn update(&mut self, port: u16, candidacies: Vec<Candidacy>) {
-        self.entry(|store, index| store.update(index, &member(port), &candidacies));
+    fn update(&mut self, port: u16, candidacies: impl AsRef<[Candidacy]>) {
+        self.entry(|store, index| store.update(index, &member(port), candidacies.as_ref()));
     }
 
     fn kill(&mut self, port: u16) {
@@ -245,8 +245,8 @@ fn only_a_failed_group_stays_and_only_for_an_hour() {
 }
 
 /// Applies an update without the checks of `Log`, which are slow for large groups. Returns the details of the refusals.
-fn refusals(store: &mut ShardGroups, port: u16, candidacies: Vec<Candidacy>) -> Vec<String> {
-    store.update(u64::from(port), &member(port), &candidacies);
+fn refusals(store: &mut ShardGroups, port: u16, candidacies: impl AsRef<[Candidacy]>) -> Vec<String> {
+    store.update(u64::from(port), &member(port), candidacies.as_ref());
     store.refusals(member(port).id).into_iter().map(|(_, rejection)| rejection.detail).collect()
 }
 
