@@ -74,7 +74,8 @@ impl Directory {
             return;
         }
         let changed_nodes = self.names.update(&view);
-        let old = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
+        let old = std::mem::replace(&mut self.catalog, catalog);
+        let catalog = Arc::clone(&self.catalog);
         let old_epoch = std::mem::replace(&mut self.view, view).epoch;
         let mut services = BTreeSet::<String>::new();
         let has_new_catalog = !Arc::ptr_eq(&old, &catalog);
