@@ -115,7 +115,7 @@ impl Invariant for Catalogs {
                 drop(self.desired.insert(peer, advertisement.clone()));
             }
             Observed::InstancesSet { peer, instances } => {
-                drop(self.registered.insert(peer, instances.to_vec()))
+                self.registered.insert(peer, instances.to_vec());
             }
             Observed::Installed { host, max_version } => {
                 self.installed.insert(host.address(), max_version);
