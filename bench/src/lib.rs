@@ -8,6 +8,10 @@
 //! run inside the `coterie` program. They read the nodes' event logs with `logs`. Where real peers would be too costly,
 //! `stub_peer` answers the seeds' probes.
 
+#[cfg(any(feature = "consul", feature = "dns"))]
+mod backend;
+#[cfg(feature = "consul")]
+mod consul;
 mod crowd;
 mod detect;
 #[cfg(feature = "dns")]
@@ -92,10 +96,21 @@ enum Benchmark {
     #[cfg(feature = "dns")]
     #[command(after_help = "Example:\n  coterie bench discovery --cases service --rounds 50")]
     Discovery(discovery::DiscoveryArgs),
-    /// Answer requests until killed; used by the discovery benchmark
-    #[cfg(feature = "dns")]
+    /// Answer requests until killed; used by the discovery and consul benchmarks
+    #[cfg(any(feature = "consul", feature = "dns"))]
     #[command(hide = true)]
-    Backend(discovery::backend::BackendArgs),
+    Backend(backend::BackendArgs),
+    /// Measure how soon a blocking query of the Consul API returns with a change
+    ///
+    /// Measures the time from a registration at one peer, and from the kill of a peer and its service, until a health
+    /// query at another peer returns. Then repeats the registrations while that peer holds many queries for other
+    /// services, and counts how often those wake. Fails if a live instance is missing from an answer.
+    ///
+    /// If consul is on the PATH, it gets the same requests, with three servers and its default timing. It runs
+    /// --compare kills, and --rounds registrations.
+    #[cfg(feature = "consul")]
+    #[command(after_help = "Example:\n  coterie bench consul --cases register,queries --rounds 100")]
+    Consul(consul::ConsulArgs),
     /// Count false suspicions while many peers are starved of CPU
     ///
     /// Starts 3 seeds and many peers as separate processes, lets them idle, then overloads every core and kills one
@@ -202,8 +217,10 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Benchmark::Candidate(args) => election::candidate::run(&args),
         #[cfg(feature = "dns")]
         Benchmark::Discovery(args) => discovery::run(&args),
-        #[cfg(feature = "dns")]
-        Benchmark::Backend(args) => discovery::backend::run(&args),
+        #[cfg(any(feature = "consul", feature = "dns"))]
+        Benchmark::Backend(args) => backend::run(&args),
+        #[cfg(feature = "consul")]
+        Benchmark::Consul(args) => consul::run(&args),
         Benchmark::Crowd(args) => crowd::run(&args),
         Benchmark::Form(args) => form::run(&args),
         Benchmark::Hold(args) => held_process::hold(&args),

@@ -18,7 +18,8 @@ use tower::Service;
 use tower::balance::p2c::Balance;
 use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
 
-use super::{SERVICE, backend};
+use super::SERVICE;
+use crate::backend;
 
 /// The time between two requests. It is the resolution of tokio's timers.
 pub(super) const REQUEST_INTERVAL: Duration = Duration::from_millis(1);

@@ -3,7 +3,6 @@
 //! Each backend is the child of a peer. One more peer serves DNS, which `lookup` polls. This process joins through the
 //! library, and `load` sends requests through its balancer.
 
-pub(super) mod backend;
 mod cost;
 mod load;
 mod lookup;

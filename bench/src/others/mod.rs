@@ -1,5 +1,7 @@
 //! Comparisons with other systems. If one is installed, it is measured in the same run with its default settings.
 
+#[cfg(feature = "consul")]
+pub(super) mod consul;
 pub(super) mod etcd;
 pub(super) mod serf;
 pub(super) mod zookeeper;

@@ -66,6 +66,20 @@ fn discovery_times_every_kill() {
     assert_eq!(records("tcp answer"), [1_000.0, 20.0]);
 }
 
+#[cfg(feature = "consul")]
+#[test]
+fn consul_times_every_change_and_wakes_no_other_query() {
+    let results = &json_results(&["consul", "--rounds", "2", "--queries", "30", "--compare", "0"]);
+    for name in ["kill", "register", "no queries", "queries"] {
+        assert_eq!(number(results, name, "count"), 2.0);
+    }
+    let ratio = number(results, "queries", "median_ms") / number(results, "no queries", "median_ms");
+    assert!((number(results, "queries compared", "times_as_long") / ratio - 1.0).abs() < 1e-3, "{results:?}");
+    let woken =
+        ["queries", "changes", "wakeups", "answered"].map(|key| number(results, "queries woken", key));
+    assert_eq!(woken, [30.0, 4.0, 0.0, 0.0]);
+}
+
 #[test]
 fn missing_serf_and_etcd_are_reported() {
     for (program, args) in [("serf", ["detect", "--peers", "3"]), ("etcd", ["failover", "--seeds", "3"])] {

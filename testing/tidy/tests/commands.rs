@@ -41,6 +41,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ),
     ("cargo test", "cargo test --workspace"),
     ("coterie backup", "peers_rejoin_a_restored_cluster"),
+    ("coterie bench consul", "consul_times_every_change_and_wakes_no_other_query"),
     ("coterie bench crowd", "starved_crowd_removes_only_the_killed_peer"),
     ("coterie bench detect", "detect_reports_multiples_of_the_floor"),
     ("coterie bench election", "election_times_every_takeover"),

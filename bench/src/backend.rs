@@ -1,13 +1,12 @@
-//! The hidden `coterie bench backend`, which is the service of the discovery benchmark, and its client.
+//! The hidden `coterie bench backend`, which is the service of the discovery and Consul benchmarks, and its client.
 //!
 //! A request is a connection and one byte. The answer is the backend's process ID.
 
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 
 use clap::Args;
 use coterie_common::net::Failure;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Command-line options of the hidden `coterie bench backend`.
 #[derive(Args, Clone, Debug)]
@@ -29,7 +28,10 @@ pub(crate) fn run(args: &BackendArgs) -> Result<(), Failure> {
 }
 
 /// Sends one request, and returns the backend's process ID.
-pub(super) async fn request(address: SocketAddr) -> io::Result<i32> {
+#[cfg(feature = "dns")]
+pub(crate) async fn request(address: SocketAddr) -> std::io::Result<i32> {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     let mut stream = tokio::net::TcpStream::connect(address).await?;
     stream.write_u8(0).await?;
     stream.read_i32().await
