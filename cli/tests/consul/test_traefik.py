@@ -1,0 +1,58 @@
+"""Traefik routes requests to the instances that its Consul catalog provider finds."""
+
+from clusters import ClusterTest
+from programs import HOST, request
+
+TAGS = ["traefik.enable=true", "traefik.http.routers.web.rule=Host(`web.test`) && PathPrefix(`/`)"]
+
+
+class Traefik(ClusterTest):
+    def start_traefik(self, **provider):
+        self.port = self.programs.port()
+        endpoint = {"address": self.server.address, "token": self.token or ""}
+        settings = {
+            "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
+            "entryPoints": {"web": {"address": f"{HOST}:{self.port}"}},
+            "providers": {
+                "providersThrottleDuration": "100ms",
+                "consulCatalog": {"endpoint": endpoint, "exposedByDefault": False} | provider,
+            },
+        }
+        self.programs.start("traefik", "traefik", "--configFile", self.programs.write("traefik.yml", settings))
+
+    def answers(self):
+        """Returns the backends that answer six requests, and the status of each failed request."""
+        responses = [request(self.port, "GET", "/", headers={"Host": "web.test"}) for _ in range(6)]
+        return {response.text if response.status == 200 else response.status for response in responses}
+
+    def follow_changes(self, **provider):
+        a, b, c, hidden = (self.programs.backend(name) for name in ("a", "b", "c", "hidden"))
+        self.one.register("web", a, Tags=TAGS)
+        self.one.register("web", hidden)
+        self.start_traefik(**provider)
+        self.wait_for("the first backend", self.answers, {"a"})
+
+        self.one.register("web", b, Tags=TAGS)
+        self.two.register("web", c, Tags=TAGS)
+        self.wait_for("later registrations", self.answers, {"a", "b", "c"})
+
+        self.one.put("agent/service/maintenance/a?enable=true")
+        self.wait_for("maintenance", self.answers, {"b", "c"})
+        self.one.put("agent/service/maintenance/a?enable=false")
+        self.wait_for("the end of maintenance", self.answers, {"a", "b", "c"})
+
+        b.process.kill()
+        self.wait_for("a killed backend", self.answers, {"a", "c"})
+
+        # The backend still runs, so only the loss of its agent can remove it.
+        self.two.process.kill()
+        self.wait_for("a killed agent", self.answers, {"a"})
+
+        self.one.put("agent/service/deregister/a")
+        self.wait_for("the last deregistration", self.answers, {404})
+
+    def test_polling_follows_changes(self):
+        self.follow_changes(refreshInterval="500ms")
+
+    def test_watch_follows_changes(self):
+        self.follow_changes(watch=True, refreshInterval="1h")
