@@ -88,6 +88,8 @@ const RUNNERS: &[(&str, &str)] = &[
     ("curl https://ops.example/", "python -m unittest discover -s cli/tests/page"),
     ("curl -N -H", "python -m unittest discover -s cli/tests/page"),
     ("curl -s", "part_languages"),
+    ("curl 'localhost:8500", "parameters_select_and_order_instances"),
+    ("curl -i 'localhost:8500", "query_returns_at_a_change_at_its_timeout_or_with_another_index"),
     ("curl -X", "http_writes_return_after_the_commit"),
     ("curl -H", "https_follows_renewed_files_and_keeps_the_last_valid_ones"),
     ("curl localhost:8080", "compose_file_starts_and_scales"),

@@ -21,7 +21,8 @@ const SLOW_TESTS: [&str; 6] = [
 ];
 
 /// Features that cannot be tested without root, a browser, Python or Prometheus.
-const NEED_MORE_THAN_RUST: [&str; 9] = [
+const NEED_MORE_THAN_RUST: [&str; 10] = [
+    "Examples in Go, Java and Node",
     "Grafana dashboard",
     "Container",
     "Hung disks",
