@@ -23,10 +23,11 @@ class FullCatalogTest(FaultTest):
             member = await self.join(nodes.seeds)
             await asyncio.gather(*(member.register(instance, DEADLINE) for instance in large))
         member = await self.join(nodes.seeds)
-        with self.assertLogs("coterie", "WARNING"):
+        with self.assertLogs("coterie", "WARNING") as logs:
             results = await asyncio.gather(*(member.register(it, DEADLINE) for it in large[:3]), return_exceptions=True)
             self.assertEqual(results[:2], [None, None])
-            self.assertRegex(repr(results[2]), 'RejectedError.*instance "2" of web is refused.* 2000000 bytes')
+            self.assertRegex(repr(results[2]), "RejectedError.*the limit of 2000000 bytes for all instances")
+            self.assertIn("not registered: ['2']", "".join(logs.output))
             with self.assertRaises(coterie.RejectedError):
                 await member.register(replace(large[0], metadata={"one": "more"}), DEADLINE)
         await member.set_instance_health("0", "unhealthy", DEADLINE)
