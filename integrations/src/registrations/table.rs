@@ -25,7 +25,6 @@ pub(super) type Decision = Option<Result<(), RegistrationError>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OtherChecks {
     Remove,
-    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
     Keep,
 }
 
