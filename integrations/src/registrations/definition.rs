@@ -113,7 +113,7 @@ pub(crate) struct CheckDefinition {
     /// The name that the certificate must have. The default is the host.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) tls_server_name: Option<String>,
-    /// The peer deregisters the instance when this check has been unhealthy for so long.
+    /// The peer deregisters the instance when this check has been unhealthy for this duration.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) deregister_after: Option<Time>,
     /// The health of a new check until its first result. The default is `unhealthy`, which also applies after a restart.

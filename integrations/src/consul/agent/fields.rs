@@ -70,7 +70,7 @@ impl Fields {
         Ok(())
     }
 
-    /// Fails if a field that nobody has taken is set.
+    /// Fails if a field is set that the caller has not read.
     pub(super) fn finish(self) -> Result<(), String> {
         match self.0.values().find(|(_, value)| !is_unset(value)) {
             Some((key, _)) => Err(format!("the field {key:?} is unknown or not supported; omit it")),

@@ -24,7 +24,7 @@ use super::metrics::http_candidate_metrics;
 use super::node::Handle;
 use task::{Reply, Request};
 
-/// The length of a candidate's ID. Whoever knows the ID can release for the client, so it must not be guessable.
+/// The length of a candidate's ID. The ID authorizes a release for the client, so it must not be guessable.
 const ID_BYTES: usize = 16;
 
 /// The candidates of one peer.
