@@ -44,6 +44,7 @@ pub mod record;
 pub mod rejection;
 pub mod rejoin;
 pub mod rng;
+pub mod scope;
 pub mod seed_list;
 pub mod service;
 pub mod shard_group;
@@ -90,13 +91,14 @@ pub use probe_table::{ProbeTable, RunningProbe};
 pub use proof::Proof;
 pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
+pub use scope::{Amounts, Pattern, Quota, Scope};
 pub use service::{
     Advertisement, Availability, Catalog, CatalogUpdate, Endpoint, Health, Instance, InvalidServiceName,
     MemberInstances, PendingCatalog, Service, ServiceError, ServiceInstance, ServiceUpdate, check_instances,
     check_service_name,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
-pub use token::{Token, TokenId};
+pub use token::{Restriction, Rights, Token, TokenId, TokenSummary};
 pub use version::{Build, Version, VersionRange};
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use warnings::Warnings;

@@ -441,3 +441,14 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// The maximum length of the reason for a maintenance mode, in bytes.
 pub const DRAIN_REASON_BYTES_MAX: usize = 1 << 10;
+
+// ---- tokens ----
+
+/// The maximum size of a token's name and scope together, in bytes. It fits about 200 short names.
+pub const SCOPE_BYTES_MAX: usize = 4 << 10;
+
+/// The maximum size of the scopes of all tokens that have members, in bytes. Every snapshot holds them.
+pub const ALL_SCOPE_BYTES_MAX: usize = 2 << 20;
+
+/// The number of tokens without a member that the registry describes. Beyond it, it forgets the one that expires first.
+pub const IDLE_TOKENS_KEPT: usize = 256;

@@ -17,6 +17,7 @@ use crate::limits::{SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
 pub use catalog::{Availability, Catalog, Instance};
+pub(crate) use instance::is_host;
 pub use instance::{Endpoint, Health, MemberInstances, ServiceInstance, check_instances};
 pub use pending::PendingCatalog;
 

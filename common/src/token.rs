@@ -1,20 +1,25 @@
 //! Join tokens, which admit peers to a secure cluster.
 
+mod encoding;
+
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::binary::{from_bytes, to_bytes};
+use crate::election::check_name;
+use crate::limits::SCOPE_BYTES_MAX;
 use crate::log_event::{hex, unhex};
-use crate::{PublicKey, SecretKey, Signature, Timestamp};
+use crate::{Address, Amounts, PublicKey, Scope, SecretKey, Signature, Timestamp, Version};
 
 /// A join token, written in hexadecimal.
 ///
-/// Any holder of a seed's secret key can create a token, and every seed can verify it. The seeds store only the
-/// addresses that it has admitted. It is a bearer credential, so keep it as secret as a password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Any holder of a seed's secret key can create a token, and every seed can verify it. It is a bearer
+/// credential, so keep it as secret as a password.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     /// A number that distinguishes this token from others.
     pub number: u64,
@@ -24,8 +29,84 @@ pub struct Token {
     pub uses: u32,
     /// The public key of the signing seed.
     pub seed: PublicKey,
-    /// The seed's signature over `number`, `until` and `uses`.
+    /// The seed's signature over `number`, `until`, `uses` and `restriction`.
     pub signature: Signature,
+    /// What limits the holder. Without it, the holder may join, read, and do everything that a member can.
+    pub restriction: Option<Arc<Restriction>>,
+}
+
+/// The name and the rights of a token that does not allow everything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restriction {
+    /// A name for operators. It follows the rule for the name of an election, and grants nothing.
+    pub name: Option<String>,
+    /// What the holder may do.
+    pub rights: Rights,
+}
+
+/// What the holder of a restricted token may do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rights {
+    /// Read, but neither join nor broadcast.
+    ReadOnly,
+    /// Read, broadcast, and join within a scope.
+    Scoped(Arc<Scope>),
+}
+
+impl Restriction {
+    /// Returns the scope, unless the token is read-only.
+    pub fn scope(&self) -> Option<&Arc<Scope>> {
+        match &self.rights {
+            Rights::ReadOnly => None,
+            Rights::Scoped(scope) => Some(scope),
+        }
+    }
+
+    /// Returns the size that counts against the limits, in bytes.
+    pub fn size(&self) -> usize {
+        to_bytes(self).len()
+    }
+
+    /// Checks the size, the name and the scope.
+    pub fn check(&self) -> Result<(), String> {
+        let size = self.size();
+        if size > SCOPE_BYTES_MAX {
+            return Err(format!(
+                "the scope takes {size} bytes; the limit is {SCOPE_BYTES_MAX}, so use prefixes"
+            ));
+        }
+        if let Some(name) = self.name.as_deref().filter(|name| check_name(name).is_err()) {
+            return Err(format!(
+                "invalid token name {name:?}: use 1 to 63 ASCII letters, digits, '-', '_' and '.', and start with a \
+                 letter or a digit"
+            ));
+        }
+        self.scope().map_or(Ok(()), |scope| scope.check())
+    }
+}
+
+/// What a seed knows about a token. It is not enough to use the token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSummary {
+    /// The token's ID, which includes its expiry.
+    pub id: TokenId,
+    /// The key that signed the token. It is `None`, like `uses`, if the seeds recorded only the ID, as they do below
+    /// cluster version 5.
+    pub signer: Option<PublicKey>,
+    /// The number of addresses that the token may admit, or [`Token::REUSABLE`].
+    pub uses: Option<u32>,
+    /// The number of uses that are taken. It is 0 for a reusable token.
+    pub used: u32,
+    /// The token's name and rights.
+    pub restriction: Option<Arc<Restriction>>,
+    /// Whether the token is revoked.
+    pub is_revoked: bool,
+    /// The current members that the token admitted.
+    pub members: Vec<Address>,
+    /// What the members of a scoped token hold of each quota.
+    pub usage: Amounts,
+    /// When a client that is not a member last presented the token to the answering seed.
+    pub last_read: Option<Timestamp>,
 }
 
 /// An identifier of a token that cannot be used as the token. IDs are ordered by expiry.
@@ -33,6 +114,13 @@ pub struct Token {
 pub struct TokenId {
     until: Timestamp,
     hash: u64,
+}
+
+impl TokenId {
+    /// Returns the token's expiry.
+    pub fn until(self) -> Timestamp {
+        self.until
+    }
 }
 
 impl Token {
@@ -44,15 +132,38 @@ impl Token {
         self.uses == Token::REUSABLE
     }
 
-    /// Creates a token signed with `key`.
+    /// Creates an unrestricted token signed with `key`.
     pub fn signed(key: &SecretKey, number: u64, until: Timestamp, uses: u32) -> Self {
-        let signature = key.sign(&signed_bytes(number, until, uses));
-        Token { number, until, uses, seed: key.public(), signature }
+        let signature = key.sign(&signed_bytes(number, until, uses, None));
+        Token { number, until, uses, seed: key.public(), signature, restriction: None }
+    }
+
+    /// Returns this token with `restriction`, signed with `key`.
+    #[must_use]
+    pub fn restricted(self, key: &SecretKey, restriction: Restriction) -> Self {
+        let signature = key.sign(&signed_bytes(self.number, self.until, self.uses, Some(&restriction)));
+        Token { seed: key.public(), signature, restriction: Some(Arc::new(restriction)), ..self }
+    }
+
+    /// Returns the scope of the token's members, if they have one.
+    pub fn scope(&self) -> Option<&Arc<Scope>> {
+        self.restriction.as_ref()?.scope()
+    }
+
+    /// Returns whether the token allows only reads.
+    pub fn is_read_only(&self) -> bool {
+        self.restriction.as_ref().is_some_and(|restriction| restriction.rights == Rights::ReadOnly)
+    }
+
+    /// Returns the first version whose nodes can decode the token.
+    pub fn version(&self) -> Version {
+        if self.restriction.is_some() { Version::FIFTH } else { Version::FIRST }
     }
 
     /// Returns whether the key in `seed` signed the token.
     pub fn has_valid_signature(&self) -> bool {
-        self.seed.has_signed(&signed_bytes(self.number, self.until, self.uses), &self.signature)
+        let signed = signed_bytes(self.number, self.until, self.uses, self.restriction.as_deref());
+        self.seed.has_signed(&signed, &self.signature)
     }
 
     /// Returns the token's ID, which is safe to log.
@@ -63,8 +174,12 @@ impl Token {
     }
 }
 
-fn signed_bytes(number: u64, until: Timestamp, uses: u32) -> Vec<u8> {
-    to_bytes(&("coterie: a token to join", number, until, uses))
+/// A restricted token has its own label, so removing the restriction invalidates the signature.
+fn signed_bytes(number: u64, until: Timestamp, uses: u32, restriction: Option<&Restriction>) -> Vec<u8> {
+    match restriction {
+        None => to_bytes(&("coterie: a token to join", number, until, uses)),
+        Some(restriction) => to_bytes(&("coterie: a restricted token", number, until, uses, restriction)),
+    }
 }
 
 impl fmt::Display for TokenId {
@@ -84,7 +199,8 @@ impl FromStr for Token {
 
     /// Parses a token. The error omits the text, because it may be a real token with a typo.
     fn from_str(text: &str) -> Result<Self, ()> {
-        unhex(text).and_then(|bytes| from_bytes(&bytes).ok()).ok_or(())
+        let is_valid = |token: &Token| token.restriction.as_ref().is_none_or(|it| it.check().is_ok());
+        unhex(text).and_then(|bytes| from_bytes(&bytes).ok()).filter(is_valid).ok_or(())
     }
 }
 
@@ -97,6 +213,23 @@ impl fmt::Debug for Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restriction_cannot_be_removed_or_changed() {
+        let key = SecretKey::from_bytes([1; 32]);
+        let scoped = |service: &str| Restriction {
+            name: None,
+            rights: Rights::Scoped(Arc::new(Scope { services: vec![service.into()], ..Scope::default() })),
+        };
+        let plain = Token::signed(&key, 7, Timestamp::from_micros(5), Token::REUSABLE);
+        let token = plain.clone().restricted(&key, scoped("web"));
+        assert!(token.has_valid_signature() && token.is_reusable() && token.id() != plain.id());
+        assert_eq!(token.to_string().parse(), Ok(token.clone()));
+        for other in [None, Some(scoped("*")), Some(Restriction { name: None, rights: Rights::ReadOnly })] {
+            assert!(!Token { restriction: other.map(Arc::new), ..token.clone() }.has_valid_signature());
+        }
+        assert_eq!(plain.restricted(&key, scoped("Web")).to_string().parse::<Token>(), Err(()));
+    }
 
     #[test]
     fn token_round_trips_and_detects_tampering() {

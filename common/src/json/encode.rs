@@ -160,6 +160,11 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Topic(_)
         | SessionMessage::ShardGroupsRequest
         | SessionMessage::ShardGroups(_)
+        | SessionMessage::TokensRequest
+        | SessionMessage::Scope(_)
+        | SessionMessage::CampaignsRefused { .. }
+        | SessionMessage::ServicesRefused { .. }
+        | SessionMessage::Tokens(_)
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)

@@ -306,7 +306,6 @@ impl MeshMessage {
         match self {
             MeshMessage::Hello(_)
             | MeshMessage::Reply { .. }
-            | MeshMessage::RegisterProposal(_)
             | MeshMessage::DeathProposal(_)
             | MeshMessage::Soft(_)
             | MeshMessage::Repair { .. }
@@ -316,6 +315,7 @@ impl MeshMessage {
             | MeshMessage::NoVotePending { .. } => Version::FIRST,
             MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
+            MeshMessage::RegisterProposal(proposal) => proposal.candidate.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),
         }
     }
@@ -356,9 +356,8 @@ impl ForwardedRequest {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
             ForwardedRequest::Own(request) => request.version(),
             ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
-            ForwardedRequest::Register(_)
-            | ForwardedRequest::Report { .. }
-            | ForwardedRequest::Seeds { .. } => Version::FIRST,
+            ForwardedRequest::Register(candidate) => candidate.version(),
+            ForwardedRequest::Report { .. } | ForwardedRequest::Seeds { .. } => Version::FIRST,
         }
     }
 }

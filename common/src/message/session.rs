@@ -20,6 +20,7 @@
 //!   | <------------------------- Lease      |   with the Pong, if the cluster uses leases
 //! ```
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,12 +32,13 @@ use super::{
     Cause, ClusterId, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked, SeedChange,
     SharedRoster, ViewDigest,
 };
-use crate::record::{RecordAnswer, Topic, TopicUpdate};
+use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
 use crate::shard_group::GroupSummary;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId,
-    MemberInstances, Past, PublicKey, Rejection, RunId, Tags, Timestamp, Token, Version, Wire,
+    MemberInstances, Past, PublicKey, Rejection, RunId, Scope, Tags, Timestamp, Token, TokenSummary, Version,
+    Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -265,6 +267,29 @@ pub enum SessionMessage {
     ///
     /// Below this version, `Catalog` itself lists the instances that an advertisement can express.
     Instances(Arc<[Arc<MemberInstances>]>),
+    /// Seed: precedes the admission of a member whose token has a scope. The member has the scope's fixed tags, and must
+    /// include them in its tag updates.
+    Scope(Arc<Scope>),
+    /// Seed: precedes `CampaignsUpdated`, and lists the campaigns that the member's token does not allow, by number. The
+    /// others are committed.
+    CampaignsRefused {
+        /// The update's sequence number.
+        sequence: u64,
+        /// The refused campaigns.
+        refused: Refusals,
+    },
+    /// Seed: answers a committed update of the member's services that the catalog shows only in part. It answers a
+    /// repeated update in the same way.
+    ServicesRefused {
+        /// The update's sequence number.
+        sequence: u64,
+        /// The services that the member's token does not allow, by name.
+        refused: Vec<(String, Rejection)>,
+    },
+    /// Observer: requests the tokens that the seed knows.
+    TokensRequest,
+    /// Seed: answers `TokensRequest` in parts. An empty part ends the answer.
+    Tokens(Vec<TokenSummary>),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -333,6 +358,11 @@ impl SessionMessage {
             SessionMessage::Outages(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::Instances(_)
+            | SessionMessage::Scope(_)
+            | SessionMessage::CampaignsRefused { .. }
+            | SessionMessage::ServicesRefused { .. }
+            | SessionMessage::TokensRequest
+            | SessionMessage::Tokens(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
@@ -382,6 +412,23 @@ impl Candidate {
     /// Creates a native candidate without tags or a token.
     pub fn new(address: Address, run_id: RunId) -> Self {
         Candidate { address, run_id, wire: Wire::Native, tags: Tags::new(), token: None }
+    }
+
+    /// Returns the scope of the candidate's token, if it has one.
+    pub fn scope(&self) -> Option<&Arc<Scope>> {
+        self.token.as_ref()?.scope()
+    }
+
+    /// Returns the tags that the candidate would have as a member: its own, and those that its token fixes.
+    pub fn member_tags(&self) -> Cow<'_, Tags> {
+        self.scope().map_or(Cow::Borrowed(&self.tags), |scope| Cow::Owned(scope.with_fixed_tags(&self.tags)))
+    }
+
+    /// Returns the cluster version that the candidate's admission needs.
+    ///
+    /// `Register` itself belongs to the first version, because a JSON client of any version sends its token as text.
+    pub fn version(&self) -> Version {
+        self.token.as_ref().map_or(Version::FIRST, |token| token.version())
     }
 }
 

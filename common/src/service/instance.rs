@@ -179,7 +179,7 @@ impl ServiceInstance {
 }
 
 /// Returns whether `text` is a host name, or an IP address that names one host.
-fn is_host(text: &str) -> bool {
+pub(crate) fn is_host(text: &str) -> bool {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return !ip.is_unspecified();
     }

@@ -114,12 +114,12 @@ impl Body {
             | Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)
-            | Body::Join { .. }
             | Body::Deaths(_)
             | Body::SeedKey { .. }
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } => Version::FIFTH,
+            Body::Join { candidate, .. } => candidate.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
             Body::Revoke(revocation) => revocation.revoked.version(),

@@ -192,6 +192,11 @@ impl Peer {
             | SessionMessage::Unsubscribe(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::ShardGroups(_)
+            | SessionMessage::TokensRequest
+            | SessionMessage::Scope(_)
+            | SessionMessage::CampaignsRefused { .. }
+            | SessionMessage::ServicesRefused { .. }
+            | SessionMessage::Tokens(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_)
             | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),

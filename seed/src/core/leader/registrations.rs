@@ -157,12 +157,9 @@ impl Registrations {
     /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
     /// members.
     fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Rejection> {
-        let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.tags)).sum();
-        if pending == 0 || joiner.tags.is_empty() {
-            Ok(())
-        } else {
-            registry.check_all_tags(pending + tag_bytes(&joiner.tags))
-        }
+        let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.member_tags())).sum();
+        let own = tag_bytes(&joiner.member_tags());
+        if pending == 0 || own == 0 { Ok(()) } else { registry.check_all_tags(pending + own) }
     }
 
     /// Returns whether the seeds can probe another joiner.

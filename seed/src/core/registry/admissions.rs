@@ -56,6 +56,16 @@ impl Admissions {
         self.tokens.keys().copied()
     }
 
+    /// Returns the number of addresses that `token` has admitted.
+    pub(super) fn used(&self, token: TokenId) -> u32 {
+        self.tokens.get(&token).map_or(0, |used| u32::try_from(used.admitted.len()).unwrap_or(u32::MAX))
+    }
+
+    /// Returns each admitted address with its token, ordered by the token's expiry.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (Address, TokenId)> {
+        self.tokens.iter().flat_map(|(token, used)| used.admitted.iter().map(|address| (*address, *token)))
+    }
+
     /// Returns the tokens that have admitted `address`.
     pub(super) fn tokens_of(&self, address: Address) -> impl Iterator<Item = TokenId> {
         self.tokens.iter().filter(move |(_, used)| used.admitted.contains(&address)).map(|(token, _)| *token)

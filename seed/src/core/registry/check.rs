@@ -55,6 +55,7 @@ impl Registry {
             self.reusable_tokens.check(|address| self.at(address).is_some())?;
             self.bars.check()?;
             self.check_services()?;
+            self.check_scopes()?;
             self.records.check(|member| self.member(member).is_some())?;
             self.elections.check(|member| self.member(member).is_some())
         }

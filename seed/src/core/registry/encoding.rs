@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
 use serde::de::Error;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::admissions::Admissions;
 use super::bars::Bars;
 use super::elections::Elections;
+use super::known_tokens::KnownTokens;
 use super::records::Records;
 use super::reusable::ReusableTokens;
 use super::services::Services;
@@ -71,6 +73,7 @@ impl Serialize for Registry {
             elections,
             reusable_tokens,
             bars,
+            known_tokens,
             services,
             records,
             predecessors,
@@ -107,7 +110,11 @@ impl Serialize for Registry {
                 Cow::Borrowed(reusable_tokens),
                 Cow::Borrowed(bars),
                 Cow::Borrowed(services),
-                records.sections(|kind| kind.version() <= version),
+                records
+                    .sections(|kind| kind.version() <= version)
+                    .into_iter()
+                    .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
+                    .collect(),
             ),
         };
         let snapshot = Snapshot {
@@ -165,7 +172,9 @@ impl<'de> Deserialize<'de> for Registry {
                 services: services.into_owned(),
                 ..base
             },
-            Header::Fifth(cluster, version, elections, reusable_tokens, bars, services, sections) => {
+            Header::Fifth(cluster, version, elections, reusable_tokens, bars, services, mut sections) => {
+                let known_tokens =
+                    sections.remove(KnownTokens::SECTION).map(|bytes| from_trusted_bytes(&bytes));
                 Registry {
                     cluster: Some(cluster),
                     version,
@@ -173,6 +182,7 @@ impl<'de> Deserialize<'de> for Registry {
                     reusable_tokens: reusable_tokens.into_owned(),
                     bars: bars.into_owned(),
                     services: services.into_owned(),
+                    known_tokens: known_tokens.transpose().map_err(D::Error::custom)?.unwrap_or_default(),
                     records: Records::from_sections(&sections).map_err(D::Error::custom)?,
                     ..base
                 }

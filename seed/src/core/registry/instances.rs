@@ -6,10 +6,14 @@ use std::sync::Arc;
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, INSTANCES_PER_MEMBER_MAX};
 use coterie_common::record::Refusals;
-use coterie_common::{Epoch, Health, MemberId, MemberInstances, RejectReason, Rejection, ServiceInstance};
+use coterie_common::{
+    Epoch, Health, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope, ServiceInstance,
+};
 use serde::{Deserialize, Serialize};
 
+use super::known_tokens::Bounds;
 use super::records::RecordStore;
+use super::services::too_many_instances;
 
 /// The replicated state of the registered instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,26 +29,44 @@ struct Stored {
     /// The index of the entry that committed the record.
     epoch: Epoch,
     accepted: Arc<MemberInstances>,
+    /// The size of the accepted instances.
+    bytes: usize,
     /// The positions of the refused instances in the record, one bit each, so that refusals take little memory.
     refused: BTreeMap<Refusal, u128>,
 }
 
 const _: () = assert!(INSTANCES_PER_MEMBER_MAX <= u128::BITS as usize);
 
-/// The limit of the cluster that an instance would exceed.
+/// The limit that an instance would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Refusal {
     Count,
     Bytes,
+    Scope,
+    Quota(Quota),
 }
 
 impl Refusal {
-    fn rejection(self) -> Rejection {
-        let limit = match self {
-            Refusal::Count => format!("{INSTANCES_MAX} service instances"),
-            Refusal::Bytes => format!("{ALL_INSTANCE_BYTES_MAX} bytes for all instances"),
-        };
-        Rejection::new(RejectReason::Limit, format!("the cluster would exceed the limit of {limit}"))
+    /// Words the refusal of `instance` of `member`. Returns `None` if it cannot concern that instance.
+    fn rejection(
+        self,
+        member: MemberId,
+        instance: &ServiceInstance,
+        scope: Option<&Scope>,
+    ) -> Option<Rejection> {
+        match self {
+            Refusal::Count => Some(too_many_instances()),
+            Refusal::Bytes => Some(Rejection::new(
+                RejectReason::Limit,
+                format!(
+                    "the cluster would exceed the limit of {ALL_INSTANCE_BYTES_MAX} bytes for all instances"
+                ),
+            )),
+            Refusal::Scope => scope?.check_instance(member.address.ip(), instance).err(),
+            Refusal::Quota(quota) => Some(
+                quota.exceeded(&format!("an instance of service {}", instance.service), scope?.quotas[quota]),
+            ),
+        }
     }
 }
 
@@ -75,13 +97,24 @@ impl Usage {
             Ok(())
         }
     }
+
+    /// Checks that a member's change of the total from `start` to `self` is within the quotas of its token.
+    fn check_quotas(self, start: Usage, bounds: Bounds<'_>) -> Result<(), Refusal> {
+        if self.count > start.count.saturating_add(bounds.remaining(Quota::Instances)) {
+            Err(Refusal::Quota(Quota::Instances))
+        } else if self.bytes > start.bytes.saturating_add(bounds.remaining(Quota::InstanceBytes)) {
+            Err(Refusal::Quota(Quota::InstanceBytes))
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl Instances {
     /// Replaces the instances of `member` with `wanted`, which is valid.
     ///
-    /// An instance that exceeds a limit of the cluster is refused alone. If it has an earlier definition, that stays and
-    /// takes the new health. A full cluster therefore never keeps a failed instance available.
+    /// An instance that exceeds `bounds` or a limit of the cluster is refused alone. If it has an earlier definition, that
+    /// stays and takes the new health. A full cluster therefore never keeps a failed instance available.
     pub(super) fn update(
         &mut self,
         index: u64,
@@ -89,7 +122,9 @@ impl Instances {
         sequence: u64,
         wanted: &[ServiceInstance],
         advertised: usize,
+        bounds: Option<Bounds<'_>>,
     ) {
+        let (start, (_, bytes_before)) = (self.usage, self.usage_of(member));
         let before = self.of(member).map_or_else(Vec::new, |(_, before)| before.instances.clone());
         let mut kept = BTreeMap::new();
         for old in &before {
@@ -109,7 +144,11 @@ impl Instances {
             let mut usage = self.usage;
             usage.add(new);
             old.into_iter().for_each(|old| usage.remove(old));
-            match usage.check(advertised) {
+            let within_bounds = bounds.map_or(Ok(()), |bounds| {
+                bounds.scope.check_instance(member.address.ip(), new).map_err(|_| Refusal::Scope)?;
+                usage.check_quotas(start, bounds)
+            });
+            match within_bounds.and_then(|()| usage.check(advertised)) {
                 Ok(()) => {
                     self.usage = usage;
                     instances.push(Arc::new(new.clone()));
@@ -121,7 +160,31 @@ impl Instances {
             }
         }
         let accepted = Arc::new(MemberInstances { member, sequence, instances });
-        self.records.insert(member, Stored { epoch: Epoch(index), accepted, refused });
+        let bytes = bytes_before + self.usage.bytes - start.bytes;
+        self.records.insert(member, Stored { epoch: Epoch(index), accepted, bytes, refused });
+    }
+
+    /// Returns the refused items of the record of `member`, which is `wanted`.
+    pub(super) fn refusals(
+        &self,
+        member: MemberId,
+        wanted: &[ServiceInstance],
+        scope: Option<&Scope>,
+    ) -> Refusals {
+        let mut refusals = Refusals::new();
+        for (refusal, positions) in self.records.get(&member).iter().flat_map(|stored| &stored.refused) {
+            let refused =
+                (0..u64::from(u128::BITS)).zip(wanted).filter(|(position, _)| positions >> position & 1 == 1);
+            refusals.extend(
+                refused.filter_map(|(position, it)| Some((position, refusal.rejection(member, it, scope)?))),
+            );
+        }
+        refusals
+    }
+
+    /// Returns the number and the size of the instances of `member`.
+    pub(super) fn usage_of(&self, member: MemberId) -> (usize, usize) {
+        self.records.get(&member).map_or((0, 0), |stored| (stored.accepted.instances.len(), stored.bytes))
     }
 
     /// Returns the number of instances.
@@ -165,20 +228,12 @@ impl RecordStore for Instances {
         }
     }
 
-    fn refusals(&self, member: MemberId) -> Refusals {
-        let mut refusals = Refusals::new();
-        for (refusal, positions) in self.records.get(&member).iter().flat_map(|stored| &stored.refused) {
-            let refused = (0..u128::BITS).filter(|position| positions >> position & 1 == 1);
-            refusals.extend(refused.map(|position| (position.into(), refusal.rejection())));
-        }
-        refusals
-    }
-
     fn check(&self, has_record: &dyn Fn(MemberId) -> bool) -> Result<(), String> {
         let mut actual = Usage::default();
-        for (member, Stored { accepted, .. }) in &self.records {
+        for (member, Stored { accepted, bytes, .. }) in &self.records {
             let is_ordered = accepted.instances.is_sorted_by(|a, b| a.id < b.id);
-            if !has_record(*member) || accepted.member != *member || !is_ordered {
+            let size: usize = accepted.instances.iter().map(|instance| instance.size()).sum();
+            if !has_record(*member) || accepted.member != *member || !is_ordered || size != *bytes {
                 return Err(format!("the instances of {member} do not match its record"));
             }
             for instance in &accepted.instances {
@@ -189,7 +244,7 @@ impl RecordStore for Instances {
         if actual != self.usage {
             return Err(format!("wrong total of the instances: stored {:?}, actual {actual:?}", self.usage));
         }
-        actual.check(0).map_err(|refusal| refusal.rejection().detail)
+        actual.check(0).map_err(|refusal| format!("the instances exceed a limit of the cluster: {refusal:?}"))
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -17,9 +17,11 @@ mod check;
 mod elections;
 mod encoding;
 mod instances;
+mod known_tokens;
 mod records;
 mod reusable;
 mod revocations;
+mod scopes;
 mod seed_set;
 mod services;
 mod shard_groups;
@@ -37,7 +39,7 @@ use coterie_common::message::{
     BallotId, Candidate, ClusterId, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
     TagUpdate, Vote,
 };
-use coterie_common::record::Record;
+use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
     Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
     MemberId, Past, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,
@@ -52,6 +54,7 @@ pub use succession::{restored_from, successor_index, successor_of};
 use admissions::Admissions;
 use bars::Bars;
 use elections::Elections;
+use known_tokens::KnownTokens;
 use reusable::ReusableTokens;
 use services::Services;
 use tombstones::{Tombstone, Tombstones};
@@ -84,6 +87,7 @@ pub struct Registry {
     admissions: Admissions,
     reusable_tokens: ReusableTokens,
     bars: Bars,
+    known_tokens: KnownTokens,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,
@@ -215,8 +219,11 @@ impl Registry {
         {
             return Applied::Rejected(rejection);
         }
+        if let Err(rejection) = self.check_restriction(candidate).and_then(|()| self.check_scope(candidate)) {
+            return Applied::Rejected(rejection);
+        }
         let id = MemberId { address, incarnation: Incarnation(index) };
-        let tags = candidate.tags.clone();
+        let tags = candidate.member_tags().into_owned();
         let new = Arc::new(Member {
             id,
             life: candidate.run_id,
@@ -247,30 +254,41 @@ impl Registry {
         if self.is_secure() && !request.is_signed_by(member.life) {
             return rejected(RejectReason::NotAllowed, "the request is not signed by this member");
         }
-        match &request.action {
+        self.charging([member.id.address], |registry| {
+            registry.apply_own_action(index, &member, &request.action, changes)
+        })
+    }
+
+    fn apply_own_action(
+        &mut self,
+        index: u64,
+        member: &Member,
+        action: &OwnAction,
+        changes: &mut Vec<Change>,
+    ) -> Applied {
+        let result = match action {
             OwnAction::Leave(id) => {
                 // A revocation also ends a member as `Left`, but only this removal is planned.
                 self.drop_records(index, *id, true);
                 let ended = self.remove_member(id.address, Epoch(index), Ending::Left);
                 assert_eq!(ended, Some(*id), "removed the wrong member");
                 changes.push(Change { epoch: Epoch(index), event: Event::Left(*id) });
-                Applied::Left
+                return Applied::Left;
             }
-            OwnAction::Update(update) => self.update_tags(index, &member, update, changes),
-            OwnAction::Services(update) => self.update_services(index, &member, update, changes),
-            OwnAction::Campaigns(update) => {
-                self.elections.update(index, update).map_or_else(Applied::Rejected, |()| Applied::Updated)
-            }
-            OwnAction::Record(update) => {
-                let result = match update.record {
-                    Record::Instances(_) => self.update_instances(index, &member, update, changes),
-                    Record::ShardGroups(_) => {
-                        self.records.update(index, &member, update, self.services.count())
-                    }
-                };
-                result.map_or_else(Applied::Rejected, |()| Applied::Updated)
-            }
-        }
+            OwnAction::Update(update) => return self.update_tags(index, member, update, changes),
+            OwnAction::Services(update) => return self.update_services(index, member, update, changes),
+            OwnAction::Campaigns(update) => self.update_campaigns(index, update),
+            OwnAction::Record(update) => match update.record {
+                Record::Instances(_) => self.update_instances(index, member, update, changes),
+                Record::ShardGroups(_) => self.update_record(index, member, update),
+            },
+        };
+        result.map_or_else(Applied::Rejected, |()| Applied::Updated)
+    }
+
+    fn update_record(&mut self, index: u64, member: &Member, update: &RecordUpdate) -> Result<(), Rejection> {
+        let bounds = self.known_tokens.bounds(member.id.address);
+        self.records.update(index, member, update, self.services.count(), bounds)
     }
 
     fn update_tags(
@@ -291,7 +309,8 @@ impl Registry {
         }
         let new = tag_bytes(&update.tags);
         let old = tag_bytes(&member.tags);
-        if let Err(rejection) = self.check_all_tags(new.saturating_sub(old)) {
+        let checked = self.check_tag_update(member, &update.tags);
+        if let Err(rejection) = checked.and_then(|()| self.check_all_tags(new.saturating_sub(old))) {
             return Applied::Rejected(rejection);
         }
         let id = member.id;
@@ -338,7 +357,7 @@ impl Registry {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
         self.elections.end_campaigns(index, lapse.member);
-        self.records.end_leased(index, lapse.member);
+        self.charging([lapse.member.address], |registry| registry.records.end_leased(index, lapse.member));
         Applied::CampaignsEnded
     }
 
@@ -349,17 +368,18 @@ impl Registry {
 
     /// Removes the member at `address`, if there is one, and leaves a tombstone.
     fn remove_member(&mut self, address: Address, epoch: Epoch, ending: Ending) -> Option<MemberId> {
+        self.drop_records(epoch.0, self.at(address)?.id, false);
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
         self.ended.add(&member, epoch, ending);
         self.elections.remove_member(epoch.0, member.id);
-        self.drop_records(epoch.0, member.id, false);
         self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }
 
-    /// Drops the services and other records of `member`, if it still has any.
+    /// Drops the services and other records of `member`, and its share of its token's quotas, if it still has any.
     fn drop_records(&mut self, index: u64, member: MemberId, is_planned: bool) {
+        self.release_quotas(member.address);
         self.services.remove_member(index, member, self.records.instances());
         self.records.remove_member(index, member, is_planned);
     }

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::record::{Record, RecordKind, RecordUpdate, Refusals, Topic, TopicChanges};
+use coterie_common::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
 use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
 
 use super::instances::Instances;
+use super::known_tokens::Bounds;
 use super::shard_groups::ShardGroups;
 
 /// The name of the snapshot's section with the sequence numbers.
@@ -34,9 +35,6 @@ pub(super) trait RecordStore {
 
     /// Prepares the state for a successor cluster that starts at `index`.
     fn continue_at(&mut self, _index: u64) {}
-
-    /// Returns the refused items of the record of `member`.
-    fn refusals(&self, member: MemberId) -> Refusals;
 
     /// Returns the epoch of the topic `name`. It never falls, even if the topic ceases to exist.
     fn epoch(&self, _name: &str) -> Epoch {
@@ -98,22 +96,25 @@ impl Records {
     }
 
     /// Applies an update of `member`. An invalid or outdated update changes nothing. `advertised` is the number of
-    /// services in all advertisements.
+    /// services in all advertisements. `bounds` are those of a member with a scope.
     pub(super) fn update(
         &mut self,
         index: u64,
         member: &Member,
         update: &RecordUpdate,
         advertised: usize,
+        bounds: Option<Bounds<'_>>,
     ) -> Result<(), Rejection> {
         update.record.check()?;
         if !self.has_applied(update) {
             let kind = update.record.kind();
             self.sequences.insert((member.id, kind), update.sequence);
             match &update.record {
-                Record::ShardGroups(candidacies) => self.shard_groups.update(index, member, candidacies),
+                Record::ShardGroups(candidacies) => {
+                    self.shard_groups.update(index, member, candidacies, bounds)
+                }
                 Record::Instances(instances) => {
-                    self.instances.update(index, member.id, update.sequence, instances, advertised);
+                    self.instances.update(index, member.id, update.sequence, instances, advertised, bounds);
                 }
             }
         }
@@ -156,11 +157,6 @@ impl Records {
     /// Returns the members that would lose something if the seeds found them without a lease.
     pub(crate) fn lease_holders(&self) -> impl Iterator<Item = MemberId> {
         RecordKind::ALL.into_iter().flat_map(|kind| self.store(kind).lease_holders())
-    }
-
-    /// Returns the refused items of a member's record.
-    pub(crate) fn refusals(&self, member: MemberId, kind: RecordKind) -> Refusals {
-        self.store(kind).refusals(member)
     }
 
     /// Returns the epoch of `topic`.

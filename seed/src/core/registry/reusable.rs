@@ -61,6 +61,11 @@ impl ReusableTokens {
         self.former.retain(|(other, _), _| *other != token);
     }
 
+    /// Returns the token of each current member that joined with a reusable one.
+    pub(super) fn members(&self) -> &BTreeMap<Address, TokenId> {
+        &self.members
+    }
+
     /// Returns the tokens that have a record.
     pub(super) fn tokens(&self) -> BTreeSet<TokenId> {
         self.members.values().chain(self.former.keys().map(|(token, _)| token)).copied().collect()

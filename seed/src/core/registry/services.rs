@@ -42,7 +42,7 @@ impl Services {
     fn replace(
         &mut self,
         index: u64,
-        update: &ServiceUpdate,
+        update: ServiceUpdate,
         registered: &Instances,
     ) -> Result<(), Rejection> {
         let new = &update.advertisement;
@@ -50,8 +50,7 @@ impl Services {
         let old = self.records.get(&update.member).map(|record| &record.update.advertisement);
         let instances = self.instances - old.map_or(0, |old| old.services.len()) + new.services.len();
         if instances + registered.count() > INSTANCES_MAX {
-            let detail = format!("the cluster would exceed the limit of {INSTANCES_MAX} service instances");
-            return Err(Rejection::new(RejectReason::Limit, detail));
+            return Err(too_many_instances());
         }
         let starts_drain = new.is_draining && !old.is_some_and(|old| old.is_draining);
         if (starts_drain && registered.of(update.member).is_some())
@@ -62,7 +61,7 @@ impl Services {
         }
         self.epoch = Epoch(index);
         self.instances = instances;
-        self.records.insert(update.member, Record { epoch: self.epoch, update: Arc::new(update.clone()) });
+        self.records.insert(update.member, Record { epoch: self.epoch, update: Arc::new(update) });
         Ok(())
     }
 
@@ -100,7 +99,9 @@ impl Registry {
         if self.has_applied_services(update) {
             return Applied::Updated;
         }
-        if let Err(rejection) = self.services.replace(index, update, self.records.instances()) {
+        let mut allowed = update.clone();
+        self.drop_refused_services(&mut allowed);
+        if let Err(rejection) = self.services.replace(index, allowed, self.records.instances()) {
             return Applied::Rejected(rejection);
         }
         self.mark_updated(index, member, changes);
@@ -119,7 +120,7 @@ impl Registry {
             return Ok(());
         }
         let before = self.registered_by(member.id).to_vec();
-        self.records.update(index, member, update, self.services.count())?;
+        self.update_record(index, member, update)?;
         let after = self.registered_by(member.id);
         let stays =
             |old: &ServiceInstance| after.iter().any(|new| new.is_available() && is_same_target(old, new));
@@ -243,6 +244,12 @@ impl Registry {
             Ok(())
         }
     }
+}
+
+/// Returns the rejection of an instance beyond the limit of the cluster.
+pub(super) fn too_many_instances() -> Rejection {
+    let detail = format!("the cluster would exceed the limit of {INSTANCES_MAX} service instances");
+    Rejection::new(RejectReason::Limit, detail)
 }
 
 fn changed_since<'a, T: 'a>(

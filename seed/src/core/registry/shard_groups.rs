@@ -11,9 +11,10 @@ use coterie_common::limits::{
 use coterie_common::record::{Refusals, TopicChanges};
 use coterie_common::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
 use coterie_common::shards::member_hash;
-use coterie_common::{Epoch, EventLine, Member, MemberId, RejectReason, Rejection, Timestamp};
+use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Rejection, Scope, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::known_tokens::Bounds;
 use super::records::RecordStore;
 use group::Group;
 
@@ -116,6 +117,10 @@ impl ShardGroups {
     }
 }
 
+fn is_held(group: &Group, bounds: Bounds<'_>) -> bool {
+    group.members().any(|member| bounds.includes(member.address))
+}
+
 /// Checks that a new group of `shards` fits beside the `others`.
 fn check_capacity<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> Result<(), Rejection> {
     let (groups, total) = others.fold((0, shards), |(groups, total), it| (groups + 1, total + it.shards()));
@@ -131,7 +136,14 @@ fn check_capacity<'a>(others: impl Iterator<Item = &'a Group>, shards: u32) -> R
 
 impl ShardGroups {
     /// Replaces the candidacies of `member` with those of a valid record.
-    pub(super) fn update(&mut self, index: u64, member: &Member, candidacies: &[Candidacy]) {
+    pub(super) fn update(
+        &mut self,
+        index: u64,
+        member: &Member,
+        candidacies: &[Candidacy],
+        bounds: Option<Bounds<'_>>,
+    ) {
+        let others = bounds.map_or(0, |it| it.usage[Quota::Candidacies] - self.candidacies_of(member.id));
         for id in self.ids_of(member.id) {
             if candidacies.iter().all(|candidacy| candidacy.number != id.number) {
                 self.unlist(index, id, false);
@@ -140,7 +152,11 @@ impl ShardGroups {
         for candidacy in candidacies {
             let id = CandidateId { member: member.id, number: candidacy.number };
             if !self.listed.contains_key(&id) {
-                let admitted = self.admit(index, id, member_hash(member), candidacy);
+                let within_bounds = bounds.map_or(Ok(()), |bounds| {
+                    self.check_bounds(bounds, others + self.candidacies_of(member.id), candidacy)
+                });
+                let admitted =
+                    within_bounds.and_then(|()| self.admit(index, id, member_hash(member), candidacy));
                 self.listed.insert(id, admitted.map(|()| candidacy.group.clone()));
             }
             if let Some(Ok(name)) = self.listed.get(&id)
@@ -149,6 +165,48 @@ impl ShardGroups {
                 group.update(index, id, candidacy);
             }
         }
+    }
+
+    /// Checks that a token with `bounds`, whose members have `held` candidacies, allows a further one.
+    fn check_bounds(&self, bounds: Bounds<'_>, held: usize, candidacy: &Candidacy) -> Result<(), Rejection> {
+        let Candidacy { group: name, shards, .. } = candidacy;
+        let scope = bounds.scope;
+        // The text would be stored, so `refusals` adds it instead.
+        scope.check_shard_group(name).map_err(|rejection| rejection.reason)?;
+        let check = |quota, total| scope.check_quota(quota, total, format_args!("shard group {name}"));
+        check(Quota::Candidacies, held + 1)?;
+        if self.groups.get(name).is_some_and(|group| is_held(group, bounds)) {
+            return Ok(());
+        }
+        let (groups, total) = self.usage(bounds);
+        check(Quota::ShardGroups, groups + 1)?;
+        check(Quota::Shards, total + *shards as usize)
+    }
+
+    /// Returns the number of groups with a candidate within `bounds`, and the number of their shards.
+    pub(super) fn usage(&self, bounds: Bounds<'_>) -> (usize, usize) {
+        let held = self.groups.values().filter(|group| is_held(group, bounds));
+        held.fold((0, 0), |(groups, shards), group| (groups + 1, shards + group.shards() as usize))
+    }
+
+    /// Returns the group of each candidacy of `member` that is in effect.
+    pub(super) fn groups_of(&self, member: MemberId) -> impl Iterator<Item = &String> {
+        self.listed_by(member).filter_map(|(_, group)| group.as_ref().ok())
+    }
+
+    /// Returns the number of candidacies of `member` that are in effect.
+    pub(super) fn candidacies_of(&self, member: MemberId) -> usize {
+        self.groups_of(member).count()
+    }
+
+    /// Returns the refused items of the record of `member`, which is `wanted`.
+    pub(super) fn refusals(&self, member: MemberId, wanted: &[Candidacy], scope: Option<&Scope>) -> Refusals {
+        let beyond_scope = |number: u64| {
+            scope?.check_shard_group(&wanted.iter().find(|it| it.number == number)?.group).err()
+        };
+        let refused =
+            self.listed_by(member).filter_map(|(id, group)| Some((id.number, group.clone().err()?)));
+        refused.map(|(number, stored)| (number, beyond_scope(number).unwrap_or(stored))).collect()
     }
 }
 
@@ -175,10 +233,6 @@ impl RecordStore for ShardGroups {
         let ids: Vec<CandidateId> = self.listed.keys().copied().collect();
         ids.into_iter().for_each(|id| self.end(index, id, "the cluster was recovered"));
         self.remove_groups(index, |_, _| true);
-    }
-
-    fn refusals(&self, member: MemberId) -> Refusals {
-        self.listed_by(member).filter_map(|(id, group)| Some((id.number, group.clone().err()?))).collect()
     }
 
     fn epoch(&self, name: &str) -> Epoch {

@@ -68,7 +68,8 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     registry.voters.set(vec![BTreeSet::from([id])]);
     registry.elections.clear(index);
     registry.services.continue_at(index);
-    registry.records.continue_at(index);
+    let members: Vec<_> = registry.members.keys().copied().collect();
+    registry.charging(members, |registry| registry.records.continue_at(index));
     registry.applied = index;
     registry.voters.changed_at = index;
     registry.epoch = Epoch(index);

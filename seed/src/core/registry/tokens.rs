@@ -1,9 +1,14 @@
-//! The rules for join tokens. They combine the records in `admissions`, `reusable` and `bars`.
+//! The rules for join tokens. They combine the records in `admissions`, `reusable`, `bars` and
+//! `known_tokens`.
 //!
 //! The checks that take a time depend on one seed's clock, so each seed runs them when it votes or answers a client.
 
+use std::collections::BTreeMap;
+
 use coterie_common::message::{Candidate, Credentials};
-use coterie_common::{Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, Version};
+use coterie_common::{
+    Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenSummary, Version,
+};
 
 use super::Registry;
 
@@ -68,6 +73,34 @@ impl Registry {
         (tokens.len(), tokens.iter().filter(|token| self.admissions.is_revoked(**token)).count())
     }
 
+    /// Returns the tokens that have admitted a member or are revoked, ordered by expiry.
+    pub fn tokens(&self) -> Vec<TokenSummary> {
+        let mut ids = self.reusable_tokens.tokens();
+        ids.extend(self.admissions.tokens().chain(self.known_tokens.ids()));
+        // An address may have had several tokens. The later sources are the more exact ones.
+        let counted = self.admissions.addresses().filter(|(address, _)| self.at(*address).is_some());
+        let recorded = self.reusable_tokens.members().iter().chain(self.known_tokens.members());
+        let mut token_of = BTreeMap::new();
+        token_of.extend(counted.chain(recorded.map(|(address, token)| (*address, *token))));
+        let mut members = BTreeMap::<TokenId, Vec<Address>>::new();
+        token_of.into_iter().for_each(|(address, token)| members.entry(token).or_default().push(address));
+        let summary = |id| {
+            let known = self.known_tokens.get(id);
+            TokenSummary {
+                id,
+                signer: known.map(|known| known.signer),
+                uses: known.map(|known| known.uses),
+                used: self.admissions.used(id),
+                restriction: known.and_then(|known| known.restriction.clone()),
+                is_revoked: self.admissions.is_revoked(id),
+                members: members.remove(&id).unwrap_or_default(),
+                usage: self.known_tokens.bounds_of(id).map(|bounds| self.usage(bounds)).unwrap_or_default(),
+                last_read: None,
+            }
+        };
+        ids.into_iter().map(summary).collect()
+    }
+
     /// Returns whether `token` admits `address` at any time, because it has admitted it before.
     fn readmits(&self, token: TokenId, address: Address) -> bool {
         self.reusable_tokens.has_admitted(token, address)
@@ -84,10 +117,17 @@ impl Registry {
 
     /// Records that `token` has admitted the member at `address`.
     pub(super) fn record_admission(&mut self, token: &Token, address: Address) {
+        let was_admitted = self.readmits(token.id(), address);
         if token.is_reusable() && self.version() >= Version::FOURTH {
             self.reusable_tokens.add(token.id(), address);
         } else {
             self.admissions.add(token, address);
+        }
+        // Under `--admit open`, no seed has verified an unrestricted token, and it may name any key.
+        let is_of_a_seed = self.seeds.values().any(|record| record.key == Some(token.seed));
+        if self.version() >= Version::FIFTH && (is_of_a_seed || was_admitted || token.scope().is_some()) {
+            let holdings = self.holdings_at(address).unwrap_or_default();
+            self.known_tokens.add_member(token, address, &holdings);
         }
     }
 

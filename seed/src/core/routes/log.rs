@@ -340,12 +340,14 @@ impl Seed {
         }
     }
 
-    /// Answers a member's applied leave or tag change. Only an exceeded limit is reported as a rejection. The member
-    /// sees every other outcome in its view, and retries if necessary.
+    /// Answers a member's applied leave or tag change. Only an exceeded limit or scope is reported as a rejection. The
+    /// member sees every other outcome in its view, and retries if necessary.
     fn handle_own_request_applied(&mut self, index: u64, own_request: &OwnRequest, applied: Applied) {
         let requests = self.leader.own_requests.close(own_request);
         let answer = match applied {
-            Applied::Rejected(rejection) if rejection.reason == RejectReason::Limit => {
+            Applied::Rejected(rejection)
+                if matches!(rejection.reason, RejectReason::Limit | RejectReason::NotAllowed) =>
+            {
                 Answer::Rejected(rejection)
             }
             _ => Answer::Recorded { index },

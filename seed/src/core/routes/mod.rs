@@ -19,6 +19,7 @@ mod revocation;
 mod seed_set;
 mod session;
 mod startup;
+mod tokens;
 mod upkeep;
 mod versions;
 

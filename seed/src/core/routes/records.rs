@@ -52,7 +52,8 @@ impl Seed {
         let message = match (action, result) {
             // The member learns these outcomes from its view.
             (OwnAction::Leave(_), _) | (OwnAction::Update(_), Ok(())) => return,
-            (OwnAction::Services(_), Ok(())) => {
+            (OwnAction::Services(update), Ok(())) => {
+                self.report_refused_services(id, &update);
                 return self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
             }
             (OwnAction::Update(update), Err(rejection)) => {
@@ -62,6 +63,7 @@ impl Seed {
                 SessionMessage::ServicesRejected { sequence: update.sequence, rejection }
             }
             (OwnAction::Campaigns(update), result) => {
+                let result = result.and_then(|()| self.report_refused_campaigns(id, &update));
                 SessionMessage::CampaignsUpdated { sequence: update.sequence, result }
             }
             // The member was removed first.
@@ -73,7 +75,7 @@ impl Seed {
                 } else {
                     self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
                 }
-                let result = result.map(|()| self.registry.records().refusals(update.member, kind));
+                let result = result.map(|()| self.registry.refusals(&update));
                 SessionMessage::RecordUpdated(RecordAnswer { kind, sequence: update.sequence, result })
             }
         };

@@ -73,6 +73,7 @@ impl Seed {
                 | SessionMessage::ProgressRequest
                 | SessionMessage::ReportsRequest
                 | SessionMessage::ShardGroupsRequest
+                | SessionMessage::TokensRequest
                 | SessionMessage::BackupRequest { .. }
         );
         let is_delta_request =
@@ -146,6 +147,7 @@ impl Seed {
             SessionMessage::Subscribe(topic) => self.handle_subscribe(id, topic),
             SessionMessage::Unsubscribe(topic) => self.sessions.unsubscribe(id, &topic),
             SessionMessage::ShardGroupsRequest => self.handle_shard_groups_request(id),
+            SessionMessage::TokensRequest => self.handle_tokens_request(id),
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
             SessionMessage::Registered(_)
@@ -174,6 +176,10 @@ impl Seed {
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)
+            | SessionMessage::Scope(_)
+            | SessionMessage::CampaignsRefused { .. }
+            | SessionMessage::ServicesRefused { .. }
+            | SessionMessage::Tokens(_)
             | SessionMessage::Backup(_)
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)
@@ -194,7 +200,7 @@ impl Seed {
     fn handle_register(&mut self, id: SessionId, joiner: Candidate) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
         let checked = if self.sessions.allow_registration(self.cx.now, id) {
-            check_tags(&joiner)
+            self.check_restriction(&joiner).and_then(|()| check_tags(&joiner))
         } else {
             let max = REGISTRATIONS_PER_SECOND.get();
             let detail =
@@ -212,7 +218,10 @@ impl Seed {
     /// Handles a registration from within this process, without a session.
     pub(super) fn register_local(&mut self, request: u64, joiner: Candidate) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
-        self.forward(ForwardedRequest::Register(joiner), Caller::Local(request));
+        match self.check_restriction(&joiner) {
+            Ok(()) => self.forward(ForwardedRequest::Register(joiner), Caller::Local(request)),
+            Err(rejection) => self.cx.emit(Effect::Reply { request, answer: Answer::Rejected(rejection) }),
+        }
     }
 
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
@@ -353,6 +362,7 @@ impl Seed {
             return self.sessions.send(&mut self.cx, id, ended);
         }
         self.announce_rejoin_period(id);
+        self.announce_scope(id, member);
         self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
         self.grant_for_last_ping(id);
     }

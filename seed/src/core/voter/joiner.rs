@@ -13,7 +13,7 @@ use crate::core::registry::Registry;
 /// Checks the size of a joiner's tags. The receiving seed calls this before forwarding, because the request might not
 /// fit in a frame. Every voter checks again.
 pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Rejection> {
-    match tag_bytes(&joiner.tags) {
+    match tag_bytes(&joiner.member_tags()) {
         bytes if bytes > TAG_BYTES_MAX => Err(Rejection::new(
             RejectReason::Limit,
             format!("the tags are too large: {bytes} bytes, at most {TAG_BYTES_MAX}"),
@@ -50,9 +50,12 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         ));
     }
     registry.check_bar(joiner.address, cx.system_time())?;
-    if cx.config.keys.requires_tokens && registry.is_secure() {
+    registry.check_restriction(joiner)?;
+    // The registry records a scope, so it must be authentic even where a joiner needs no token.
+    if (cx.config.keys.requires_tokens || joiner.scope().is_some()) && registry.is_secure() {
         registry.check_token(joiner, cx.system_time())?;
     }
+    registry.check_scope(joiner)?;
     check_tags(joiner)?;
     // A joiner that replaces a member does not increase the count.
     if registry.at(joiner.address).is_none() && registry.members().len() >= MEMBERS_MAX {
@@ -61,9 +64,10 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
             format!("the cluster already has the maximum of {MEMBERS_MAX} members"),
         ));
     }
-    if !joiner.tags.is_empty() {
+    let tags = joiner.member_tags();
+    if !tags.is_empty() {
         // The tags of the replaced member still count, which is slightly too strict but simple.
-        registry.check_all_tags(tag_bytes(&joiner.tags))?;
+        registry.check_all_tags(tag_bytes(&tags))?;
     }
     if registry.is_ended(joiner.address, joiner.run_id) {
         return Err(RejectReason::Ended.into());

@@ -96,6 +96,7 @@ impl Access<'_> {
             | SessionMessage::ReportsRequest
             | SessionMessage::Subscribe(_)
             | SessionMessage::ShardGroupsRequest
+            | SessionMessage::TokensRequest
             | SessionMessage::StatusRequest => {}
             _ => return Verdict::Allow,
         }

@@ -62,7 +62,7 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
             advertisement: advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
         };
         // This skips the signature, which would dominate the test's run time.
-        registry.services.replace(last.incarnation.0, &update, &Instances::default()).unwrap();
+        registry.services.replace(last.incarnation.0, update, &Instances::default()).unwrap();
     }
     let applied = advertise(&mut registry, member, 2, advertisement(2, true));
     assert!(

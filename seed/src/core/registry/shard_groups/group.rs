@@ -15,7 +15,7 @@ use coterie_common::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::shards::ShardHash;
-use coterie_common::{Epoch, EventLine, Timestamp};
+use coterie_common::{Epoch, EventLine, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// One shard group. Each shard is in exactly one of `unowned` and the maps of the candidates.
@@ -172,6 +172,11 @@ impl Group {
     /// Returns the number of candidates.
     pub(super) fn candidates(&self) -> usize {
         self.candidates.len()
+    }
+
+    /// Returns the member of each candidate.
+    pub(super) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.candidates.keys().map(|id| id.member)
     }
 
     pub(super) fn has(&self, id: CandidateId) -> bool {

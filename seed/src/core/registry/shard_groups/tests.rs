@@ -51,7 +51,7 @@ impl Log {
     }
 
     fn update(&mut self, port: u16, candidacies: impl AsRef<[Candidacy]>) {
-        self.entry(|store, index| store.update(index, &member(port), candidacies.as_ref()));
+        self.entry(|store, index| store.update(index, &member(port), candidacies.as_ref(), None));
     }
 
     fn kill(&mut self, port: u16) {
@@ -95,7 +95,7 @@ impl Log {
     }
 
     fn refusal(&self, port: u16) -> Option<(RejectReason, String)> {
-        self.store.refusals(member(port).id).pop().map(|(_, it)| (it.reason, it.detail))
+        self.store.refusals(member(port).id, &[], None).pop().map(|(_, it)| (it.reason, it.detail))
     }
 }
 
@@ -246,8 +246,8 @@ fn only_a_failed_group_stays_and_only_for_an_hour() {
 
 /// Applies an update without the checks of `Log`, which are slow for large groups. Returns the details of the refusals.
 fn refusals(store: &mut ShardGroups, port: u16, candidacies: impl AsRef<[Candidacy]>) -> Vec<String> {
-    store.update(u64::from(port), &member(port), candidacies.as_ref());
-    store.refusals(member(port).id).into_iter().map(|(_, rejection)| rejection.detail).collect()
+    store.update(u64::from(port), &member(port), candidacies.as_ref(), None);
+    store.refusals(member(port).id, &[], None).into_iter().map(|(_, rejection)| rejection.detail).collect()
 }
 
 #[test]

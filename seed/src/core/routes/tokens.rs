@@ -1,0 +1,75 @@
+//! Routes for restricted tokens, and for the list of tokens.
+
+use coterie_common::message::{Candidate, CloseReason, SessionMessage};
+use coterie_common::{CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Version};
+
+use crate::core::Seed;
+use crate::core::effect::SessionId;
+
+/// The number of tokens in one message. They fit in it with the largest scopes and all members.
+const TOKENS_PER_MESSAGE: usize = 128;
+
+impl Seed {
+    /// Checks a joiner's restricted token before it is forwarded, because an older seed could not decode it.
+    pub(super) fn check_restriction(&self, joiner: &Candidate) -> Result<(), Rejection> {
+        let is_behind = self.registry.version() < joiner.version() || !self.registry.is_secure();
+        if joiner.scope().is_some() && is_behind && !self.is_ready() {
+            // This seed may not have applied the upgrade or the keys yet.
+            return Err(Rejection::new(RejectReason::NoQuorum, "this seed is not ready; retry later"));
+        }
+        self.registry.check_restriction(joiner)
+    }
+
+    /// Sends a member its scope, before its admission.
+    pub(super) fn announce_scope(&mut self, id: SessionId, member: MemberId) {
+        if let Some(scope) = self.registry.scope_of(member).cloned()
+            && self.sessions.version(id) >= Version::FIFTH
+        {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Scope(scope));
+        }
+    }
+
+    /// Reports the refused campaigns of a committed update, and returns the result for the whole update.
+    ///
+    /// An older client receives the first refusal as that result. It then withdraws all its unconfirmed campaigns.
+    pub(super) fn report_refused_campaigns(
+        &mut self,
+        id: SessionId,
+        update: &CampaignUpdate,
+    ) -> Result<(), Rejection> {
+        let refused = self.registry.refused_campaigns(update);
+        match refused.first() {
+            None => {}
+            Some((_, first)) if self.sessions.version(id) < Version::FIFTH => return Err(first.clone()),
+            Some(_) => {
+                let message = SessionMessage::CampaignsRefused { sequence: update.sequence, refused };
+                self.sessions.send(&mut self.cx, id, message);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the refused services of a committed update. An older client receives the first refusal as a rejection.
+    pub(super) fn report_refused_services(&mut self, id: SessionId, update: &ServiceUpdate) {
+        let (sequence, refused) = (update.sequence, self.registry.refused_services(update));
+        let message = match refused.first() {
+            None => return,
+            Some((_, first)) if self.sessions.version(id) < Version::FIFTH => {
+                SessionMessage::ServicesRejected { sequence, rejection: first.clone() }
+            }
+            Some(_) => SessionMessage::ServicesRefused { sequence, refused },
+        };
+        self.sessions.send(&mut self.cx, id, message);
+    }
+
+    /// Sends the tokens in parts, followed by an empty part.
+    pub(super) fn handle_tokens_request(&mut self, id: SessionId) {
+        if let Some(reason) = self.unavailable_reason() {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        }
+        let tokens = self.registry.tokens();
+        for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Tokens(part.to_vec()));
+        }
+    }
+}
