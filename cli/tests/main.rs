@@ -31,6 +31,7 @@ mod released;
 mod restore;
 mod seed_changes;
 mod services;
+mod teams;
 mod upgrade;
 mod upgrade_to_elections;
 mod wire_abuse;

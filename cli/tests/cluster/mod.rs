@@ -4,6 +4,6 @@ mod access;
 mod leases;
 mod peers;
 mod quorum;
-mod secure;
+pub(crate) mod secure;
 mod seeds;
 mod tokens;

@@ -19,7 +19,7 @@ use coterie_local_cluster::LogEvent;
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, command, is_open, run, wait_until};
 
 /// Returns the path of a seed's key file.
-pub(super) fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
+pub(crate) fn key_of(cluster: &TestCluster, seed: usize) -> PathBuf {
     let address = cluster.address(seed);
     cluster.path().join(key_file_of(SEED_KEY_FILE, &address.ip().to_string(), address.port()))
 }

@@ -1,0 +1,27 @@
+//! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coterie_common::clock::wall;
+use coterie_common::net::key_file::read_key;
+use coterie_common::{Restriction, Rights, Scope, Token};
+
+use crate::cluster::secure::key_of;
+use crate::common::TestCluster;
+
+/// Signs a reusable token with the first seed's key, and writes it to `NAME.token` in the cluster's directory.
+fn write_restricted_token(cluster: &TestCluster, name: &str, rights: Rights) -> PathBuf {
+    let key = read_key(&key_of(cluster, 0)).unwrap().secret;
+    let token = Token::signed(&key, 1, wall().after(Duration::from_secs(86_400)), Token::REUSABLE)
+        .restricted(&key, Restriction { name: Some(name.to_owned()), rights });
+    let file = cluster.path().join(format!("{name}.token"));
+    fs::write(&file, token.to_string()).unwrap();
+    file
+}
+
+fn write_scoped_token(cluster: &TestCluster, name: &str, scope: Scope) -> PathBuf {
+    write_restricted_token(cluster, name, Rights::Scoped(Arc::new(scope)))
+}
