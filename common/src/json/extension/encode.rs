@@ -117,14 +117,20 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
             Some(rejection),
         ),
         SessionMessage::RecordUpdated(RecordAnswer { kind, sequence, result }) => {
-            let refused = result.iter().flatten();
-            let refused: Vec<Value> =
-                refused.map(|(number, why)| with_rejection(json!({"number": number}), Some(why))).collect();
+            let refused = refusals("number", result.as_deref().unwrap_or_default());
             with_rejection(
                 json!({"type": "COTERIE_RECORD_UPDATED", "kind": kind, "sequence": sequence, "refused": refused}),
                 result.as_ref().err(),
             )
         }
+        // The seeds check everything else of a scope, and their refusals name what it allows.
+        SessionMessage::Scope(scope) => json!({"type": "COTERIE_SCOPE", "fixed_tags": scope.fixed_tags}),
+        SessionMessage::CampaignsRefused { sequence, refused } => json!({
+            "type": "COTERIE_CAMPAIGNS_REFUSED", "sequence": sequence, "refused": refusals("number", refused),
+        }),
+        SessionMessage::ServicesRefused { sequence, refused } => json!({
+            "type": "COTERIE_SERVICES_REFUSED", "sequence": sequence, "refused": refusals("name", refused),
+        }),
         SessionMessage::TagsRejected { tags, rejection } => {
             with_rejection(json!({"type": "COTERIE_TAGS_REJECTED", "tags": tags}), Some(rejection))
         }
@@ -154,6 +160,11 @@ fn with_rejection(mut message: Value, rejection: Option<&Rejection>) -> Value {
         message["detail"] = detail.as_str().into();
     }
     message
+}
+
+/// Encodes the refused items of an update. `key` names the field that identifies an item.
+fn refusals<T: Serialize>(key: &str, refused: &[(T, Rejection)]) -> Vec<Value> {
+    refused.iter().map(|(item, why)| with_rejection(json!({key: item}), Some(why))).collect()
 }
 
 fn elections(leaders: &Leaders) -> Map<String, Value> {
