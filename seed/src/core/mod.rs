@@ -47,6 +47,7 @@ pub mod registry;
 mod request;
 mod routes;
 mod sessions;
+mod token_readers;
 mod voter;
 
 use std::collections::BTreeMap;
@@ -94,6 +95,7 @@ pub struct Seed {
     /// Whether the view is still incomplete after a restore.
     rejoin: Rejoin,
     lost_services: lost_services::LostServices,
+    token_readers: token_readers::TokenReaders,
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
     /// Whether a disk write is stalled. The other seeds then commit without this one.
@@ -125,6 +127,7 @@ impl Seed {
             startup: Startup::WithoutQuorum,
             rejoin: Rejoin::Undecided,
             lost_services: lost_services::LostServices::default(),
+            token_readers: token_readers::TokenReaders::default(),
             log_end: LogPosition::default(),
             is_disk_stalled: false,
             missed: Tally::default(),

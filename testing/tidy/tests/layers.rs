@@ -24,6 +24,7 @@ const LAYERS: [(&str, &[&str]); 26] = [
     ("seed/src/core/bootstrap", &["registry"]),
     ("seed/src/core/directories", &[]),
     ("seed/src/core/lost_services", &["registry"]),
+    ("seed/src/core/token_readers", &[]),
     ("seed/src/core/leadership", &["context", "registry", "bootstrap", "progress"]),
     ("seed/src/core/registry", &[]),
     ("seed/src/core/leader", &["context", "registry", "ballot", "request", "coalesce"]),

@@ -1,7 +1,9 @@
 //! Routes for restricted tokens, and for the list of tokens.
 
 use coterie_common::message::{Candidate, CloseReason, SessionMessage};
-use coterie_common::{CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Version};
+use coterie_common::{
+    CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenSummary, Version,
+};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -62,12 +64,22 @@ impl Seed {
         self.sessions.send(&mut self.cx, id, message);
     }
 
+    /// Returns the tokens of the registry and those with which non-members have read from this seed, ordered by expiry.
+    pub fn tokens(&self) -> Vec<TokenSummary> {
+        self.token_readers.merge(self.registry.tokens())
+    }
+
+    /// Records that a non-member reads with `token` at time `now`. The caller must have verified the token.
+    pub fn note_token_read(&mut self, token: &Token, now: Timestamp) {
+        self.token_readers.record(token, now);
+    }
+
     /// Sends the tokens in parts, followed by an empty part.
     pub(super) fn handle_tokens_request(&mut self, id: SessionId) {
         if let Some(reason) = self.unavailable_reason() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
-        let tokens = self.registry.tokens();
+        let tokens = self.tokens();
         for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
             self.sessions.send(&mut self.cx, id, SessionMessage::Tokens(part.to_vec()));
         }
