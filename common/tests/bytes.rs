@@ -25,10 +25,11 @@ use coterie_common::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::{
-    Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
-    Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, Leaders, Member, MemberId,
-    MemberInstances, Message, Past, RejectReason, Rejection, RunId, SecretKey, SeedKey, Service,
-    ServiceInstance, ServiceUpdate, Timestamp, Token, Version, VersionRange, Wire,
+    Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
+    Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, Leaders, Member,
+    MemberId, MemberInstances, Message, Past, RejectReason, Rejection, Restriction, Rights, RunId, Scope,
+    SecretKey, SeedKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Token, TokenSummary, Version,
+    VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -519,7 +520,51 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         .chain(others)
         .chain(records())
         .chain(instances())
+        .chain(tokens())
         .collect()
+}
+
+fn tokens() -> [(Message, &'static str); 5] {
+    let scope = Arc::new(Scope {
+        services: vec!["s*".into()],
+        elections: vec!["e".into()],
+        shard_groups: vec!["g".into()],
+        fixed_tags: tags(),
+        allowed_tags: vec![("k".into(), "*".into())],
+        addresses: vec!["h".to_owned()],
+        quotas: Amounts::default(),
+    });
+    let summary = TokenSummary {
+        id: Token::signed(&SecretKey::from_bytes([1; 32]), 7, Timestamp::from_micros(5), 3).id(),
+        signer: None,
+        uses: Some(3),
+        used: 1,
+        restriction: Some(Arc::new(Restriction { name: Some("a".to_owned()), rights: Rights::ReadOnly })),
+        is_revoked: false,
+        members: vec![at(6001)],
+        usage: Amounts::default(),
+        last_read: Some(Timestamp::from_micros(4)),
+    };
+    [
+        (
+            SessionMessage::Scope(scope),
+            "05043e0102732a01016501016701047a6f6e65016201016b012a0101680000000000000000",
+        ),
+        (
+            SessionMessage::CampaignsRefused { sequence: 4, refused: vec![(2, rejection())] },
+            "05043f040102020673696c656e74",
+        ),
+        (
+            SessionMessage::ServicesRefused { sequence: 4, refused: vec![("s".to_owned(), rejection())] },
+            "05044004010173020673696c656e74",
+        ),
+        (SessionMessage::TokensRequest, "050441"),
+        (
+            SessionMessage::Tokens(vec![summary]),
+            "0504420105fd64e5024ace02bf450001030101010161000001007f000001fb711700000000000000000104",
+        ),
+    ]
+    .map(|(message, bytes)| (Message::Session(message), bytes))
 }
 
 fn instances() -> [(Message, &'static str); 2] {

@@ -26,6 +26,8 @@ mod seed_set;
 mod services;
 mod shard_groups;
 mod succession;
+#[cfg(test)]
+mod test_cluster;
 mod tokens;
 mod tombstones;
 mod voters;

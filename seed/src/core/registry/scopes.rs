@@ -302,3 +302,6 @@ impl Registry {
         self.records.shard_groups().groups_of(id).try_for_each(|name| scope.check_shard_group(name))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,105 +1,14 @@
 //! Tests of reusable tokens, and of revocations that keep the token.
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::codec::to_bytes;
 use coterie_common::limits::{ADDRESS_BAR_TIME, FORMER_ADDRESSES_KEPT};
-use coterie_common::message::{
-    BallotId, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
-};
+use coterie_common::message::{OwnAction, Revoked, SeedId};
 use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::shard_group::Candidacy;
-use coterie_common::{Finding, Incarnation, MemberId, SecretKey};
 
 use super::*;
-use crate::core::entry::{Applied, Body, Entry};
-use crate::core::registry::tests::secure_cluster;
-
-const CLUSTER: ClusterId = ClusterId([7; 16]);
-
-/// The expiry of every token, in seconds.
-const EXPIRY: u64 = 100_000;
-
-fn address(port: u16) -> Address {
-    Address::new([10, 0, 0, 1].into(), port)
-}
-
-/// A secure cluster of three seeds, and its time.
-struct Cluster {
-    registry: Registry,
-    keys: [SecretKey; 3],
-    now: Timestamp,
-}
-
-impl Cluster {
-    fn at(version: Version) -> Self {
-        let (registry, keys) = secure_cluster();
-        let mut cluster = Cluster { registry, keys, now: Timestamp::from_micros(1) };
-        cluster.apply(Body::Upgrade(version));
-        cluster
-    }
-
-    /// Applies an entry, and checks that the result is consistent and survives a snapshot.
-    fn apply(&mut self, body: Body) -> Applied {
-        let entry = Entry::new(body).with_timestamp(self.now);
-        let applied = self.registry.apply(self.registry.applied() + 1, &entry).applied;
-        self.registry.verify();
-        assert_eq!(from_bytes::<Registry>(&to_bytes(&self.registry)).unwrap(), self.registry);
-        applied
-    }
-
-    fn token(&self, number: u64, uses: u32) -> Token {
-        Token::signed(&self.keys[0], number, Timestamp::from_micros(EXPIRY * 1_000_000), uses)
-    }
-
-    fn expire_tokens(&mut self) {
-        self.now = Timestamp::from_micros(EXPIRY * 1_000_000 + 1);
-    }
-
-    /// Returns the key of the member that the entry at `index` admits.
-    fn member_key(index: u64) -> SecretKey {
-        SecretKey::from_bytes([u8::try_from(index).unwrap(); 32])
-    }
-
-    fn candidate(&self, port: u16, token: &Token) -> Candidate {
-        let run_id = Self::member_key(self.registry.applied() + 1).public().run_id(address(port));
-        Candidate { token: Some(Box::new(token.clone())), ..Candidate::new(address(port), run_id) }
-    }
-
-    /// Applies a join without the voters' checks.
-    fn commit_join(&mut self, port: u16, token: &Token) -> Applied {
-        let candidate = self.candidate(port, token);
-        let replaces = self.registry.at(address(port)).map_or(Incarnation::NONE, |it| it.id.incarnation);
-        let ballot = BallotId { term: 1, number: 1 };
-        let subject = Subject::admission(&candidate, replaces);
-        let vote = |(seed, key)| {
-            Vote::new(SeedId(seed), ballot, subject.clone(), Finding::Alive).signed(CLUSTER, key)
-        };
-        let votes = (0..2).zip(&self.keys).map(vote).collect();
-        self.apply(Body::Join { ballot, candidate, replaces, votes })
-    }
-
-    /// Runs the voters' checks and applies the join. Returns the detail of a rejection.
-    fn join(&mut self, port: u16, token: &Token) -> Result<MemberId, String> {
-        self.registry.check_bar(address(port), self.now).map_err(|it| it.detail)?;
-        self.registry.check_token(&self.candidate(port, token), self.now).map_err(|it| it.detail)?;
-        match self.commit_join(port, token) {
-            Applied::Joined(incarnation) => Ok(MemberId { address: address(port), incarnation }),
-            other => panic!("the voters accepted a join that was not applied: {other:?}"),
-        }
-    }
-
-    fn leave(&mut self, member: MemberId) {
-        let request = OwnRequest::new(&Self::member_key(member.incarnation.0), OwnAction::Leave(member));
-        assert_eq!(self.apply(Body::Own(request)), Applied::Left);
-    }
-
-    fn support(&mut self, seed: usize, revoked: Revoked) -> Applied {
-        self.apply(Body::Revoke(Revocation::new(CLUSTER, &self.keys[seed], SeedId(seed as u64), revoked)))
-    }
-
-    fn revoke(&mut self, revoked: Revoked) {
-        (0..2).for_each(|seed| assert_eq!(self.support(seed, revoked), Applied::RevocationRecorded));
-    }
-}
+use crate::core::entry::{Applied, Body};
+use crate::core::registry::test_cluster::{Cluster, address};
 
 #[test]
 fn reusable_token_needs_fourth_version() {
@@ -239,7 +148,7 @@ fn group_of_a_revoked_candidate_stays_and_that_of_a_leaver_ends() {
             sequence: 1,
             record: Record::ShardGroups(vec![candidacy]),
         });
-        cluster.apply(Body::Own(OwnRequest::new(&Cluster::member_key(member.incarnation.0), action)));
+        cluster.request(member, action);
         member
     });
     cluster.revoke(Revoked::Member(revoked));
