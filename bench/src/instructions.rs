@@ -12,6 +12,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
 
 use super::operations::Operation;
+use super::updates::{UPDATES, Update};
 use super::{Results, ResultsArgs};
 
 /// The number of repetitions. Subtracting this run from one with twice as many cancels the startup cost.
@@ -19,6 +20,9 @@ const TIMES: usize = 1_000;
 
 /// The largest acceptable ratio of a count to its baseline.
 const REGRESSION_RATIO_MAX: f64 = 1.05;
+
+/// The largest acceptable ratio of a scoped member's update to an unscoped one's.
+const SCOPED_RATIO_MAX: f64 = 1.1;
 
 /// Command-line options of `coterie bench instructions`.
 #[derive(Args, Clone, Debug)]
@@ -29,6 +33,11 @@ pub(super) struct InstructionsArgs {
     /// Run only this operation; used internally under valgrind
     #[arg(long, hide = true, requires = "times")]
     chore: Option<Operation>,
+    /// Run only this kind of update; used internally under valgrind
+    #[arg(long, hide = true, requires = "times")]
+    update: Option<Update>,
+    #[arg(long, hide = true, requires = "update")]
+    scoped: bool,
     #[arg(long, hide = true)]
     times: Option<usize>,
     #[command(flatten)]
@@ -40,19 +49,39 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
         operation.run(times);
         return Ok(());
     }
+    if let (Some(update), Some(times)) = (args.update, args.times) {
+        update.run(args.scoped, times);
+        return Ok(());
+    }
     let before = args.baseline.as_deref().map(read_baseline).transpose()?;
     let mut results = Results::new("Instructions per operation".to_owned(), args.results);
     let mut problems = Vec::new();
     for operation in Operation::value_variants() {
         let name = value_name(operation);
-        let each = (count_instructions(&name, 2 * TIMES)? - count_instructions(&name, TIMES)?) / TIMES as f64;
-        results.add(&name, format_args!("{name:<8} {each:8.0}"), &[("instructions", each.round())]);
+        let each = count_each(&["--chore", &name], TIMES)?;
+        results.add(&name, format_args!("{name:<9} {each:8.0}"), &[("instructions", each.round())]);
         match before.as_ref().map(|before| before.get(&name)) {
             Some(Some(before)) if each > before * REGRESSION_RATIO_MAX => {
                 problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
             }
             Some(None) => problems.push(format!("the baseline has no entry for {name:?}")),
             Some(Some(_)) | None => {}
+        }
+    }
+    for update in Update::value_variants() {
+        let name = value_name(update);
+        let each = count_each(&["--update", &name], UPDATES)?;
+        let scoped = count_each(&["--update", &name, "--scoped"], UPDATES)?;
+        let ratio = scoped / each;
+        results.add(
+            &name,
+            format_args!("{name:<9} {each:8.0}, and {scoped:.0} with a scope ({ratio:.3} times)"),
+            &[("instructions", each.round()), ("scoped_instructions", scoped.round())],
+        );
+        if ratio > SCOPED_RATIO_MAX {
+            problems.push(format!(
+                "an update of {name} takes {ratio:.2} times as many instructions with a scope"
+            ));
         }
     }
     results.finish();
@@ -73,12 +102,18 @@ fn read_baseline(path: &Path) -> Result<BTreeMap<String, f64>, Failure> {
     Ok(results.iter().filter_map(entry).collect())
 }
 
-/// Counts the instructions of a process that runs `operation` `times` times.
-fn count_instructions(operation: &str, times: usize) -> Result<f64, Failure> {
+/// Counts the instructions of one repetition of the operation that `args` select.
+fn count_each(args: &[&str], times: usize) -> Result<f64, Failure> {
+    Ok((count_instructions(args, 2 * times)? - count_instructions(args, times)?) / times as f64)
+}
+
+/// Counts the instructions of a process that repeats the operation `times` times.
+fn count_instructions(args: &[&str], times: usize) -> Result<f64, Failure> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(std::env::current_exe()?)
-        .args(["bench", "instructions", "--chore", operation, "--times", &times.to_string()])
+        .args(["bench", "instructions", "--times", &times.to_string()])
+        .args(args)
         .stdin(Stdio::null())
         .output();
     let output = output.map_err(|error| {

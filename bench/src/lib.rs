@@ -40,6 +40,7 @@ mod shards;
 mod stub_members;
 pub mod stub_peer;
 mod tool;
+mod updates;
 
 use std::path::Path;
 
