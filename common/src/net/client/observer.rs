@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::message::{CloseReason, Outages, SeedStatus, SessionMessage};
+use crate::message::{CloseReason, Credentials, Outages, SeedStatus, SessionMessage};
 use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::shard_group::GroupSummary;
-use crate::{Address, Build, Message, Version, Wire};
+use crate::{Address, Build, Message, Token, Version, Wire};
 
 /// The timeout for connecting to a seed, and for each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -34,6 +34,8 @@ pub struct Observer {
     cluster_version: Version,
     /// The outages that the seed reported before its last status.
     outages: Outages,
+    /// The version that the token needs, if the seed has not stated that version and has not answered since.
+    token_version: Option<Version>,
 }
 
 impl Observer {
@@ -50,7 +52,7 @@ impl Observer {
         // The outbox is empty, so it cannot overflow.
         let _ = outbox.send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me);
         let cluster_version = Version::FIRST;
-        let observer = Observer {
+        let mut observer = Observer {
             name,
             outbox,
             inbox,
@@ -59,11 +61,32 @@ impl Observer {
             build: None,
             cluster_version,
             outages: Outages::default(),
+            token_version: None,
         };
         if let Some(credentials) = auth.credentials() {
-            observer.send(SessionMessage::Authorize(Box::new(credentials)));
+            observer.authorize(credentials).await?;
         }
         Ok(observer)
+    }
+
+    /// Presents `credentials` to the seed.
+    ///
+    /// An older seed closes the connection without a reason when it cannot decode a token. Before such a token, a ping
+    /// therefore fetches the seed's versions. The token is sent in any case, because a newer seed states an older
+    /// version under `--max-cluster-version`.
+    async fn authorize(&mut self, credentials: Credentials) -> Result<(), Failure> {
+        let version = credentials.token.as_ref().map_or(Version::FIRST, Token::version);
+        if version > Version::FIRST {
+            self.ping()?;
+            let pong = async {
+                while self.next_or_pong().await?.is_some() {}
+                Ok::<_, Failure>(())
+            };
+            timeout(ANSWER_TIME_MAX, pong).await.unwrap_or_else(|_| Err(self.no_answer()))?;
+            self.token_version = (!self.supports(version)).then_some(version);
+        }
+        self.send(SessionMessage::Authorize(Box::new(credentials)));
+        Ok(())
     }
 
     /// Returns the name under which the seed was dialled.
@@ -107,6 +130,16 @@ impl Observer {
     /// Waits for the next session message.
     pub async fn next(&mut self) -> Result<SessionMessage, Failure> {
         loop {
+            if let Some(message) = self.next_or_pong().await? {
+                self.token_version = None;
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Waits for the next session message. Returns `None` if a pong arrives first.
+    async fn next_or_pong(&mut self) -> Result<Option<SessionMessage>, Failure> {
+        loop {
             let event = self.inbox.recv().await.map_or(ConnectionEvent::Ended(None), |((), event)| event);
             self.unanswered = 0;
             let reason = match event {
@@ -123,15 +156,20 @@ impl Observer {
                         self.outages = outages;
                         continue;
                     }
-                    Message::Session(message) => return Ok(message),
+                    Message::Session(message) => return Ok(Some(message)),
+                    Message::Pong { .. } => return Ok(None),
                     Message::Close(CloseReason::Rejected(reason)) => reason,
                     Message::Close(reason) => reason.to_string(),
                     _ => continue,
                 },
                 ConnectionEvent::Drained => continue,
-                ConnectionEvent::Ended(reason) => {
-                    reason.unwrap_or_else(|| "closed the connection".to_owned())
-                }
+                ConnectionEvent::Ended(reason) => match self.token_version {
+                    Some(version) => format!(
+                        "closed the connection, because a scoped or read-only token needs a seed that supports \
+                         cluster version {version}; install a newer release on the seed, or use an unrestricted token"
+                    ),
+                    None => reason.unwrap_or_else(|| "closed the connection".to_owned()),
+                },
             };
             return Err(self.failure(&reason));
         }
