@@ -60,11 +60,19 @@ pub struct IntegrationArgs {
     /// File with the bearer token that writes to --http and --consul require
     ///
     /// Without this option, an insecure cluster accepts writes only from this host, and a secure cluster accepts none.
-    /// In a secure cluster, reads through a proxy or over HTTPS also require the token. The node reads the file again
-    /// when it changes.
+    /// In a secure cluster, reads through a proxy or over HTTPS require this token or --http-read-token. The node reads
+    /// the file again when it changes.
     #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_TOKEN", requires = "api_port")]
     #[arg(help_heading = "HTTP")]
     http_token: Option<PathBuf>,
+
+    /// File with a bearer token that allows only reads from --http and --consul
+    ///
+    /// Give it to dashboards. In a secure cluster, it allows reads through a proxy or over HTTPS. A write with it gets
+    /// status 403. It must differ from --http-token. The node reads the file again when it changes.
+    #[arg(long, value_name = "FILE", env = "COTERIE_HTTP_READ_TOKEN", requires = "api_port")]
+    #[arg(help_heading = "HTTP")]
+    http_read_token: Option<PathBuf>,
 
     /// File with the address at which `coterie up` accepts commands
     #[arg(long, value_name = "FILE", requires = "http", hide = true)]
@@ -192,8 +200,20 @@ impl IntegrationArgs {
                 )));
             }
         }
-        let token =
-            self.http_token.as_deref().map(|file| Reloading::load([("--http-token", file)], parse_token));
+        let token = load_token("--http-token", self.http_token.as_deref())?;
+        let read_token = load_token("--http-read-token", self.http_read_token.as_deref())?;
+        if let (Some(token), Some(read_token)) = (&token, &read_token)
+            && *token.subscribe().borrow() == *read_token.subscribe().borrow()
+        {
+            return Err(Failure::usage(
+                "--http-read-token and --http-token hold the same token; write another secret to one of the files",
+            ));
+        }
+        if read_token.is_some() && !auth.is_secure() {
+            tracing::warn!(
+                "--http-read-token protects nothing, because an insecure cluster allows reads without a token"
+            );
+        }
         let tls = self.http_cert.as_deref().zip(self.http_key.as_deref());
         let tls = tls
             .map(|(chain, key)| Reloading::load([("--http-cert", chain), ("--http-key", key)], parse_config));
@@ -203,7 +223,8 @@ impl IntegrationArgs {
             })
         };
         Ok(BoundHttp {
-            token: token.transpose().map_err(Failure::usage)?,
+            token,
+            read_token,
             tls: tls.transpose().map_err(Failure::usage)?,
             api: self.http.map(|at| bind("--http", at)).transpose()?,
             monitor: self.http_monitor.map(|at| bind("--http-monitor", at)).transpose()?,
@@ -213,6 +234,11 @@ impl IntegrationArgs {
             orders: self.orders.clone(),
         })
     }
+}
+
+/// Reads the token in the file of `option`, if the option is set.
+fn load_token(option: &'static str, file: Option<&Path>) -> Result<Option<Reloading<String, 1>>, Failure> {
+    file.map(|file| Reloading::load([(option, file)], parse_token)).transpose().map_err(Failure::usage)
 }
 
 /// Splits a list of `IN:OUT` pairs. The commas of a single pair belong to its paths.

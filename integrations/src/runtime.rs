@@ -48,6 +48,7 @@ pub(crate) struct BoundHttp {
     /// The listener of `--consul`.
     pub(crate) consul: Option<(Bound, ConsulSettings)>,
     pub(crate) token: Option<Reloading<String, 1>>,
+    pub(crate) read_token: Option<Reloading<String, 1>>,
     pub(crate) tls: Option<Reloading<Arc<ServerConfig>, 2>>,
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
@@ -66,6 +67,7 @@ struct RunningHttp {
     runtime: Handle,
     phase: watch::Sender<Phase>,
     token: Option<watch::Receiver<String>>,
+    read_token: Option<watch::Receiver<String>>,
     orders: Option<PathBuf>,
 }
 
@@ -109,7 +111,8 @@ impl BoundHttp {
             runtime.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
         let token = self.token.as_ref().map(Reloading::subscribe);
-        if let Some(token) = self.token {
+        let read_token = self.read_token.as_ref().map(Reloading::subscribe);
+        for token in [self.token, self.read_token].into_iter().flatten() {
             runtime.spawn(token.follow());
         }
         if let Some(tls) = self.tls {
@@ -123,6 +126,7 @@ impl BoundHttp {
             runtime: runtime.clone(),
             phase,
             token,
+            read_token,
             orders: self.orders,
         }))
     }
@@ -205,10 +209,21 @@ impl Integrations {
         }
         let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&node, known.subscribe()));
         let runtime = match self.http {
-            Some(RunningHttp { runtime, phase, token, orders, consul_counters: consul, .. }) => {
+            Some(RunningHttp {
+                runtime, phase, token, read_token, orders, consul_counters: consul, ..
+            }) => {
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
-                let options =
-                    HttpOptions { role, local, token, orders, auth, dns, consul, hooks: Arc::clone(&hooks) };
+                let options = HttpOptions {
+                    role,
+                    local,
+                    token,
+                    read_token,
+                    orders,
+                    auth,
+                    dns,
+                    consul,
+                    hooks: Arc::clone(&hooks),
+                };
                 phase.send_replace(Phase::Running(HttpState::new(
                     options,
                     Arc::clone(&node),

@@ -30,7 +30,7 @@ fn released_command_lines_parse() {
 /// paths and switches.
 fn parses_alike(subcommand: &str, variable: &str, flag: &str) -> bool {
     let other_arguments: &[&str] = match (subcommand, flag) {
-        (_, "--http-token") => &["--http", "0"],
+        (_, "--http-token" | "--http-read-token") => &["--http", "0"],
         (_, "--on-death-file") => &["--on-death", "true"],
         (_, "--http-cert") => &["--http", "0", "--http-key", "key"],
         (_, "--http-key") => &["--http", "0", "--http-cert", "cert"],

@@ -16,8 +16,8 @@ pub(crate) struct ConsulArgs {
     /// Serve Consul's HTTP API for service discovery [default: off]
     ///
     /// A bare port, such as 8500, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
-    /// The port does not need --http, but has its access rules and uses --http-token, --http-cert and --http-key. In a
-    /// secure cluster, any other than a loopback address needs --http-cert.
+    /// The port does not need --http, but has its access rules and uses --http-token, --http-read-token, --http-cert and
+    /// --http-key. In a secure cluster, any other than a loopback address needs --http-cert.
     #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_CONSUL", value_parser = parse_listen_address)]
     #[arg(help_heading = "Consul")]
     consul: Option<SocketAddr>,

@@ -20,7 +20,7 @@ use crate::http::access::{TOKEN_HEADER, authorize};
 const UNSUPPORTED: [(&[&str], &str); 8] = [
     (&["session"], "Coterie has no sessions; for a lock, use an election instead"),
     (&["txn"], "Coterie has no key-value store and no transactions"),
-    (&["acl"], "Coterie has no ACLs; --http-token sets its one token"),
+    (&["acl"], "Coterie has no ACLs; --http-token and --http-read-token set its tokens"),
     (
         &["catalog/register", "catalog/deregister"],
         "register services with a peer, at /v1/agent/service/register",

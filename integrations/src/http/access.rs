@@ -2,10 +2,13 @@
 //!
 //! | request | allowed |
 //! |---|---|
-//! | write, with `--http-token` | with the token |
+//! | write, with `--http-token` | with that token |
 //! | write, without it | insecure cluster: if local. Secure cluster: never |
-//! | read under `/v1/`, secure cluster | if local, or with the token |
+//! | read under `/v1/`, secure cluster | if local, or with the token of `--http-token` or `--http-read-token` |
 //! | any other read | always, but with members' addresses only if a read under `/v1/` is allowed |
+//!
+//! A request is a write unless its method is safe, so no `GET` route may change or hold anything. The token of
+//! `--http-read-token` never allows a write, not even a local one.
 //!
 //! A request is *local* if it comes from this host over plain HTTP and has no forwarding header. A proxy need not add
 //! such a header, so in a secure cluster being local never allows a write. A proxy that passes TLS through cannot add
@@ -64,6 +67,15 @@ enum Security {
     Secure,
 }
 
+/// The node's current tokens.
+#[derive(Clone, Copy, Default)]
+struct Tokens<'a> {
+    /// The content of `--http-token`, which allows reads and writes.
+    write: Option<&'a str>,
+    /// The content of `--http-read-token`.
+    read: Option<&'a str>,
+}
+
 /// Headers by which proxies name their client or themselves, besides those that begin with `x-forwarded-`.
 const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
 
@@ -77,7 +89,7 @@ fn is_local(request: &Parts) -> bool {
         && !request.headers.keys().any(|name| is_forwarding(name.as_str()))
 }
 
-/// Returns the token in the file of `--http-token`.
+/// Returns the token in the file of `--http-token` or `--http-read-token`.
 pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
     let token = file.content.trim();
     if token.is_empty() {
@@ -102,7 +114,24 @@ fn has_token(request: &Parts, token: &str) -> bool {
 }
 
 /// Checks a write. The error says what the client must supply.
-fn check_write(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
+fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+    let token = tokens.write;
+    if tokens.read.is_some_and(|read| has_token(request, read)) {
+        match token {
+            None => {
+                return Err("this token allows only reads; for writes, start this node with --http-token");
+            }
+            // The files can become equal while the node runs.
+            Some(_) if token == tokens.read => {
+                return Err(
+                    "this token allows only reads, because --http-read-token holds it too; change one of the files",
+                );
+            }
+            // A proxy may add the read token to a request that has the other one.
+            Some(token) if has_token(request, token) => {}
+            Some(_) => return Err("this token allows only reads; a write needs the token from --http-token"),
+        }
+    }
     // Behind a proxy, `Origin` and `Host` may differ for this server's own page. A page of another site cannot add a
     // header, because this server allows no CORS request. The token is no such proof, because a proxy may have added it.
     let is_own_page = token.is_some() && request.headers.contains_key("x-requested-with");
@@ -128,10 +157,15 @@ fn check_write(request: &Parts, token: Option<&str>, security: Security) -> Resu
 }
 
 /// Checks a read of the members. The error says what the client must supply.
-fn check_members_read(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
-    match token {
+fn check_members_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+    match tokens.write {
         _ if security == Security::Insecure || is_local(request) => Ok(()),
         Some(token) if has_token(request, token) => Ok(()),
+        _ if tokens.read.is_some_and(|token| has_token(request, token)) => Ok(()),
+        _ if tokens.read.is_some() => Err(
+            "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
+             --http-read-token as `Authorization: Bearer TOKEN`",
+        ),
         Some(_) => Err(
             "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
                         --http-token as `Authorization: Bearer TOKEN`",
@@ -144,20 +178,26 @@ fn check_members_read(request: &Parts, token: Option<&str>, security: Security) 
 }
 
 /// Checks a read. The error says what the client must supply.
-fn check_read(request: &Parts, token: Option<&str>, security: Security) -> Result<(), &'static str> {
-    if request.uri.path().starts_with("/v1/") { check_members_read(request, token, security) } else { Ok(()) }
+fn check_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+    if request.uri.path().starts_with("/v1/") {
+        check_members_read(request, tokens, security)
+    } else {
+        Ok(())
+    }
 }
 
 /// One of the `check_*` functions.
-type Check = fn(&Parts, Option<&str>, Security) -> Result<(), &'static str>;
+type Check = fn(&Parts, Tokens<'_>, Security) -> Result<(), &'static str>;
 
-/// Runs `check` with the node's current token.
+/// Runs `check` with the node's current tokens.
 fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), &'static str> {
     let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
-    let token = shared.options.token.as_ref().map(|token| token.borrow().clone());
+    let [write, read] = [&shared.options.token, &shared.options.read_token]
+        .map(|token| token.as_ref().map(|token| token.borrow().clone()));
+    let tokens = Tokens { write: write.as_deref(), read: read.as_deref() };
     // The monitoring port is not encrypted, so it gives clients no reason to send the token.
     let is_monitor = request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Monitor);
-    check(request, token.as_deref().filter(|_| !is_monitor), security)
+    check(request, if is_monitor { Tokens::default() } else { tokens }, security)
 }
 
 /// Whether a response outside `/v1/` may contain members' addresses.
@@ -217,6 +257,7 @@ mod tests {
     }
 
     const TOKEN: (&str, &str) = ("authorization", "Bearer secret");
+    const ONE_TOKEN: Tokens<'static> = Tokens { write: Some("secret"), read: None };
 
     fn request(remote: &str, path: &str, headers: &[(&str, &str)]) -> Parts {
         let ends = Endpoints {
@@ -233,7 +274,7 @@ mod tests {
     fn configured_token_is_required_for_every_write() {
         for remote in ["127.0.0.1", "10.0.0.8"] {
             let allows = |headers: &[_]| {
-                check_write(&request(remote, "/v1/leave", headers), Some("secret"), Insecure).is_ok()
+                check_write(&request(remote, "/v1/leave", headers), ONE_TOKEN, Insecure).is_ok()
             };
             assert!(allows(&[TOKEN]) && allows(&[TOKEN, ("x-forwarded-for", "10.0.0.9")]));
             assert!(!allows(&[]));
@@ -246,7 +287,7 @@ mod tests {
     #[test]
     fn tokenless_write_needs_local_client_and_insecure_cluster() {
         let allows = |remote, headers: &[_], security| {
-            check_write(&request(remote, "/v1/leave", headers), None, security).is_ok()
+            check_write(&request(remote, "/v1/leave", headers), Tokens::default(), security).is_ok()
         };
         assert!(allows("127.0.0.1", &[], Insecure));
         assert!(!allows("127.0.0.1", &[], Secure) && !allows("10.0.0.8", &[], Insecure));
@@ -256,10 +297,22 @@ mod tests {
     }
 
     #[test]
+    fn read_token_allows_no_write() {
+        let reader = ("coterie-token", "reader");
+        let allows = |headers: &[_], write, read| {
+            let tokens = Tokens { write, read: Some(read) };
+            check_write(&request("127.0.0.1", "/v1/leave", headers), tokens, Insecure).is_ok()
+        };
+        assert!(allows(&[], None, "reader") && !allows(&[reader], None, "reader"));
+        assert!(allows(&[reader, TOKEN], Some("secret"), "reader"), "a proxy may add the read token");
+        assert!(!allows(&[TOKEN], Some("secret"), "secret"), "both files hold this token");
+    }
+
+    #[test]
     fn forwarded_secure_read_needs_the_token() {
         let forwarded = ("x-forwarded-for", "10.0.0.9");
         let allows = |path, headers: &[_], security| {
-            check_read(&request("127.0.0.1", path, headers), Some("secret"), security).is_ok()
+            check_read(&request("127.0.0.1", path, headers), ONE_TOKEN, security).is_ok()
         };
         assert!(!allows("/v1/members", &[forwarded], Secure));
         assert!(allows("/v1/members", &[forwarded, TOKEN], Secure) && allows("/v1/members", &[], Secure));
@@ -270,7 +323,7 @@ mod tests {
     fn token_header_leaves_authorization_to_the_proxy() {
         let allows = |token| {
             let headers = [("authorization", "Basic dTpw"), ("coterie-token", token)];
-            check_read(&request("10.0.0.8", "/v1/members", &headers), Some("secret"), Secure).is_ok()
+            check_read(&request("10.0.0.8", "/v1/members", &headers), ONE_TOKEN, Secure).is_ok()
         };
         assert!(allows("secret") && !allows("secre") && !allows(""));
     }
@@ -283,9 +336,9 @@ mod tests {
             check_write(&request("127.0.0.1", "/v1/leave", &[&proxied, headers].concat()), token, Insecure)
                 .is_ok()
         };
-        assert!(allows(&[TOKEN, script], Some("secret")));
-        assert!(!allows(&[TOKEN], Some("secret")), "a proxy may add the token to a form of another site");
-        assert!(!allows(&[script], Some("secret")) && !allows(&[script], None));
+        assert!(allows(&[TOKEN, script], ONE_TOKEN));
+        assert!(!allows(&[TOKEN], ONE_TOKEN), "a proxy may add the token to a form of another site");
+        assert!(!allows(&[script], ONE_TOKEN) && !allows(&[script], Tokens::default()));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Values that come from files and follow the changes of those files: the bearer token and the TLS certificate.
+//! Values that come from files and follow the changes of those files: the bearer tokens and the TLS certificate.
 //!
 //! The files are polled and compared by content. That also notices a replaced symbolic link, which is how Kubernetes
 //! updates a mounted Secret.

@@ -38,6 +38,8 @@ pub(crate) struct HttpOptions {
     pub(crate) local: SocketAddr,
     /// The current content of `--http-token`.
     pub(crate) token: Option<watch::Receiver<String>>,
+    /// The current content of `--http-read-token`.
+    pub(crate) read_token: Option<watch::Receiver<String>>,
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
     /// The authenticator for connections to other nodes.

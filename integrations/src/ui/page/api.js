@@ -16,7 +16,10 @@ const withStorage = (use) => {
   }
 };
 
-/** The token of `--http-token`. `coterie up --secure` prints a link with it. Browsers do not send the fragment. */
+/**
+ * The token of `--http-token` or `--http-read-token`. `coterie up --secure` prints a link with the former. Browsers do
+ * not send the fragment.
+ */
 let token = new URLSearchParams(window.location.hash.slice(1)).get('token')
   ?? withStorage((storage) => storage.getItem(STORAGE_KEY));
 
@@ -30,13 +33,24 @@ export const hasToken = () => Boolean(token);
 /** Converts a path of the API to the path that the browser requests. */
 export const locate = (path) => ROOT + path.slice(1);
 
+/** Returns the dialog's text for the `detail` of a response with status 403. */
+const explain = (detail) => {
+  const isAccepted = !detail.includes('start this node with');
+  if (detail.startsWith('this token allows only reads')) {
+    return `This token allows only reads. ${isAccepted
+      ? 'For this action, enter the token from the file that --http-token names.'
+      : 'For this action, start the node with --http-token.'}`;
+  }
+  if (!isAccepted) return 'This node accepts no token. Start it with --http-token.';
+  if (token) return 'The node rejected the token.';
+  return `Enter the token from the file that ${detail.includes('--http-read-token') ? '--http-read-token' : '--http-token'} names.`;
+};
+
 const promptForToken = (detail) => {
   const dialog = the('login');
   if (dialog.open) return;
   const input = dialog.querySelector('input');
-  const isAccepted = !detail.includes('start this node with');
-  dialog.querySelector('p').textContent = !isAccepted ? 'This node accepts no token. Start it with --http-token.'
-    : token ? 'The node rejected the token.' : 'Enter the token from the file that --http-token names.';
+  dialog.querySelector('p').textContent = explain(detail);
   dialog.returnValue = '';
   dialog.onclose = () => {
     isPromptDismissed = dialog.returnValue !== 'use';
