@@ -15,8 +15,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
+use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
 use coterie_common::net::ports;
-use coterie_common::{Address, Role, Version};
+use coterie_common::net::token_file::read_token;
+use coterie_common::{Address, Restriction, Rights, Role, Token, Version};
 use coterie_local_cluster::{Layout, NodeProcess};
 use serde_json::{Value, json};
 
@@ -51,6 +53,7 @@ pub(crate) enum Protocol {
 pub(super) enum Credentials {
     SeedKeys,
     JoinToken,
+    ReadOnlyToken,
 }
 
 /// What the cluster must report about one member.
@@ -294,17 +297,28 @@ impl Fixture {
     pub(super) fn command(&self, line: &str) -> Command {
         let mut command = command();
         command.args(line.split(' ')).current_dir(self.cluster.path()).stdin(Stdio::null());
-        match self.credentials {
-            Credentials::SeedKeys => {}
-            Credentials::JoinToken => {
-                // A command would find the keys beside the seed list.
-                let directory = self.cluster.path().join("without_keys");
-                std::fs::create_dir_all(&directory).unwrap();
-                std::fs::copy(self.cluster.path().join("config.csv"), directory.join("config.csv")).unwrap();
-                command.current_dir(directory).env("COTERIE_TOKEN_FILE", "../join.token");
-            }
-        }
+        let token = match self.credentials {
+            Credentials::SeedKeys => return command,
+            Credentials::JoinToken => "../join.token",
+            Credentials::ReadOnlyToken => "../read-only.token",
+        };
+        // A command would find the keys beside the seed list.
+        let directory = self.cluster.path().join("without_keys");
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::copy(self.cluster.path().join("config.csv"), directory.join("config.csv")).unwrap();
+        command.current_dir(directory).env("COTERIE_TOKEN_FILE", token);
         command
+    }
+
+    /// Signs the token of `Credentials::ReadOnlyToken`.
+    pub(super) fn write_read_only_token(&self) {
+        let seed = self.cluster.address(0);
+        let key_file = key_file_of(SEED_KEY_FILE, &seed.ip().to_string(), seed.port());
+        let key = read_key(&self.cluster.path().join(key_file)).unwrap().secret;
+        let until = read_token(&self.cluster.path().join("join.token")).unwrap().until;
+        let restriction = Restriction { name: None, rights: Rights::ReadOnly };
+        let token = Token::signed(&key, 1, until, Token::REUSABLE).restricted(&key, restriction);
+        std::fs::write(self.cluster.path().join("read-only.token"), token.to_string()).unwrap();
     }
 
     pub(super) fn run(&self, line: &str) -> Output {

@@ -33,7 +33,7 @@ type Case = (&'static str, fn(&mut Fixture, &str));
 /// The first case. The others run at the latest cluster version.
 const UPGRADE: Case = ("upgrade", seeds::upgrade);
 
-/// The commands that only read. Each runs with the seeds' keys, and again with only a join token.
+/// The commands that only read. Each runs with the seeds' keys, with only a join token, and with a read-only token.
 const REPORTS: &[Case] = &[
     ("seed", reports::check_seeds),
     ("peer", reports::check_peers),
@@ -171,7 +171,11 @@ pub(crate) fn run_cases(mut fixture: Fixture) {
     assert!(differing.is_empty(), "each command and route needs one case or exemption: {differing:?}");
     let clock = Clock::start();
     let (keys, token) = (Credentials::SeedKeys, Credentials::JoinToken);
-    for (cases, credentials) in [(&[UPGRADE][..], keys), (REPORTS, keys), (REPORTS, token), (CASES, keys)] {
+    fixture.write_read_only_token();
+    let reader = Credentials::ReadOnlyToken;
+    for (cases, credentials) in
+        [(&[UPGRADE][..], keys), (REPORTS, keys), (REPORTS, token), (REPORTS, reader), (CASES, keys)]
+    {
         fixture.credentials = credentials;
         for (name, case) in cases {
             println!("{:.1?}: {name}, with {credentials:?}", clock.now().since(Instant::START));

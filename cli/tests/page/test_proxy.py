@@ -230,6 +230,25 @@ class ProxyTest(PageCase):
         self.enter_token("secret")
         self.expect("#agreement", "^waiting for the first member")
 
+    def test_page_with_the_read_token_explains_a_rejected_command(self):
+        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
+        subprocess.run([PROGRAM, "keygen"], cwd=self.directory, check=True, capture_output=True)
+        (self.directory / "http.token").write_text("secret\n")
+        (self.directory / "read.token").write_text("reader\n")
+        https = f"127.0.0.1:{reserve_port(self)}"
+        options = ["--http", https, "--http-cert", self.pem, "--http-key", self.pem]
+        options += ["--http-token", "http.token", "--http-read-token", "read.token"]
+        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+        self.visit(f"https://{https}/")
+        self.expect("#login p", "^Enter the token from the file that --http-read-token names")
+        self.enter_token("reader")
+        self.expect("#agreement", "^waiting for the first member")
+        # Only `coterie up` shows the form for commands.
+        self.browser.execute_script("document.getElementById('orders').hidden = false")
+        self.browser.all("#orders input")[0].send_keys("hello", Keys.ENTER)
+        self.expect("#outcome", "^this token allows only reads")
+        self.expect("#login p", "^This token allows only reads. For this action, enter the token")
+
     def test_documented_tcp_proxy_carries_the_cluster_port(self):
         seed_inner, http, peer, peer_inner = (f"127.0.0.1:{reserve_port(self)}" for _ in range(4))
         template = documented("haproxy", 1)

@@ -1,5 +1,8 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
+mod read_only;
+mod read_only_http;
+
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! The task that owns a seed's core.
 //!
-//! `Node` runs the event loop. Its handlers are in four modules:
+//! `Node` runs the event loop. Its handlers are in five modules:
 //!
 //! - `inbound` dispatches every event, and `effects` performs the core's effects.
 //! - `hellos` runs the handshake with another seed, and `seed_set` decides which seeds to connect to.
+//! - `tokens` checks the sessions that read with a token.
 //!
 //! The other modules are its parts. Each owns its state and does not depend on `Node`.
 
@@ -22,6 +23,7 @@ mod inbound;
 mod log;
 mod seed_set;
 mod shutdown;
+mod tokens;
 mod warnings;
 
 use std::collections::BTreeMap;
@@ -37,7 +39,7 @@ use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{EventLog, Failure, Prober, Timer, listener};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{EventLine, Role, majority};
+use coterie_common::{EventLine, Instant, Role, majority};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -154,6 +156,8 @@ struct Node {
     task_events: Queue<TaskEvent>,
     health: Health,
     warnings: WarningLimiter,
+    /// When `poll_tokens` runs next.
+    next_token_check: Instant,
 }
 
 impl Node {
@@ -211,6 +215,7 @@ impl Node {
             task_events,
             health: Health::new(clock, options.patience),
             warnings: WarningLimiter::default(),
+            next_token_check: Instant::START,
             options,
         })
     }
@@ -231,6 +236,10 @@ impl Node {
         if let Some(at) = self.options.consul {
             line = line.show("consul", at);
         }
+        if self.admits_without_token() {
+            line = line.with("admit", "open");
+        }
+        self.warn_of_open_admission();
         self.event_log.log(&line);
         if let Some(line) = successor::cluster_changed_event(&self.log.store, &self.options) {
             self.event_log.log(&line);
@@ -286,6 +295,7 @@ impl Node {
             self.drain_queues()?;
             self.log.submit_proposals();
             self.poll_directories();
+            self.poll_tokens();
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             if let Shutdown::Stopped(reason) = self.shutdown {
                 return Ok(reason);

@@ -141,7 +141,8 @@ pub struct SeedArgs {
 
     /// Which peers may join a secure cluster
     ///
-    /// Use the same value on every seed. `coterie token` creates tokens.
+    /// Use the same value on every seed. `coterie token` creates tokens. With `open`, scoped and read-only tokens give no
+    /// isolation, because a client can omit its token.
     #[arg(
         long,
         value_enum,

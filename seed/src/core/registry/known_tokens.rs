@@ -84,6 +84,10 @@ impl KnownTokens {
         &self.members
     }
 
+    pub(super) fn has_scoped_members(&self) -> bool {
+        self.scope_bytes > 0
+    }
+
     /// Returns the bounds of the member at `address`, if it has a scope.
     pub(super) fn bounds(&self, address: Address) -> Option<Bounds<'_>> {
         self.bounds_of(*self.members.get(&address)?)

@@ -53,17 +53,28 @@ impl Registry {
     /// Checks that a client that has proved `key` and presents `pass` may send requests. It must be a member, or have a
     /// token that is valid or has admitted it before.
     pub fn check_access(&self, key: PublicKey, pass: &Credentials, now: Timestamp) -> Result<(), Rejection> {
-        let is_member =
-            |address: Address| self.at(address).is_some_and(|member| member.life == key.run_id(address));
         match &pass.token {
-            _ if pass.member.is_some_and(is_member) => Ok(()),
+            _ if self.is_member_key(key, pass) => Ok(()),
             Some(token) => self.admissions.check_valid(&self.seeds, token, now).or_else(|rejection| {
                 let id = token.id();
-                let is_known = pass.member.is_some_and(|address| self.readmits(id, address));
+                // The client has not proved the address. A read-only token has admitted none.
+                let is_known =
+                    !token.is_read_only() && pass.member.is_some_and(|address| self.readmits(id, address));
                 if is_known && !self.admissions.is_revoked(id) { Ok(()) } else { Err(rejection) }
             }),
             None => reject("the client is not a member and has no token"),
         }
+    }
+
+    /// Returns whether `key` belongs to the member that `pass` names.
+    pub fn is_member_key(&self, key: PublicKey, pass: &Credentials) -> bool {
+        pass.member
+            .is_some_and(|address| self.at(address).is_some_and(|member| member.life == key.run_id(address)))
+    }
+
+    /// Returns whether any member has a scope.
+    pub fn has_scoped_members(&self) -> bool {
+        self.known_tokens.has_scoped_members()
     }
 
     /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.

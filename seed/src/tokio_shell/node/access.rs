@@ -3,10 +3,12 @@
 //! In a secure cluster only a key or a token grants a right. A source address grants none, because every connection
 //! through a proxy or a sidecar comes from the loopback. An insecure cluster has no keys, so there `--changes-from` is
 //! the only check.
+//!
+//! A read-only token allows every read, but no registration, broadcast or session of a member.
 
 use coterie_common::clock::wall;
 use coterie_common::message::{Candidate, CloseReason, Credentials, SessionMessage};
-use coterie_common::{Message, RejectReason, Rejection};
+use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
 use crate::core::Registry;
@@ -25,12 +27,21 @@ const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the s
 const NEEDS_CREDENTIAL: &str =
     "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
+/// The reason for rejecting a broadcast with a read-only token.
+const CANNOT_BROADCAST: &str =
+    "the token is read-only, so it cannot broadcast; use a join token or a seed's key";
+
+/// The reason for closing a connection that claims to be a member with a read-only token.
+const CANNOT_OPEN: &str = "the token is read-only, so it cannot open the session of a member";
+
 /// The result of checking a session's message against the rules for reads.
 pub(super) enum Verdict {
     /// Pass the message to the core.
     Allow,
     /// Drop the message and keep the connection open.
     Discard,
+    /// Drop the message and send this answer.
+    Answer(Box<Message>),
     /// Close the connection.
     Close(CloseReason),
 }
@@ -47,48 +58,83 @@ impl Access<'_> {
         self.options.key.as_ref().is_some_and(|own| connection.key == Some(own.secret.public()))
     }
 
-    /// Checks that the connection may read: it has a seed's key, a member's key, or a token.
-    pub(super) fn check_credentials(&self, connection: &OpenConnection) -> Result<(), Rejection> {
-        // A connection has no key only in an insecure cluster.
-        let Some(key) = connection.key.filter(|_| self.options.requires_tokens) else { return Ok(()) };
-        if self.has_own_key(connection)
-            || self.registry.seeds().values().any(|record| record.key == Some(key))
-        {
-            return Ok(());
-        }
-        self.registry.check_access(key, &connection.pass, wall())
+    /// Returns the connection's key, unless it is a seed's or a member's. In an insecure cluster there is no key.
+    pub(super) fn non_member_key(&self, connection: &OpenConnection) -> Option<PublicKey> {
+        connection.key.filter(|key| {
+            !self.has_own_key(connection)
+                && !self.registry.seeds().values().any(|record| record.key == Some(*key))
+                && !self.registry.is_member_key(*key, &connection.pass)
+        })
     }
 
-    /// Records the credentials in a message, and rejects a read that lacks them.
+    /// Whether the connection has a read-only token and no key that allows more. This also holds under `--admit open`.
+    fn is_read_only(&self, connection: &OpenConnection) -> bool {
+        connection.pass.token.as_ref().is_some_and(Token::is_read_only)
+            && self.non_member_key(connection).is_some()
+    }
+
+    /// Checks that the connection may read: it has a seed's key, a member's key, or a token. Returns the token if the
+    /// client is not a member and the token is valid.
+    pub(super) fn check_credentials<'c>(
+        &self,
+        connection: &'c OpenConnection,
+    ) -> Result<Option<&'c Token>, Rejection> {
+        let Some(key) = self.non_member_key(connection) else { return Ok(None) };
+        match self.registry.check_access(key, &connection.pass, wall()) {
+            Ok(()) => Ok(connection.pass.token.as_ref()),
+            Err(rejection) if self.options.requires_tokens => Err(rejection),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Checks the credentials, and stores the token with which the connection reads.
+    fn admit_reader(&self, connection: &mut OpenConnection) -> Result<(), Rejection> {
+        connection.reader_token = self.check_credentials(connection)?.cloned().map(Box::new);
+        Ok(())
+    }
+
+    /// Records the credentials in a message, and rejects a message that they do not allow.
     pub(super) fn authorize_read(&self, connection: &mut OpenConnection, message: &Message) -> Verdict {
         let Message::Session(message) = message else { return Verdict::Allow };
         match message {
             SessionMessage::Authorize(pass) => {
                 connection.pass = Credentials::clone(pass);
-                return Verdict::Discard;
+                Verdict::Discard
             }
-            // A JSON client has no `Authorize` message, so its registration carries the token.
+            // A JSON client has no `Authorize` message, so its registration carries the token. The core rejects a
+            // read-only one.
             SessionMessage::Register(Candidate { address, token, .. }) => {
                 connection.pass = Credentials { member: Some(*address), token: token.as_deref().cloned() };
-                return Verdict::Allow;
+                Verdict::Allow
             }
             // A removed peer requests changes before it rejoins. It can do without them, so keep its connection open.
-            SessionMessage::ChangesSince(_) => {
-                return self.check_credentials(connection).map_or(Verdict::Discard, |()| Verdict::Allow);
+            SessionMessage::ChangesSince(_) if !self.is_read_only(connection) => {
+                self.admit_reader(connection).map_or(Verdict::Discard, |()| Verdict::Allow)
             }
             // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
             SessionMessage::Open { member, run_id, .. }
                 if self.registry.is_ended(member.address, *run_id)
                     && !self.registry.may_be_member(*member) =>
             {
-                return Verdict::Allow;
+                Verdict::Allow
             }
-            // This seed's log may lag and lack the member, so check the credentials.
-            SessionMessage::Open { member, .. } if self.registry.member(*member).is_none() => {}
-            SessionMessage::Observe { .. }
+            // The transport has checked the run ID against the key, and the core checks it against the member.
+            SessionMessage::Open { member, .. } if self.registry.member(*member).is_some() => Verdict::Allow,
+            // The core would accept reports and links from the session, in case this seed's log lags.
+            SessionMessage::Open { .. } if self.is_read_only(connection) => {
+                Verdict::Close(CloseReason::Rejected(CANNOT_OPEN.to_owned()))
+            }
+            SessionMessage::Broadcast { .. } if self.is_read_only(connection) => {
+                let answer = SessionMessage::BroadcastResult(Err(CANNOT_BROADCAST.to_owned()));
+                Verdict::Answer(Box::new(Message::Session(answer)))
+            }
+            // `Open` is here because this seed's log may lag and lack the member.
+            SessionMessage::Open { .. }
+            | SessionMessage::Broadcast { .. }
+            | SessionMessage::ChangesSince(_)
+            | SessionMessage::Observe { .. }
             | SessionMessage::ListRequest { .. }
             | SessionMessage::Confirm(_)
-            | SessionMessage::Broadcast { .. }
             | SessionMessage::EvidenceRequest(_)
             | SessionMessage::OverlayRequest
             | SessionMessage::ProgressRequest
@@ -97,17 +143,69 @@ impl Access<'_> {
             | SessionMessage::Subscribe(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::TokensRequest
-            | SessionMessage::StatusRequest => {}
-            _ => return Verdict::Allow,
-        }
-        match self.check_credentials(connection) {
-            Ok(()) => {
-                connection.was_authorized = true;
-                Verdict::Allow
-            }
-            Err(rejection) => {
-                Verdict::Close(CloseReason::Rejected(format!("{NEEDS_CREDENTIAL} ({rejection})")))
-            }
+            | SessionMessage::StatusRequest => match self.admit_reader(connection) {
+                Ok(()) => {
+                    connection.was_authorized = true;
+                    Verdict::Allow
+                }
+                Err(rejection) => {
+                    Verdict::Close(CloseReason::Rejected(format!("{NEEDS_CREDENTIAL} ({rejection})")))
+                }
+            },
+            // `change_rejection` has checked these. No token allows them.
+            SessionMessage::ChangeSeeds(_)
+            | SessionMessage::Revoke(_)
+            | SessionMessage::Upgrade(_)
+            | SessionMessage::BackupRequest { .. }
+            // The core accepts these only after `Open` or an admission.
+            | SessionMessage::Hint { .. }
+            | SessionMessage::Report(_)
+            | SessionMessage::Own(_)
+            | SessionMessage::Neighbours(_)
+            // These affect only the sender's session.
+            | SessionMessage::Cluster(_)
+            | SessionMessage::SilenceMax(_)
+            | SessionMessage::HealthScore(_)
+            | SessionMessage::ViewDigest(_)
+            | SessionMessage::Unsubscribe(_)
+            // Only a seed sends these. The core counts and drops them.
+            | SessionMessage::Registered(_)
+            | SessionMessage::List(_)
+            | SessionMessage::Changes { .. }
+            | SessionMessage::Whole { .. }
+            | SessionMessage::Rejected { .. }
+            | SessionMessage::TagsRejected { .. }
+            | SessionMessage::Dial(_)
+            | SessionMessage::BroadcastResult(_)
+            | SessionMessage::Confirmed { .. }
+            | SessionMessage::Evidence(_)
+            | SessionMessage::Seeds { .. }
+            | SessionMessage::SeedsChanged(_)
+            | SessionMessage::Status(_)
+            | SessionMessage::PingEvery(_)
+            | SessionMessage::Leads(_)
+            | SessionMessage::Overlay(_)
+            | SessionMessage::Progress(_)
+            | SessionMessage::Past(_)
+            | SessionMessage::Revocation(_)
+            | SessionMessage::Lease(_)
+            | SessionMessage::ClusterVersion(_)
+            | SessionMessage::Upgraded(_)
+            | SessionMessage::Reports(_)
+            | SessionMessage::Backup(_)
+            | SessionMessage::Leaders { .. }
+            | SessionMessage::CampaignsUpdated { .. }
+            | SessionMessage::Catalog(_)
+            | SessionMessage::ServicesRejected { .. }
+            | SessionMessage::Outages(_)
+            | SessionMessage::RecordUpdated(_)
+            | SessionMessage::Topic(_)
+            | SessionMessage::ShardGroups(_)
+            | SessionMessage::Instances(_)
+            | SessionMessage::Scope(_)
+            | SessionMessage::CampaignsRefused { .. }
+            | SessionMessage::ServicesRefused { .. }
+            | SessionMessage::Tokens(_) => Verdict::Allow,
         }
     }
 

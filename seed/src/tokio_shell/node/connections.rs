@@ -9,7 +9,7 @@ use coterie_common::net::connection::{Handover, Inbox};
 use coterie_common::net::limiter::{Admission, ConnectionLimiter, host_of};
 use coterie_common::net::{Authenticator, Stream};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
-use coterie_common::{Build, PublicKey, Wire};
+use coterie_common::{Build, PublicKey, Token, Wire};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -66,6 +66,8 @@ pub(super) struct OpenConnection {
     /// Whether a read was allowed on the strength of those credentials. If so, they are checked again after a
     /// revocation.
     pub(super) was_authorized: bool,
+    /// The verified token that allowed the last read, if the other end is neither a seed nor a member.
+    pub(super) reader_token: Option<Box<Token>>,
     /// The other end's statement about its program, if it made one before its first message.
     pub(super) build: Option<Build>,
     /// Whether the other end has sent its reason for closing the connection.
@@ -150,6 +152,7 @@ impl Connections {
                 key,
                 pass,
                 was_authorized: false,
+                reader_token: None,
                 build: None,
                 has_close_reason: false,
                 is_extended: false,
@@ -186,6 +189,15 @@ impl Connections {
     /// Returns the IDs of the connections on which a read was authorised.
     pub(super) fn authorized_ids(&self) -> Vec<u64> {
         self.open.iter().filter(|(_, connection)| connection.was_authorized).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the IDs of the connections that read with a token.
+    pub(super) fn reader_ids(&self) -> Vec<u64> {
+        self.open
+            .iter()
+            .filter(|(_, connection)| connection.reader_token.is_some())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Returns the remote process ID of a mesh connection.

@@ -1,5 +1,6 @@
 //! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
+use coterie_common::clock::wall;
 use coterie_common::message::{CloseReason, MeshMessage};
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
@@ -240,9 +241,16 @@ impl Node {
         if let Some(rejection) = access.change_rejection(connection, &message) {
             return self.send(id, &Message::Session(rejection));
         }
-        match access.authorize_read(connection, &message) {
+        let was_reader = connection.reader_token.is_some();
+        let verdict = access.authorize_read(connection, &message);
+        // `poll_tokens` records the later reads of the connection.
+        if let Some(token) = connection.reader_token.as_deref().filter(|_| !was_reader) {
+            self.core.note_token_read(token, wall());
+        }
+        match verdict {
             Verdict::Allow => self.step(Input::Session { session: SessionId(id), wire, message }),
             Verdict::Discard => {}
+            Verdict::Answer(answer) => self.send(id, &answer),
             Verdict::Close(reason) => self.close_with_reason(id, reason),
         }
     }

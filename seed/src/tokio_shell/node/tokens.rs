@@ -1,0 +1,63 @@
+//! The periodic work for tokens: the sessions that read with one, and the warnings about `--admit open`.
+
+use std::time::Duration;
+
+use coterie_common::clock::wall;
+use coterie_common::message::CloseReason;
+
+use super::Node;
+use super::access::Access;
+
+/// The interval between checks, and so the longest time by which a session outlasts its token.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why `--admit open` defeats restricted tokens.
+const OPEN_ADMISSION: &str = "this seed runs with --admit open, so any client can read and join without a token; to \
+                              separate teams, restart every seed with --admit token";
+
+impl Node {
+    /// Whether the cluster is secure, but a client needs no token.
+    pub(super) fn admits_without_token(&self) -> bool {
+        self.options.auth.is_secure() && !self.options.requires_tokens
+    }
+
+    /// Prints the warning with which a seed under `--admit open` starts.
+    pub(super) fn warn_of_open_admission(&self) {
+        if self.admits_without_token() {
+            tracing::warn!("scoped and read-only tokens give no isolation: {OPEN_ADMISSION}");
+        }
+    }
+
+    /// Checks the sessions that read with a token, and sets the health warning about scopes, if that is due.
+    pub(super) fn poll_tokens(&mut self) {
+        let now = self.clock.now();
+        if now < self.next_token_check {
+            return;
+        }
+        self.next_token_check = now + CHECK_INTERVAL;
+        for id in self.connections.reader_ids() {
+            self.poll_reader(id);
+        }
+        let is_unisolated = self.admits_without_token() && self.core.registry().has_scoped_members();
+        self.core.set_warning("scopes give no isolation", is_unisolated.then(|| OPEN_ADMISSION.to_owned()));
+    }
+
+    /// Records that the token of session `id` is still in use, or closes the session if the token is restricted and has
+    /// expired. A session with an unrestricted token outlasts the expiry, as in earlier releases.
+    fn poll_reader(&mut self, id: u64) {
+        let access = Access { options: &self.options, registry: self.core.registry() };
+        let Some(connection) = self.connections.get_mut(id) else { return };
+        if access.non_member_key(connection).is_none() {
+            // The client has joined.
+            connection.reader_token = None;
+        }
+        let Some(token) = connection.reader_token.as_deref() else { return };
+        let now = wall();
+        let has_expired = token.restriction.is_some() && token.until < now;
+        if has_expired && let Err(rejection) = access.check_credentials(connection) {
+            self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
+        } else {
+            self.core.note_token_read(token, now);
+        }
+    }
+}
