@@ -339,3 +339,46 @@ tests:
         exp_samples:
           - labels: '{alertname="CoterieShardReleaseHangs"}'
             value: 1
+
+  # The token expires 7 days and 10 minutes after the start. Its replacement appears after 30 minutes.
+  - name: a token nears its expiry, and is replaced
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x40
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="01", name="team-a"}'
+        values: 605400x40
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="02", name="team-a"}'
+        values: _x30 9000000x10
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="03", name="team-b"}'
+        values: 9000000x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CoterieTokenExpiring"}'
+            value: 1
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: []
+
+  # The token expired 23 hours and 40 minutes before the start.
+  - name: the alert for an expired token ends after a day
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x25
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="01", name="01"}'
+        values: -85200x25
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="CoterieTokenExpiring"}'
+            value: 1
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []

@@ -159,3 +159,16 @@ groups:
         annotations:
           summary: "A release in the shard group {{ $labels.group }} of {{ $labels.job }} has waited for {{ $value }} s."
           runbook: docs/operate/alerts.md#coterieshardreleasehangs
+
+      # The latest expiry of each name counts, so a replacement ends the alert. Members can keep an expired token for
+      # ever, so the alert also ends a day after the expiry.
+      - alert: CoterieTokenExpiring
+        expr: |
+          max by (job, name) (coterie_token_expiry_timestamp_seconds and on (job, instance) coterie_ready == 1) - time()
+          < 7 * 86400 > -86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token {{ $labels.name }} of {{ $labels.job }} is in use, and expires within 7 days or has expired."
+          runbook: docs/operate/alerts.md#coterietokenexpiring

@@ -3,8 +3,9 @@
 use coterie_common::message::SeedStatus;
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::shard_group::GroupSummary;
-use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Version};
+use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
 
+use super::token_use::token_gauges;
 use crate::core::{Counter, Seed};
 
 /// A gauge's name, its help text, and the function that reads its value.
@@ -155,11 +156,13 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let services =
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
     let groups = core.serves_view().then(|| shard_group_gauges(&core.shard_groups())).into_iter().flatten();
+    let tokens = token_gauges(&core.tokens(), status.metrics.clock);
     metrics(&status, core.registry().version())
         .into_iter()
         .chain(others)
         .chain(services)
         .chain(groups)
+        .chain(tokens)
         .chain(node)
         .collect()
 }
@@ -187,6 +190,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(others)
         .chain(service_gauges(&Catalog::default(), &[]))
         .chain(shard_group_gauges(&[]))
+        .chain(token_gauges(&[], Timestamp::default()))
         .collect()
 }
 

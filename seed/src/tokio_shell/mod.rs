@@ -23,6 +23,7 @@ mod replication;
 mod successor;
 #[cfg(coterie_simulated)]
 pub mod tap;
+pub mod token_use;
 
 pub use config::{ChangesFrom, Options, ProbeMode};
 pub use metrics::metric_catalog;
