@@ -8,7 +8,6 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use coterie_bench::{BenchArgs, Tool, ToolArgs};
 use coterie_common::PublicKey;
-use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::message::SeedChange;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
@@ -27,14 +26,15 @@ use crate::lead::{LeadArgs, lead};
 use crate::manual;
 use crate::members::{MembersArgs, members};
 use crate::reach::reach;
-use crate::revoke::{revoke, revoke_member_only};
+use crate::revoke::{revoke, revoke_listed_token, revoke_member_only};
 use crate::rtt::rtt;
 use crate::seed_client::{self, AnySeed};
 use crate::services::{ServicesArgs, services};
 use crate::shards::{ShardsArgs, shards};
 use crate::share;
 use crate::status::{StatusArgs, status};
-use crate::token::token;
+use crate::token::TokenArgs;
+use crate::tokens::{TokensArgs, tokens};
 use crate::top::top;
 use crate::up::{self, UpArgs};
 use crate::versions::{UpgradeArgs, upgrade};
@@ -221,6 +221,9 @@ pub enum Command {
     ///
     /// Exits with status 1 if a check fails. A service without an available instance, an election without an acting
     /// leader, a shard without an owner, or a hanging release of a shard gets a WARN line and does not affect the status.
+    ///
+    /// So does a token without a scope in a cluster that has scoped tokens, a token in use that expires within 7 days or
+    /// has lost its signer, and a token whose members hold 90% of a quota.
     #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
     Doctor {
         #[command(flatten)]
@@ -284,7 +287,7 @@ pub enum Command {
     ///
     /// The removed seed shuts down gracefully when it learns of the change. The cluster rejects the request if the
     /// remaining seeds would have no quorum. In a secure cluster, the join tokens that the seed has signed admit no new
-    /// addresses afterwards.
+    /// addresses afterwards. The command first names those that the cluster has seen, on stderr.
     ///
     /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
     /// secure cluster the command also needs that seed's key file. If the answer is lost, the command exits with status
@@ -358,48 +361,32 @@ pub enum Command {
         #[arg(long, value_name = "DIR", help_heading = "Output")]
         to: Option<PathBuf>,
     },
-    /// Create a join token for a secure cluster
+    /// Create a token for a secure cluster, or explain one
     ///
     /// Signs a token with a seed's private key. The command does not contact the cluster. Pass the token to peers with
     /// --token-file. An address that the token has admitted can rejoin with it even after the token expires.
+    ///
+    /// A token without a scope lets its members do everything. With any option under Scope, it allows only what those
+    /// options name. Scoped and read-only tokens need cluster version 5.
     #[command(
         after_help = "Example:\n  coterie token --key-file seed_10.0.0.1_5011.key --uses 6 --to join.token"
     )]
-    Token {
-        /// Private key file of any seed
-        #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", help_heading = "Security")]
-        key_file: PathBuf,
-        /// How long the token admits new addresses, such as 30m or 1h
-        #[arg(
-            long = "for",
-            value_name = "TIME",
-            default_value = "1h",
-            value_parser = parse_duration,
-            help_heading = "Security"
-        )]
-        lasts: Duration,
-        /// Number of different addresses that the token admits
-        #[arg(
-            long,
-            value_name = "N",
-            default_value_t = 1,
-            value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64),
-            help_heading = "Security"
-        )]
-        uses: u32,
-        /// Admit any number of addresses until the token expires or is revoked
-        ///
-        /// Use this for a workload whose addresses change, such as the pods of a Deployment. It needs cluster version 4.
-        #[arg(long, conflicts_with = "uses", help_heading = "Security")]
-        reusable: bool,
-        /// Write the token to this file, readable only by its owner, instead of stdout
-        #[arg(long, value_name = "FILE", help_heading = "Output")]
-        to: Option<PathBuf>,
-    },
+    Token(TokenArgs),
+    /// List the tokens that a secure cluster has seen
+    ///
+    /// Prints each token's ID, name, rights, state, expiry, uses, number of members and signer. For a scoped token it
+    /// adds the scope, and the usage of its quotas. The output never contains a token.
+    ///
+    /// The seeds learn of a token when it is first used or revoked, so an unused token is not listed. The command asks
+    /// every seed, because only the contacted seed knows of a read. If some seeds do not answer, a warning on stderr
+    /// names them.
+    #[command(after_help = "Example:\n  coterie tokens team-a")]
+    Tokens(TokensArgs),
     /// Revoke a member or a join token in a secure cluster
     ///
     /// A revoked member is removed and needs a new token to rejoin. The token that admitted it admits no new members.
-    /// With --token, only the token is revoked, and current members stay. With --keep-token, only the member is.
+    /// With --token or --token-id, only the token is revoked, and current members stay. With --keep-token, only the
+    /// member is.
     ///
     /// A majority of the seeds must each accept the request. Each needs its own key file, and by default accepts the
     /// request only from its own host, so repeat the command on other seeds' hosts until it succeeds. Until then it
@@ -408,11 +395,15 @@ pub enum Command {
     #[command(after_help = "Example:\n  coterie revoke 10.0.0.7:6001")]
     Revoke {
         /// The member: an address, a `name` tag, or a node name from `coterie up` such as p3
-        #[arg(value_name = "MEMBER", required_unless_present = "token", conflicts_with = "token")]
+        #[arg(value_name = "MEMBER", required_unless_present_any = ["token", "token_id"], conflicts_with = "token")]
         member: Option<String>,
         /// Revoke the join token in this file instead of a member
         #[arg(long, value_name = "FILE", help_heading = "Security")]
         token: Option<PathBuf>,
+        /// Revoke the token with this ID, as `coterie tokens` lists it, instead of a member
+        #[arg(long, value_name = "ID", conflicts_with_all = ["member", "token", "keep_token"])]
+        #[arg(help_heading = "Security")]
+        token_id: Option<String>,
         /// Remove the member, but let its token admit other addresses
         ///
         /// No token admits the member's address for 10 minutes. A holder of the token can still join from another
@@ -502,11 +493,10 @@ impl Command {
             Command::Revoke { member: Some(member), keep_token: true, seed, .. } => {
                 block_on(revoke_member_only(seed, member))
             }
+            Command::Revoke { token_id: Some(id), seed, .. } => block_on(revoke_listed_token(seed, id)),
             Command::Revoke { member, token, seed, .. } => block_on(revoke(seed, member, token)),
-            Command::Token { key_file, lasts, uses, reusable, to } => {
-                let uses = if reusable { coterie_common::Token::REUSABLE } else { uses };
-                token(&key_file, lasts, uses, to.as_deref())
-            }
+            Command::Token(args) => args.execute(),
+            Command::Tokens(args) => block_on(tokens(args)),
             Command::SeedRemove { address, seed } => change(seed, SeedChange::Remove(address)),
             Command::SeedReplace { address, force, seed } => {
                 change(seed, SeedChange::Replace { address, force })

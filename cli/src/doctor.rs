@@ -18,6 +18,8 @@ use coterie_common::seed_list::{parse_port, split_host_port};
 use crate::availability::Workload;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
+use crate::tokens::advice;
+use crate::tokens::inventory::{Inventory, SHORT_WAIT};
 
 /// The lowest acceptable open-file limit. A node needs one descriptor per connection, and more while it probes.
 const DESCRIPTORS_MIN: u64 = 4_096;
@@ -77,6 +79,16 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             .describe("a majority of the seeds that were asked")
         {
             print(&format!("{}  {}", if line.is_outage { "WARN" } else { "ok  " }, line.text))?;
+        }
+    }
+    // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.
+    if let Ok(Inventory { tokens, .. }) = Inventory::fetch(&seed, SHORT_WAIT).await {
+        let warnings = advice::warnings(&tokens);
+        if warnings.is_empty() {
+            print("ok    no token that the seeds know needs attention")?;
+        }
+        for warning in warnings {
+            print(&format!("WARN  {warning}"))?;
         }
     }
     if failed == 0 {

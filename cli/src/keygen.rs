@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, rotate_key};
 use coterie_common::net::options::find_seed_list;
 use coterie_common::net::platform::{Readers, replace_file};
 use coterie_common::net::seed_source::read_bounded;
+use coterie_common::net::{Failure, diagnostics};
 use coterie_common::seed_list::set_keys;
 
 use crate::seed_client::print;
@@ -58,6 +58,12 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
     if !keys.is_empty() {
         let (new, _) = set_keys(&file, &old, &keys).map_err(Failure::usage)?;
         replace_file(&file, &new, Readers::All).map_err(|e| named(e.to_string()))?;
+    }
+    if let Some(name) = rotated {
+        diagnostics::print_line(&format!(
+            "once {name} restarts, the tokens that its old key signed admit no new addresses; `coterie tokens` shows \
+             them as no-signer"
+        ));
     }
     print(&format!("{}: seed list with the public keys; copy it to every node", file.display())).map(drop)
 }

@@ -28,6 +28,7 @@ pub mod share;
 mod snapshot;
 pub mod status;
 pub mod token;
+pub mod tokens;
 pub mod top;
 mod traces;
 pub mod up;

@@ -11,6 +11,7 @@ use coterie_common::net::{Authenticator, Failure, diagnostics};
 use coterie_common::{MemberId, RejectReason, Rejection, Version};
 
 use crate::seed_client::{AnySeed, find_member, print};
+use crate::tokens::inventory::{FULL_WAIT, Inventory};
 
 /// Revokes `member` with its token, or the token in the file `token`.
 pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
@@ -20,6 +21,18 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
         (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
     };
     send_to_seeds(&seed, revoked).await
+}
+
+/// Revokes the token that `coterie tokens` lists under `id`. The seeds supply its expiry, which a revocation includes.
+pub async fn revoke_listed_token(seed: AnySeed, id: String) -> Result<(), Failure> {
+    let inventory = Inventory::fetch(&seed, FULL_WAIT).await?;
+    // A revocation is permanent, and a name may pass to a token's replacement.
+    match inventory.select(&id)?[..] {
+        [token] if token.has_id(&id) => send_to_seeds(&seed, Revoked::Token(token.summary.id)).await,
+        _ => Err(Failure::usage(format!(
+            "--token-id takes an ID, not a name; `coterie tokens {id}` shows the IDs"
+        ))),
+    }
 }
 
 /// Revokes `member`, and leaves its token valid for other addresses.

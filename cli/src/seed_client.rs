@@ -22,6 +22,7 @@ use coterie_common::{Address, Member, RejectReason, Rejection};
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
+use crate::tokens::advice::before_seed_removal;
 use crate::wait_notice::with_notice;
 
 /// How long a change to the seed set may take before the command prints what it is waiting for.
@@ -177,6 +178,11 @@ impl AnySeed {
         self.read_seed_list().ok().filter(|list| list.is_secure())
     }
 
+    /// Returns whether the seed list has a key for the seed `name`.
+    pub(crate) fn has_key_of(&self, name: &str) -> bool {
+        self.secure_list().is_some_and(|list| list.seeds.iter().any(|seed| seed.to_string() == name))
+    }
+
     /// Whether the seeds come from a seed list and not from `--seed`.
     pub(crate) fn has_list(&self) -> bool {
         self.seed.is_none()
@@ -270,6 +276,11 @@ pub async fn change_seeds(seed: AnySeed, mut change: SeedChange) -> Result<(), F
     if let SeedChange::Add { address, key: key @ None } = &mut change {
         let mut listed = seed.secure_list().into_iter().flat_map(|list| &list.seeds);
         *key = listed.find(|entry| entry.to_string() == *address).and_then(|entry| entry.key);
+    }
+    if let SeedChange::Remove(address) = &change {
+        for line in before_seed_removal(&seed, address).await {
+            diagnostics::print_line(&line);
+        }
     }
     request_change(&seed, &change).await?;
     if matches!(change, SeedChange::Remove(_)) && seed.secure_list().is_some() {

@@ -16,6 +16,7 @@ use coterie_seed::raft::Store;
 
 use super::file::Backup;
 use crate::seed_client::print;
+use crate::tokens::advice::after_restore;
 
 /// The options of `coterie backup restore`.
 #[derive(Args, Debug)]
@@ -64,6 +65,7 @@ impl RestoreArgs {
         // The directory ID 0 is reserved for "no directory".
         let directory_id = Some(rand::random::<u64>() | 1);
         let seed = SeedRecord { address: self.address.clone(), directory_id, key };
+        let invalid_tokens = key.map(|key| after_restore(registry.tokens(), key, now)).unwrap_or_default();
         let registry = restored_from(registry, seed, epoch, now);
         let cluster = Store::create_restored(&data, &registry)
             .map_err(|error| Failure::running(format!("data directory {}: {error}", data.display())))?;
@@ -72,6 +74,9 @@ impl RestoreArgs {
         print(&format!("cluster {}, epoch {epoch}", cluster.to_hex()))?;
         if registry.is_secure() {
             print("revocations made after the backup are lost; repeat them")?;
+        }
+        for line in invalid_tokens {
+            print(&line)?;
         }
         if !registry.lease().is_zero() {
             print(&format!("the seed admits no member for {:?} after it starts", registry.lease()))?;

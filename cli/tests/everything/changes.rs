@@ -162,11 +162,18 @@ fn remove_visitor(fixture: &mut Fixture) {
 pub(super) fn token(fixture: &mut Fixture, name: &str) {
     let signer = fixture.cluster.address(1);
     let key = format!("seed_{}_{}.key", signer.ip(), signer.port());
-    let token = fixture.stdout(&format!("{name} --key-file {key} --reusable"));
+    let token = fixture.stdout(&format!("token --key-file {key} --reusable"));
     std::fs::write(fixture.cluster.path().join("reusable.token"), token).unwrap();
     let options =
         format!("--address {}:0 --token-file reusable.token --join-timeout 30s", fixture.cluster.ip);
     assert_eq!(fixture.stdout(&format!("lead backup {options} -- echo admitted")), "admitted\n");
+    let text = fixture.stdout(&format!("{name} --inspect reusable.token"));
+    assert!(text.contains("\nuses          any number of addresses\n"), "{text}");
+}
+
+pub(super) fn inspect_token(fixture: &mut Fixture, name: &str) {
+    let text = fixture.stdout(&format!("{name} --inspect reusable.token"));
+    assert_eq!(serde_json::from_str::<Value>(&text).unwrap()["signature_valid"], true);
 }
 
 pub(super) fn leave(fixture: &mut Fixture, name: &str) {

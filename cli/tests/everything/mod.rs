@@ -57,6 +57,8 @@ const REPORTS: &[Case] = &[
     ("reach", reports::reach),
     ("rtt", reports::rtt),
     ("doctor", reports::doctor),
+    ("tokens --format text", reports::tokens_text),
+    ("tokens --format json", reports::tokens_json),
 ];
 
 /// The other cases, in the order in which they run.
@@ -107,7 +109,8 @@ const CASES: &[Case] = &[
     ("POST /v1/candidates/{id}/renew", candidates::renew),
     ("POST /v1/candidates/{id}/release", candidates::release),
     ("DELETE /v1/candidates/{id}", candidates::withdraw),
-    ("token", changes::token),
+    ("token --format text", changes::token),
+    ("token --format json", changes::inspect_token),
     ("POST /v1/leave", changes::leave),
     ("revoke", changes::revoke),
     ("seed-add", seeds::add),

@@ -1,5 +1,6 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
+mod operator_files;
 mod read_only;
 mod read_only_http;
 

@@ -93,6 +93,12 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
          the other seeds committed without this seed are lost. To reuse those seeds, empty their data \
          directories and run coterie seed-add"
     );
+    if options.auth.is_secure() && !others.is_empty() {
+        tracing::warn!(
+            "the tokens that those seeds signed admit no new addresses until you add them with the same keys; \
+             coterie tokens shows such tokens as no-signer"
+        );
+    }
     Ok(Some(name.clone()))
 }
 
