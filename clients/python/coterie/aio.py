@@ -11,7 +11,7 @@ from collections import OrderedDict, deque
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Mapping, Optional
 
-from . import detector, resolver, wire
+from . import detector, resolver, tokens, wire
 from .errors import DeadlineError, ForkedError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
@@ -124,6 +124,9 @@ class Member(Features):
             raise ValueError("the seed list is empty; pass at least one host:port in `seeds`")
         self._seeds = list(keys)
         self._guard = _guard({seed: key for seed, key in keys.items() if key is not None}, token)
+        is_restricted = tokens.is_restricted(token)
+        if is_restricted and self._guard is None:
+            raise ValueError("a scoped or read-only token needs a secure cluster, but the seed list has no keys")
         self._life_at: dict[str, int] = {}
         self._early: deque[tuple[Json, Optional[str]]] = deque(maxlen=EARLY_MAX)
         self._dialling: set[str] = set()
@@ -158,7 +161,7 @@ class Member(Features):
         self._fast_links: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._has_tried_link = False
         self._shard_readers = weakref.WeakSet()
-        self._extension = Extension(self, options)
+        self._extension = Extension(self, options, is_restricted)
 
     def view(self) -> View:
         """All members, as this one was told last."""
@@ -440,6 +443,13 @@ class Member(Features):
                 return _log.error("%s cannot rejoin, because it cannot load a new key: %s", self.address, error)
         self._life = self._extension.new_run_id(self._guard)
         self._history.on_new_life()
+
+    def _on_refused(self, session: Session, reason: str) -> None:
+        """Fails a join that this seed cannot grant. A member that has joined before tries again."""
+        self._note_problem(session.seed, reason)
+        self._refusal = reason
+        self._is_answered.set()
+        session.connection.close()
 
     def _on_session(self, session: Session, message: Json) -> None:
         kind = message.get("type")

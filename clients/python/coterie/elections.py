@@ -10,6 +10,7 @@ that the application may have read, or until the application resigns.
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from . import signing, wire
@@ -129,6 +130,12 @@ class Elections:
         elif error is not None and sequence == self._sequence:
             rejected = [it for it in self.campaigns if it.leader is None and (it.number or 0) > self.confirmed]
             self.reject(rejected, error)
+
+    def on_refused(self, refused: Mapping[int, Exception]) -> None:
+        """Rejects the campaigns that the token does not allow, by number. The others of the update are committed."""
+        for campaign in list(self.campaigns):
+            if campaign.leader is None and campaign.number is not None and campaign.number in refused:
+                self.reject([campaign], refused[campaign.number])
 
     def reject(self, campaigns: list[Campaign], error: Exception) -> None:
         for campaign in campaigns:

@@ -10,13 +10,13 @@ import math
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from . import lease, process, signing, tasks, wire
+from . import lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
 from .elections import Elections, Leader
 from .errors import RejectedError, UnsupportedError
-from .options import Options
+from .options import Options, check_tags
 from .own_instances import KIND as INSTANCES
 from .own_instances import OwnInstances
 from .own_state import OwnServices, OwnTags
@@ -57,11 +57,17 @@ def _error(message: wire.Json) -> Exception | None:
     return kind(f"the seeds rejected the request: {message.get('detail') or message['reason']}")
 
 
+def _refusals(message: wire.Json, key: str) -> dict[Any, Exception]:
+    """Returns the error of each refused item in a seed's answer. `key` is the field that identifies an item."""
+    return {item[key]: error for item in message["refused"] if (error := _error(item))}
+
+
 class Extension:
     """Without the `cryptography` package it announces nothing, so that all sessions are basic."""
 
-    def __init__(self, host: Host, options: Options) -> None:
+    def __init__(self, host: Host, options: Options, has_restricted_token: bool = False) -> None:
         self._host = host
+        self._has_restricted_token = has_restricted_token
         self._process = process.current()
         self._key_type = _key_type()
         self._key: RunKey | None = None
@@ -172,7 +178,7 @@ class Extension:
             self.own = own
             self.services.send_again()
         records = records_of(self.sync.catalog, own)
-        self.services.on_catalog(records.advertised.sequence)
+        self.services.on_catalog(records.advertised)
         self.instances.on_catalog(records.registered)
         self.poll_soon()
 
@@ -231,7 +237,7 @@ class Extension:
             basic.register()
             return basic
         session = PushSession(
-            seed, connection, self._host.address, {**credentials, "life": run_id}, lambda: self.tags.desired
+            seed, connection, self._host.address, {**credentials, "life": run_id}, self.tags.for_registration
         )
         session.announce(self.sync.joined_cluster(), self.options.fast_detection, self.wants_lease)
         return session
@@ -255,7 +261,11 @@ class Extension:
             session.is_extended = self._is_extended[session.seed] = kind == "COTERIE_EXTENDED"
             if session.is_extended:
                 session.version = min(int(message["version"]), VERSION)
-            else:
+            if self._has_restricted_token and session.version < tokens.RESTRICTED_VERSION:
+                # An older seed treats the token as missing. With `--admit open` it would admit the member unscoped.
+                needs = f"needs seeds that support cluster version {tokens.RESTRICTED_VERSION}"
+                return self._host._on_refused(session, f"a scoped or read-only token {needs}; {_UPGRADE}")
+            if not session.is_extended:
                 session.register()
         if kind == "PONG":
             self.sync.on_pong(session, bool(message.get("ready")))
@@ -285,6 +295,8 @@ class Extension:
             session.leaders = message
         elif kind == "CAMPAIGNS_UPDATED":
             self.elections.on_answer(message["sequence"], _error(message))
+        elif kind == "CAMPAIGNS_REFUSED":
+            self.elections.on_refused(_refusals(message, "number"))
         elif kind == "TOPIC":
             self.topics.on_push(session, message)
         elif kind == "RECORD_UPDATED" and message["kind"] == SHARD_GROUPS.name:
@@ -295,8 +307,14 @@ class Extension:
             # The other reasons are temporary, and the request is repeated anyway.
             if message["reason"] in ("limit", "bad_request"):
                 self.services.on_rejected(message["sequence"], error)
+        elif kind == "SERVICES_REFUSED":
+            forbidden = {it["name"] for it in message["refused"] if it["reason"] == "not_allowed"}
+            self.services.on_refused(message["sequence"], _refusals(message, "name"), forbidden)
+        elif kind == "SCOPE":
+            self.tags.on_scope(check_tags(message["fixed_tags"]))
         elif kind == "TAGS_REJECTED" and (error := _error(message)):
-            self.tags.on_rejected(message["tags"], error)
+            handle = self.tags.on_forbidden if message["reason"] == "not_allowed" else self.tags.on_rejected
+            handle(message["tags"], error)
         else:
             if kind == "CLOSE" and message["reason"] in ("other_cluster", "recovered"):
                 self.lease.discard(session.seed)
@@ -304,8 +322,7 @@ class Extension:
 
     def _on_instances_answer(self, message: wire.Json) -> None:
         if (error := _error(message)) is None:
-            refused = {it["number"]: refusal for it in message["refused"] if (refusal := _error(it))}
-            self.instances.on_committed(message["sequence"], refused)
+            self.instances.on_committed(message["sequence"], _refusals(message, "number"))
         # The other reasons are temporary, and the update is repeated anyway.
         elif message["reason"] == "bad_request":
             self.instances.on_rejected(message["sequence"], error)
@@ -433,6 +450,7 @@ class Extension:
         if not trusted or details is None:
             return math.inf
         self.tags.poll(details[own.address])
+        self.services.poll()
         requests: list[tuple[Resend, Callable[[], signing.Request]]] = [
             (self.tags.resend, lambda: signing.set_tags(own, details[own.address].updated, self.tags.desired)),
             (self.elections.resend, lambda: self.elections.request(own)),
@@ -443,7 +461,7 @@ class Extension:
         for resend, build in requests:
             if resend.take():
                 self._send(build(), resend.attempts, trusted)
-        return min(resend.due_at for resend, _ in requests)
+        return min(self.services.retry_at, *(resend.due_at for resend, _ in requests))
 
     def _send(self, request: signing.Request, attempt: int, sessions: Sequence[PushSession]) -> None:
         """Signs a request and sends it to two seeds, because one may have just failed."""

@@ -90,10 +90,17 @@ class Features:
 
         If a later call replaces the tags before they are committed, both calls wait for the later tags. After a
         `DeadlineError` or a `RejectedError`, the member keeps retrying in the background.
+
+        The member keeps the tags that a scoped token fixes. If the token forbids a tag, the call raises `RejectedError`
+        and the member returns to its previous tags.
         """
         extension = self._require_running("`set_tags`")
-        extension.tags.set(check_tags(tags))
-        await self._commit("the tags", lambda: extension.has_desired_tags() or extension.tags.error, timeout)
+        call = extension.tags.set(check_tags(tags))
+        await self._commit(
+            "the tags", lambda: extension.has_desired_tags() or call.refusal or extension.tags.error, timeout
+        )
+        if call.refusal is not None:
+            raise call.refusal
         if extension.tags.error is not None and not extension.has_desired_tags():
             raise extension.tags.error
         return self._view.epoch
@@ -178,14 +185,17 @@ class Features:
     async def advertise(
         self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT
     ) -> None:
-        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit."""
+        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit.
+
+        If the token does not allow the service, the call raises `RejectedError` and the member drops that service.
+        """
         own = self._require_running("`advertise`").services
         check_service(name, port)
         if name in self._extension.instances.desired:
             raise _id_conflict(name)
         if name not in own.services and len(own.services) >= SERVICES_MAX:
             raise ValueError(f"cannot advertise {name}: a member can advertise at most {SERVICES_MAX} services")
-        await self._set_services({**own.services, name: Service(port, bool(healthy))}, own.is_draining, timeout)
+        await self._set_services({**own.services, name: Service(port, bool(healthy))}, own.is_draining, timeout, name)
 
     async def set_healthy(self, name: str, healthy: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Sets whether an advertised service can take requests, and waits for the commit."""
@@ -206,13 +216,14 @@ class Features:
         """
         await self._set_services(self._require_running("`set_draining`").services.services, bool(draining), timeout)
 
-    async def _set_services(self, services: Mapping[str, Service], is_draining: bool, timeout: float | None) -> None:
+    async def _set_services(
+        self, services: Mapping[str, Service], is_draining: bool, timeout: float | None, name: str | None = None
+    ) -> None:
         own = self._extension.services
-        own.set(services, is_draining)
-        sequence = own.sequence
-        await self._commit("the services", lambda: own.confirmed >= sequence or own.error, timeout)
-        if own.error is not None and own.confirmed < sequence:
-            raise own.error
+        call = own.set(services, is_draining, name)
+        await self._commit("the services", lambda: own.is_committed(call) or call.refusal or own.error, timeout)
+        if (error := call.refusal or own.error) is not None and not own.is_committed(call):
+            raise error
 
     # ---- instances ----
 
