@@ -16,6 +16,7 @@ mod json_peer;
 mod links;
 mod membership;
 mod requests;
+mod scopes;
 mod shared;
 mod wire;
 

@@ -8,11 +8,15 @@ use sha2::{Digest, Sha256};
 
 use crate::common::DEADLINE;
 
-pub(crate) fn write_frame(mut stream: &TcpStream, message: &Value) -> io::Result<()> {
+pub(crate) fn frame(message: &Value) -> Vec<u8> {
     let payload = message.to_string().into_bytes();
     let mut frame = u32::try_from(payload.len()).expect("a short frame").to_be_bytes().to_vec();
     frame.extend_from_slice(&payload);
-    stream.write_all(&frame)
+    frame
+}
+
+pub(crate) fn write_frame(mut stream: &TcpStream, message: &Value) -> io::Result<()> {
+    stream.write_all(&frame(message))
 }
 
 /// Reads the next frame's payload. Fails if the connection has closed.
