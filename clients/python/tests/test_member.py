@@ -60,9 +60,15 @@ class Nodes:
         """Makes keys, and a token that lets in anybody who has it."""
         self._ask("keygen", "--config", str(self.config))
         self.seeds = self.config.read_text().splitlines()
-        self.token = self._ask("token", "--key-file", f"seed_127.0.0.1_{port}.key", "--uses", "99")
+        self._key_file = f"seed_127.0.0.1_{port}.key"
+        self.token = self.sign("")
         (pathlib.Path(self.directory.name) / "join.token").write_text(self.token)
         self.of_peers = ["--token-file", "join.token"]
+
+    def sign(self, options: str) -> str:
+        """Returns a new token. `options` are those of `coterie token`; a join token has 99 uses unless they set that."""
+        uses = () if "--uses" in options or "--read-only" in options else ("--uses", "99")
+        return self._ask("token", "--key-file", self._key_file, *uses, *options.split())
 
     def _ask(self, *arguments: str) -> str:
         told = subprocess.run([PROGRAM, *arguments], check=True, capture_output=True, cwd=self.directory.name)

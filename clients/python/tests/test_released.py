@@ -1,5 +1,6 @@
 """A program written against a release works with the current nodes, on the released and the current client."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -8,7 +9,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from test_member import ROOT, Nodes
+from test_member import ROOT, Nodes, first
+
+import coterie
 
 # The options that the program of each release needs at the seeds.
 SEED_OPTIONS = {"ca2e877": (), "5f91e979": ("--lease", "10s")}
@@ -43,6 +46,54 @@ class ReleasedTest(unittest.TestCase):
             with tempfile.TemporaryDirectory() as client:
                 shutil.unpack_archive(ROOT / "released" / release / "python-client.tar.gz", client)
                 self.run_program(release, client)
+
+    def run_with_scoped_token(self, release, *program):
+        nodes = Nodes(seeds=3, is_closed=True)
+        self.addCleanup(nodes.stop)
+        token = nodes.sign("--service web --election jobs --tag team=a --allow-tag role")
+        watcher = coterie.join(seeds=nodes.seeds, token=nodes.token, timeout=DEADLINE_SECONDS)
+        with watcher, tempfile.TemporaryDirectory() as client:
+            changes = watcher.changes()
+            shutil.unpack_archive(ROOT / "released" / release / "python-client.tar.gz", client)
+            result = subprocess.run(
+                [sys.executable, *program, token, *nodes.seeds],
+                env={**os.environ, "PYTHONPATH": client},
+                cwd=client,
+                capture_output=True,
+                text=True,
+                timeout=DEADLINE_SECONDS,
+                check=False,
+            )
+            self.assertEqual(result.returncode, 0, result.stderr)
+            joined = first(changes, what="joined")
+        self.assertEqual(joined.view.tags[joined.member.address], {"team": "a"})
+        outcomes = json.loads(result.stdout)
+        self.assertTrue(outcomes.pop("client").startswith(client), "the program imported another client")
+        return outcomes
+
+    def test_scope_gives_first_released_client_its_fixed_tags(self):
+        program = (
+            "import coterie, json, sys\n"
+            "with coterie.join(seeds=sys.argv[2:], token=sys.argv[1], timeout=30):\n"
+            "    print(json.dumps({'client': coterie.__file__}))"
+        )
+        self.run_with_scoped_token("ca2e877", "-c", program)
+
+    def test_scope_binds_released_client_without_repeated_requests(self):
+        outcomes = self.run_with_scoped_token("5f91e979", RUNNER.with_name("released_scoped_member.py"))
+        expected = {
+            "first_tags": {"team": "a"},
+            "with_fixed_tag": None,
+            "without_fixed_tag": "the token fixes the tag team=a, so it cannot be changed or removed",
+            "tags": {"team": "a", "role": "x"},
+            # This client takes the update's sequence number in the catalog as a success.
+            "service": None,
+            "services": {"web": False},
+            "campaign": "the token does not allow election cron; it allows jobs",
+            "leads": True,
+            "repeated": [],
+        }
+        self.assertEqual(outcomes, expected)
 
     def test_current_client_runs_released_program(self):
         for release in SEED_OPTIONS:
