@@ -90,7 +90,7 @@ fn read_only_token_reads_and_changes_nothing() {
             "the token is read-only, so it cannot join",
         ),
         (format!("revoke {peer}"), needs_key),
-        (format!("seed-remove {seed}"), needs_key),
+        (format!("seed-remove {seed} --seed {seed}"), needs_key),
         ("backup save file".to_owned(), needs_key),
         (format!("drain {peer}"), "needs a seed's key"),
         (format!("tag {peer} a=b"), "needs a seed's key"),
@@ -99,7 +99,7 @@ fn read_only_token_reads_and_changes_nothing() {
         assert!(!succeeded && printed.contains(expected), "{line}: {printed}");
     }
     let (succeeded, printed) = run_with(&cluster, &file, "watch --for 200ms");
-    assert!(succeeded && printed.contains(&peer.to_string()), "{printed}");
+    assert!(succeeded && printed.contains(": 1 members"), "{printed}");
 
     let token = read_token(&file).unwrap();
     Runtime::new().unwrap().block_on(async {
