@@ -165,6 +165,8 @@ pub enum ServiceError {
     Limit(String),
     /// The cluster version is too low.
     NeedsUpgrade(String),
+    /// The scope of the member's token does not allow the service or the address.
+    NotAllowed(String),
     /// The peer has left or stopped.
     Stopped,
 }
@@ -175,6 +177,8 @@ impl From<&Rejection> for ServiceError {
         let detail = crate::log_event::escape_controls(rejection.message()).to_string();
         if rejection.reason == RejectReason::Limit {
             ServiceError::Limit(detail)
+        } else if rejection.reason == RejectReason::NotAllowed {
+            ServiceError::NotAllowed(detail)
         } else {
             ServiceError::NeedsUpgrade(detail)
         }
@@ -186,6 +190,7 @@ impl fmt::Display for ServiceError {
         match self {
             ServiceError::Invalid(detail)
             | ServiceError::Limit(detail)
+            | ServiceError::NotAllowed(detail)
             | ServiceError::NeedsUpgrade(detail) => f.write_str(detail),
             ServiceError::Stopped => f.write_str("this peer has left the cluster or stopped"),
         }

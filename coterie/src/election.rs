@@ -64,6 +64,7 @@ impl Election {
     /// - [`Error::Usage`] if the name is invalid. See [`LocalMember::election`].
     /// - [`Error::Limit`] if this member already has 32 campaigns, or the cluster has 256 other elections.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 3.
+    /// - [`Error::NotAllowed`] if the member's token does not allow the election.
     /// - [`Error::Refused`] if the seeds reject the campaign for another reason.
     /// - [`Error::Ended`] if this member has left or stopped.
     ///
@@ -112,6 +113,7 @@ impl Election {
 /// Converts the rejection of a campaign with a valid name.
 fn campaign_error(rejection: Rejection) -> Error {
     match rejection.reason {
+        RejectReason::NotAllowed => Error::NotAllowed(rejection.detail),
         RejectReason::Limit => Error::Limit(rejection.detail),
         // A valid campaign is a bad request only to a cluster that does not support elections.
         RejectReason::BadRequest => Error::NeedsUpgrade(rejection.detail),

@@ -45,10 +45,14 @@ pub enum Error {
     #[error("this member has left the cluster or stopped; join again")]
     Ended,
     /// The member has the maximum number of campaigns, candidacies or services, or the cluster has the maximum number of
-    /// elections, shard groups or service instances.
+    /// elections, shard groups or service instances. A quota of the member's token has the same effect.
     #[error("{0}")]
     Limit(String),
     /// The call needs a higher cluster version. Retry after an operator has run `coterie upgrade`.
     #[error("{0}")]
     NeedsUpgrade(String),
+    /// The scope of the member's token does not allow the service, address, election, shard group or tag. The text says
+    /// what the token allows. A retry fails until the member joins with another token.
+    #[error("{0}")]
+    NotAllowed(String),
 }

@@ -26,7 +26,8 @@ impl LocalMember {
     /// # Errors
     ///
     /// - [`Error::Usage`] if a field is invalid, or the ID is the name of a service that this member advertises.
-    /// - [`Error::Limit`] if the instance, this member's instances or the cluster's would exceed a limit.
+    /// - [`Error::Limit`] if the instance, this member's instances or the cluster's would exceed a limit or a quota.
+    /// - [`Error::NotAllowed`] if the member's token does not allow the service or the address.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.
     /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
     /// - [`Error::Ended`] if this member has stopped.
@@ -44,7 +45,7 @@ impl LocalMember {
             .update_instances(|own| before = own.insert(id.clone(), instance.clone()))
             .map_err(to_error)?;
         let result = self.wait_for_instance(id).await;
-        if matches!(result, Err(Error::Limit(_))) {
+        if matches!(result, Err(Error::Limit(_) | Error::NotAllowed(_))) {
             let restored = self.services().update_instances(|own| {
                 // Another call may have replaced the instance meanwhile.
                 if own.get(id) == Some(&instance) {

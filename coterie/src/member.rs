@@ -11,7 +11,7 @@ use coterie_common::metric::Metrics;
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Address, Epoch, MemberId, Tags, View, tag_bytes};
+use coterie_common::{Address, Epoch, MemberId, RejectReason, Tags, View, tag_bytes};
 use coterie_peer::tokio_shell::{Elections, Handle, Services};
 use tokio::runtime;
 use tokio::sync::{Mutex, oneshot, watch};
@@ -354,11 +354,13 @@ impl LocalMember {
     /// Replaces all of this member's tags, and returns the epoch at which the new tags took effect.
     ///
     /// The call waits until the tags appear in this member's view, for at most 10 s. Concurrent calls run one at a
-    /// time.
+    /// time. The member also keeps the tags that its token fixes, so `tags` need not repeat them.
     ///
     /// # Errors
     ///
     /// - [`Error::TooLong`] if the tags exceed 16 KiB.
+    /// - [`Error::NotAllowed`] if the member's token does not allow a tag. The member keeps its former tags.
+    /// - [`Error::Limit`] if the tags exceed 16 KiB only with those that the token fixes.
     /// - [`Error::Refused`] if the seeds reject the tags, for example because the tags of all members together would
     ///   exceed 512 KiB.
     /// - [`Error::Unsure`] if the tags are not committed within 10 s, for example because there is no quorum.
@@ -391,7 +393,11 @@ impl LocalMember {
     async fn commit_tags(&self, tags: Tags) -> Result<Epoch, Error> {
         let _lock = self.feeds.set_tags_lock.lock().await;
         let rejections = self.feeds.rejections.subscribe();
-        self.handle.set_tags(tags.clone()).await;
+        let tags = self.handle.replace_tags(tags).await.map_err(|rejection| match rejection.reason {
+            RejectReason::NotAllowed => Error::NotAllowed(rejection.detail),
+            RejectReason::Limit => Error::Limit(rejection.detail),
+            _ => Error::Ended,
+        })?;
         let mut view = self.view.clone();
         let rejected = async {
             // Skip rejections of earlier requests.

@@ -45,6 +45,8 @@ impl LocalMember {
     ///
     /// - [`Error::Usage`] if the name is invalid or is the ID of a [registered](Self::register) instance, or the port is 0.
     /// - [`Error::Limit`] if this member would have more than 32 services, or the cluster more than 25,000 instances.
+    ///   The quota of the member's token has the same effect.
+    /// - [`Error::NotAllowed`] if the member's token does not allow the service.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 4.
     /// - [`Error::Unsure`] if the change is not committed within 10 s, for example because there is no quorum.
     /// - [`Error::Ended`] if this member has stopped.
@@ -59,10 +61,12 @@ impl LocalMember {
         let name = name.into();
         let mut is_new = false;
         let service = Service { port, is_healthy: true };
-        let result =
-            self.change_services(|own| is_new = own.services.insert(name.clone(), service).is_none()).await;
-        if is_new && matches!(result, Err(Error::Limit(_))) {
-            // The seeds would reject every later update too, including changes of health.
+        self.services()
+            .update(|own| is_new = own.services.insert(name.clone(), service).is_none())
+            .map_err(to_error)?;
+        let result = self.wait_for_service(&name).await;
+        if matches!(result, Err(Error::NotAllowed(_))) || (is_new && matches!(result, Err(Error::Limit(_)))) {
+            // The service must not appear later. At the cluster's limit, the seeds would also reject changes of health.
             self.services().update(|own| _ = own.services.remove(&name)).map_err(to_error)?;
         }
         result
@@ -87,7 +91,7 @@ impl LocalMember {
         if !is_advertised {
             return Err(Error::Usage(format!("this member has no service {name:?}; advertise it first")));
         }
-        self.wait_for_services().await
+        self.wait_for_service(name).await
     }
 
     /// Stops advertising the service `name`. It is not an error if this member has no such service.
@@ -117,11 +121,11 @@ impl LocalMember {
 
     async fn change_services(&self, change: impl FnOnce(&mut Advertisement)) -> Result<(), Error> {
         self.services().update(change).map_err(to_error)?;
-        self.wait_for_services().await
+        self.wait_for_commit(self.services().committed()).await
     }
 
-    async fn wait_for_services(&self) -> Result<(), Error> {
-        self.wait_for_commit(self.services().committed()).await
+    async fn wait_for_service(&self, name: &str) -> Result<(), Error> {
+        self.wait_for_commit(self.services().service_committed(name)).await
     }
 
     pub(crate) async fn wait_for_commit(
@@ -146,6 +150,7 @@ pub(crate) fn to_error(error: ServiceError) -> Error {
         ServiceError::Invalid(detail) => Error::Usage(detail),
         ServiceError::Limit(detail) => Error::Limit(detail),
         ServiceError::NeedsUpgrade(detail) => Error::NeedsUpgrade(detail),
+        ServiceError::NotAllowed(detail) => Error::NotAllowed(detail),
         ServiceError::Stopped => Error::Ended,
     }
 }

@@ -97,6 +97,8 @@ pub enum CandidateError {
     Unknown,
     /// The request contradicts the state of the candidate or the cluster.
     Conflict(String),
+    /// The scope of the peer's token does not allow the election or the shard group.
+    NotAllowed(String),
     /// The peer accepts no further candidate now.
     Unavailable(String),
 }

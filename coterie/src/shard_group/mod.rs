@@ -70,6 +70,7 @@ impl ShardGroup {
     /// - [`Error::Refused`] if the group's candidates use another number of shards.
     /// - [`Error::Limit`] if this member already has 32 candidacies, or the cluster has the maximum number of groups,
     ///   shards or candidacies.
+    /// - [`Error::NotAllowed`] if the member's token does not allow the group.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 5.
     /// - [`Error::Ended`] if this member is leaving or has stopped.
     ///
@@ -122,6 +123,7 @@ fn error_of(state: CandidacyState) -> Option<Error> {
 /// Converts the rejection of a request with a valid name and number of shards.
 fn to_error(rejection: Rejection) -> Error {
     match rejection.reason {
+        RejectReason::NotAllowed => Error::NotAllowed(rejection.detail),
         RejectReason::Limit => Error::Limit(rejection.detail),
         // A valid request is a bad one only to a cluster that does not support shard groups.
         RejectReason::BadRequest => Error::NeedsUpgrade(rejection.detail),

@@ -71,6 +71,7 @@ impl From<CandidateError> for Problem {
                 "this candidate has ended or is unknown; stop its work, and start a new candidate",
             ),
             CandidateError::Conflict(detail) => Problem(StatusCode::CONFLICT, detail),
+            CandidateError::NotAllowed(detail) => Problem(StatusCode::FORBIDDEN, detail),
             CandidateError::Unavailable(detail) => Problem(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
     }

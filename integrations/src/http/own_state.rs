@@ -86,6 +86,8 @@ async fn commit(shared: &HttpState, change: MemberChange) -> Result<StatusCode, 
     };
     let status = if rejection.reason == RejectReason::BadRequest {
         StatusCode::BAD_REQUEST
+    } else if rejection.reason == RejectReason::NotAllowed {
+        StatusCode::FORBIDDEN
     } else if rejection.reason == RejectReason::NoQuorum {
         StatusCode::SERVICE_UNAVAILABLE
     } else {

@@ -127,6 +127,7 @@ impl From<RegistrationError> for Problem {
                 StatusCode::NOT_FOUND
             }
             RegistrationError::Refused(_) => StatusCode::CONFLICT,
+            RegistrationError::NotAllowed(_) => StatusCode::FORBIDDEN,
             RegistrationError::NotSaved(_) => StatusCode::INTERNAL_SERVER_ERROR,
             RegistrationError::NotCommitted | RegistrationError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
         };

@@ -19,6 +19,8 @@ pub(crate) enum RegistrationError {
     UnknownCheck(String),
     /// A limit, the cluster version or another instance prevents the change. Nothing has changed.
     Refused(String),
+    /// The scope of the peer's token does not allow the service or the address. Nothing has changed.
+    NotAllowed(String),
     /// The seeds have not decided yet. The peer keeps trying.
     NotCommitted,
     /// The change is in effect, but the file lacks it. The peer keeps trying.
@@ -30,7 +32,10 @@ pub(crate) enum RegistrationError {
 impl fmt::Display for RegistrationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Invalid(detail) | Self::UnknownCheck(detail) | Self::Refused(detail) => f.write_str(detail),
+            Self::Invalid(detail)
+            | Self::UnknownCheck(detail)
+            | Self::Refused(detail)
+            | Self::NotAllowed(detail) => f.write_str(detail),
             Self::UnknownInstance(id) => {
                 write!(f, "no instance is registered at this peer with the ID {id:?}")
             }
@@ -55,6 +60,7 @@ impl From<ServiceError> for RegistrationError {
         match error {
             ServiceError::Invalid(_) => Self::Invalid(error.to_string()),
             ServiceError::Limit(_) | ServiceError::NeedsUpgrade(_) => Self::Refused(error.to_string()),
+            ServiceError::NotAllowed(_) => Self::NotAllowed(error.to_string()),
             ServiceError::Stopped => Self::Stopping,
         }
     }

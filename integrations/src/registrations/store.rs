@@ -201,7 +201,7 @@ impl Registrations {
             }
         };
         match (decided, error) {
-            (refused @ Err(RegistrationError::Refused(_)), _) => refused,
+            (refused @ Err(RegistrationError::Refused(_) | RegistrationError::NotAllowed(_)), _) => refused,
             (_, Some(error)) => Err(RegistrationError::NotSaved(error)),
             (decided, None) => decided,
         }

@@ -12,7 +12,9 @@ use tokio::sync::watch;
 use super::InstanceHost;
 use super::check::Check;
 use super::definition::{CheckDefinition, Definition};
-use super::error::RegistrationError::{self, Invalid, Refused, Stopping, UnknownCheck, UnknownInstance};
+use super::error::RegistrationError::{
+    self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
+};
 use super::file::SavedInstance;
 
 /// The number of bytes of a check's output that a log event shows.
@@ -227,7 +229,7 @@ impl Table {
         let Some(Undecided { fallback, decision, .. }) = self.undecided.remove(id) else { return };
         let result = result.map_err(RegistrationError::from);
         if let Some(current) = self.registrations.get(id).cloned()
-            && let Err(Refused(reason) | Invalid(reason)) = &result
+            && let Err(Refused(reason) | NotAllowed(reason) | Invalid(reason)) = &result
         {
             self.refused += 1;
             self.events.push(current.event("INSTANCE_REFUSED").with("reason", reason.as_str()));

@@ -234,7 +234,7 @@ pub enum Input {
         /// The complaint, for the event log.
         reason: String,
     },
-    /// The application replaces this peer's tags.
+    /// The application replaces this peer's tags. The peer adds those that its token fixes.
     SetTags(Tags),
     /// The application replaces this peer's services. The advertisement must pass [`Advertisement::check`].
     SetServices(Advertisement),
@@ -363,7 +363,8 @@ pub enum Effect {
     /// Set the period in which the peer is active, or `None` if it is inactive. Never emitted if the seeds grant no
     /// leases.
     Active(Option<Activity>),
-    /// The seeds have no capacity for the desired tags. The peer retries in a minute.
+    /// The seeds have no capacity for the desired tags, and the peer retries in a minute. Or the token's scope does not
+    /// allow them, and the peer keeps its former tags.
     TagsRejected {
         /// The rejected tags.
         tags: Tags,

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use coterie_common::election::check_name;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
+use coterie_common::record::Refusals;
 use coterie_common::{
     Address, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };
@@ -237,6 +238,19 @@ impl Elections {
             Ok(()) if sequence <= self.sequence => self.confirm(cx, sequence),
             Err(rejection) if sequence == self.sequence => self.reject_unconfirmed(cx, &rejection),
             Ok(()) | Err(_) => {}
+        }
+    }
+
+    /// Rejects the campaigns that the token's scope or quota does not allow. One that leads was admitted since.
+    pub(crate) fn handle_refused(&mut self, cx: &mut Context, refused: Refusals) {
+        for (number, rejection) in refused {
+            let mut campaigns = self.campaigns.iter();
+            let found = campaigns.find(|(_, it)| it.number == Some(number) && it.token.is_none());
+            let Some(id) = found.map(|(id, _)| *id) else { continue };
+            self.campaigns.remove(&id);
+            cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
+            // A later update that lists the campaign may fit within the quota, so another must replace it.
+            self.change_set();
         }
     }
 

@@ -180,7 +180,9 @@ impl Instances {
     }
 
     fn set_outcome(&mut self, now: Instant, errors: InstanceErrors) {
-        self.retry_at = (!errors.is_empty()).then(|| now + REJECTED_RESEND);
+        // A scope does not change while this peer is a member.
+        let may_pass = errors.values().any(|error| !matches!(error, ServiceError::NotAllowed(_)));
+        self.retry_at = may_pass.then(|| now + REJECTED_RESEND);
         self.outcome = Some(errors);
     }
 

@@ -4,7 +4,7 @@
 //! Input --> Peer::step(now) --> [Effect]        Peer::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Ten modules each own one part of the state:
+//! These modules each own one part of the state:
 //!
 //! ```text
 //! seeds        sessions with seeds, and the registration
@@ -17,6 +17,7 @@
 //! services     this peer's advertisement, and the catalog
 //! topics       subscriptions, and the state that the seeds push
 //! shard_groups this peer's candidacies and shards              changes topics
+//! scope        the scope under which this member was admitted
 //! rejoin       whether the view is complete enough to serve
 //! ```
 //!
@@ -42,6 +43,7 @@ mod record_sender;
 mod rejoin;
 mod resend;
 mod routes;
+mod scope;
 mod seeds;
 mod services;
 mod shard_groups;
@@ -55,7 +57,7 @@ use coterie_common::message::ClusterId;
 use coterie_common::record::{Topic, TopicState};
 use coterie_common::{
     Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Rejection,
-    RunId, SecretKey, ServiceError, Timestamp, View,
+    RunId, SecretKey, ServiceError, Tags, Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
@@ -75,6 +77,7 @@ use instances::Instances;
 use membership::Membership;
 use overlay::Overlay;
 use rejoin::Rejoin;
+use scope::OwnScope;
 use seeds::SeedSessions;
 use services::Services;
 use shard_groups::ShardGroups;
@@ -99,6 +102,7 @@ pub struct Peer {
     rejoin: Rejoin,
     demo: Demo,
     token: token::JoinToken,
+    scope: OwnScope,
     /// The next deadline, as computed at the end of the last step.
     deadline: Instant,
 }
@@ -126,6 +130,7 @@ impl Peer {
             rejoin: Rejoin::default(),
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
+            scope: OwnScope::default(),
             deadline: Instant::NEVER,
             cx,
         }
@@ -247,6 +252,12 @@ impl Peer {
         self.services.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
     }
 
+    /// Returns the error of each service that the last committed advertisement lacks because of the token's scope or
+    /// quota, by name. The [outcome](Self::services_outcome) of such an advertisement is `Ok`.
+    pub fn refused_services(&self) -> BTreeMap<String, ServiceError> {
+        self.services.refused().iter().map(|(name, rejection)| (name.clone(), rejection.into())).collect()
+    }
+
     /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
     pub fn instances_outcome(&self) -> Option<InstanceErrors> {
         // Instances wait for a drain, so they share its rejection.
@@ -336,6 +347,11 @@ impl Peer {
     /// Returns the latency histograms since the start, by name.
     pub fn histograms(&self) -> &BTreeMap<&'static str, Histogram> {
         &self.cx.histograms
+    }
+
+    /// Returns the tags that the application has set. The view also shows those that the token fixes.
+    pub fn requested_tags(&self) -> &Tags {
+        self.membership.requested_tags()
     }
 
     /// Returns whether the view shows this peer's desired tags.

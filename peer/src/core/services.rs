@@ -3,6 +3,9 @@
 //! The peer sends its complete advertisement under a rising sequence number, until the catalog shows that number for
 //! its present member ID. The same rule restores the advertisement after a rejoin, or after the seeds have lost it.
 //!
+//! The seeds omit the services that the member's token does not allow, and commit the rest. The peer then repeats the
+//! update until a seed has sent the reasons. After a quota's refusal, it tries again under a new sequence number.
+//!
 //! The catalog changes only together with the view. A seed sends a `Catalog` message directly before the view message
 //! that it belongs to, and this module keeps it until then.
 
@@ -30,6 +33,14 @@ pub(crate) struct Services {
     committed: Option<(MemberId, u64)>,
     /// The seeds' reason for rejecting `desired`.
     rejection: Option<Rejection>,
+    /// The desired services that the committed update lacks, until a seed has sent the reasons.
+    unexplained: Vec<String>,
+    /// The reasons that a seed has sent for the current update. They may precede the catalog.
+    reasons: BTreeMap<String, Rejection>,
+    /// The refused services of the last update that is committed and explained.
+    refused: BTreeMap<String, Rejection>,
+    /// When to send `desired` again, because a quota refused a part of it.
+    retry_at: Option<Instant>,
     resend: Resend,
     catalog: Arc<Catalog>,
     /// The services that belong to the next view message of each session.
@@ -75,7 +86,13 @@ impl Services {
             return false;
         };
         self.committed = Some((own.member, own.sequence));
-        self.rejection.take_if(|_| own.sequence == self.sequence);
+        if own.sequence == self.sequence {
+            self.rejection = None;
+            let names = self.desired.services.keys();
+            self.unexplained =
+                names.filter(|name| !own.advertisement.services.contains_key(*name)).cloned().collect();
+            self.explain_refusals(cx.now);
+        }
         cx.log(own.line(view.epoch));
         true
     }
@@ -107,6 +124,7 @@ impl Services {
         if advertisement != self.desired {
             self.desired = advertisement;
             self.sequence += 1;
+            self.refused.retain(|name, _| self.desired.services.contains_key(name));
             self.restart();
         }
     }
@@ -119,7 +137,36 @@ impl Services {
     /// Makes an update due at once.
     fn restart(&mut self) {
         self.rejection = None;
+        self.unexplained.clear();
+        self.reasons.clear();
+        self.retry_at = None;
         self.resend.restart();
+    }
+
+    /// Handles a seed's list of the services that the update with `sequence` was committed without.
+    pub(crate) fn handle_refused(&mut self, now: Instant, sequence: u64, refused: Vec<(String, Rejection)>) {
+        if sequence == self.sequence {
+            self.reasons = refused.into_iter().collect();
+            if !self.unexplained.is_empty() {
+                self.explain_refusals(now);
+            }
+        }
+    }
+
+    /// Completes the committed update, if each service that it lacks has a reason.
+    fn explain_refusals(&mut self, now: Instant) {
+        let explain = |name: &String| Some((name.clone(), self.reasons.get(name)?.clone()));
+        let Some(refused) = self.unexplained.iter().map(explain).collect() else { return };
+        self.refused = refused;
+        self.unexplained.clear();
+        // A scope does not change while this peer is a member.
+        let may_pass = self.refused.values().any(|rejection| rejection.reason != RejectReason::NotAllowed);
+        self.retry_at = may_pass.then(|| now + REJECTED_RESEND);
+    }
+
+    /// Returns the services that the seeds have last refused, by name.
+    pub(crate) fn refused(&self) -> &BTreeMap<String, Rejection> {
+        &self.refused
     }
 
     /// Returns whether the seeds have the desired advertisement for `me`, and no earlier update can replace it.
@@ -133,7 +180,7 @@ impl Services {
     /// Returns whether the seeds have committed or rejected the desired advertisement of `me`, or `None` if that is open.
     pub(crate) fn outcome(&self, me: Option<MemberId>) -> Option<Result<(), &Rejection>> {
         if self.is_committed(me) {
-            return Some(Ok(()));
+            return (self.unexplained.is_empty() || self.sent_as != me).then_some(Ok(()));
         }
         // Seeds reject an empty advertisement only if they support no services, and then they hold none of this peer.
         self.rejection().map(|rejection| if self.desired.is_empty() { Ok(()) } else { Err(rejection) })
@@ -147,7 +194,10 @@ impl Services {
     /// Handles a seed's rejection of the update with `sequence`. A temporary failure is left to the next resend.
     pub(crate) fn handle_rejected(&mut self, now: Instant, sequence: u64, rejection: Rejection) {
         if sequence == self.sequence
-            && matches!(rejection.reason, RejectReason::Limit | RejectReason::BadRequest)
+            && matches!(
+                rejection.reason,
+                RejectReason::Limit | RejectReason::BadRequest | RejectReason::NotAllowed
+            )
         {
             self.reject(now, rejection);
         }
@@ -174,6 +224,10 @@ impl Services {
         }
         if self.sent_as.replace(me) != Some(me) {
             self.restart();
+        } else if self.retry_at.take().is_some() {
+            // The seeds ignore a sequence number that they have applied.
+            self.sequence += 1;
+            self.restart();
         }
         let update =
             ServiceUpdate { member: me, sequence: self.sequence, advertisement: self.desired.clone() };
@@ -182,12 +236,13 @@ impl Services {
 
     /// Returns when the next update of `me` is due, or `Instant::NEVER` if the seeds have the desired advertisement.
     pub(crate) fn deadline(&self, me: MemberId) -> Instant {
-        if self.is_committed(Some(me)) {
-            Instant::NEVER
-        } else if self.sent_as == Some(me) {
-            self.resend.due_at()
+        let is_committed = self.is_committed(Some(me));
+        if self.sent_as != Some(me) {
+            if is_committed { Instant::NEVER } else { Instant::START }
+        } else if is_committed && self.unexplained.is_empty() {
+            self.retry_at.unwrap_or(Instant::NEVER)
         } else {
-            Instant::START
+            self.resend.due_at()
         }
     }
 

@@ -24,7 +24,9 @@ pub(super) async fn keep_campaigning(elections: Elections, election: String) {
         match end {
             CampaignState::Lost(LossReason::Left) => return,
             CampaignState::Rejected(rejection) => {
-                if last_rejection.as_ref() != Some(&rejection) {
+                // The core has logged a refusal by the scope. A rejoin with another token may end it.
+                if last_rejection.as_ref() != Some(&rejection) && rejection.reason != RejectReason::NotAllowed
+                {
                     let cause = rejection.message();
                     tracing::warn!("campaign in election {election} rejected, retrying later: {cause}");
                 }
@@ -78,7 +80,8 @@ pub(super) async fn keep_holding_shards(candidacies: Candidacies, group: ShardGr
             tokio::spawn(async move { shard.wait_for(|state| state != ShardState::Owned).await });
         }
         let CandidacyState::Rejected(rejection) = candidacy.ended().await else { return };
-        if last_rejection.as_ref() != Some(&rejection) {
+        // The core has logged a refusal by the scope.
+        if last_rejection.as_ref() != Some(&rejection) && rejection.reason != RejectReason::NotAllowed {
             tracing::warn!(
                 "candidacy in shard group {} rejected, retrying later: {}",
                 group.name,

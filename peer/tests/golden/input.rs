@@ -175,6 +175,26 @@ impl Player {
                 sequence: number(words.at(1)),
                 rejection: parse_rejection(words.from(2)),
             },
+            "scope" => SessionMessage::Scope(Arc::new(coterie_common::Scope {
+                services: words.list("service").into_iter().map(Into::into).collect(),
+                elections: words.list("election").into_iter().map(Into::into).collect(),
+                fixed_tags: words.key("fixed").map(tags).unwrap_or_default(),
+                allowed_tags: words
+                    .key("allow")
+                    .into_iter()
+                    .flat_map(tags)
+                    .map(|(k, v)| (k.into(), v.into()))
+                    .collect(),
+                ..Default::default()
+            })),
+            "services-refused" => SessionMessage::ServicesRefused {
+                sequence: number(words.at(1)),
+                refused: vec![(words.at(2).to_owned(), parse_rejection(words.from(3)))],
+            },
+            "campaigns-refused" => SessionMessage::CampaignsRefused {
+                sequence: number(words.at(1)),
+                refused: vec![(number(words.at(2)), parse_rejection(words.from(3)))],
+            },
             "campaigns-updated" => {
                 SessionMessage::CampaignsUpdated { sequence: number(words.at(1)), result: Ok(()) }
             }

@@ -19,6 +19,8 @@
 //! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
 //! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
 //! services                           shows the catalog, and whether this peer's own services are committed
+//! s0 scope service=api election=b-* fixed=team:b allow=zone:*    the scope of the next admission
+//! s0 services-refused 2 web limit ... | s0 campaigns-refused 2 1 limit ...       one refused service or campaign
 //! moved 6009                         the peer now listens at that address
 //! s0 leaders 9 jobs=6001#5.1@8 needs-lease                       the leaders at an epoch; the peer needs max-version=3
 //! s0 campaigns-updated 2 | s0 campaigns-rejected 2 limit ...     the answer to the update with that sequence number
@@ -54,9 +56,14 @@ fn golden_scripts_match_expected_output() {
     assert!(played >= 24, "only {played} scripts were found");
 }
 
-/// Returns the token with this number.
+/// Returns the token with this number, or for `scoped` one that allows only membership.
 fn token(text: &str) -> coterie_common::Token {
-    coterie_common::Token::signed(&coterie_common::SecretKey::from_bytes([1; 32]), number(text), STARTED, 1)
+    let key = coterie_common::SecretKey::from_bytes([1; 32]);
+    if text == "scoped" {
+        let rights = coterie_common::Rights::Scoped(Arc::default());
+        return token("0").restricted(&key, coterie_common::Restriction { name: None, rights });
+    }
+    coterie_common::Token::signed(&key, number(text), STARTED, 1)
 }
 
 /// A peer core and its mock seeds and neighbours.
@@ -359,7 +366,8 @@ fn show_services(core: &Peer) -> String {
         let members = members.into_iter().map(|id| format!(" & {id} {}", catalog.of(id).unwrap()));
         format!("{}{}", catalog.epoch, members.collect::<String>())
     });
-    format!("catalog {catalog}; own {:?}", core.services_outcome())
+    let refused = core.refused_services().into_iter().map(|(name, error)| format!("; {name} {error:?}"));
+    format!("catalog {catalog}; own {:?}{}", core.services_outcome(), refused.collect::<String>())
 }
 
 /// Parses the content of a broadcast: text, or one byte written as `hex:ff`.

@@ -6,7 +6,7 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 27] = [
+const LAYERS: [(&str, &[&str]); 28] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -18,6 +18,7 @@ const LAYERS: [(&str, &[&str]); 27] = [
     ("peer/src/core/record_sender", &["resend"]),
     ("peer/src/core/topics", &[]),
     ("peer/src/core/shard_groups", &["context", "record_sender", "topics"]),
+    ("peer/src/core/scope", &["context"]),
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
     ("peer/src/core/resend", &[]),

@@ -41,6 +41,7 @@ fn answer(result: Result<(), RegistrationError>) -> Written {
     match error {
         RegistrationError::NotCommitted => Ok(()),
         RegistrationError::Invalid(_) => Err(ConsulError::bad_request(detail)),
+        RegistrationError::NotAllowed(_) => Err(ConsulError(StatusCode::FORBIDDEN, detail)),
         RegistrationError::Stopping => Err(ConsulError::unavailable(detail)),
         RegistrationError::UnknownInstance(_)
         | RegistrationError::UnknownCheck(_)

@@ -1,13 +1,13 @@
 //! Reconciles this peer's desired tags with those in the view.
 //!
 //! The peer requests an update whenever the two differ. Requests therefore need no acknowledgement, and a lost request
-//! is repeated.
+//! is repeated. The desired tags are those that the application has requested, and those that the member's token fixes.
 
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::message::TagUpdate;
-use coterie_common::{Instant, Member, Tags};
+use coterie_common::{Instant, Member, Rejection, Scope, Tags};
 
 use crate::core::resend::Resend;
 
@@ -20,22 +20,58 @@ const REJECTED_RETRY: Knob<Duration> = Knob::new("REJECTED_RETRY", Duration::fro
 /// The tags that this peer wants to publish, and the retry state of its request.
 #[derive(Clone, Debug)]
 pub(super) struct DesiredTags {
+    requested: Tags,
+    /// The fixed tags of the latest membership.
+    fixed: Tags,
+    /// The union of both.
     tags: Tags,
     resend: Resend,
 }
 
 impl DesiredTags {
     pub(super) fn new(tags: Tags) -> Self {
-        DesiredTags { tags, resend: Resend::with_delays(UPDATE_RETRY.get(), UPDATE_RETRY.get()) }
+        let resend = Resend::with_delays(UPDATE_RETRY.get(), UPDATE_RETRY.get());
+        DesiredTags { requested: tags.clone(), fixed: Tags::new(), tags, resend }
     }
 
     pub(super) fn get(&self) -> &Tags {
         &self.tags
     }
 
-    /// Replaces the desired tags and makes an update due immediately.
+    pub(super) fn requested(&self) -> &Tags {
+        &self.requested
+    }
+
+    /// Returns the requested tags that `scope` allows, and the refusal of each other one.
+    pub(super) fn within(&self, scope: &Scope) -> (Tags, Vec<Rejection>) {
+        let (mut allowed, mut refusals) = (self.requested.clone(), Vec::new());
+        allowed.retain(|key, value| {
+            let checked = scope.check_tags(&scope.with_fixed_tags(&[(key.clone(), value.clone())].into()));
+            checked.map_err(|rejection| refusals.push(rejection)).is_ok()
+        });
+        (allowed, refusals)
+    }
+
+    /// Adopts the scope of a new membership. Drops the requested tags that it does not allow, and returns the reasons.
+    pub(super) fn apply_scope(&mut self, scope: Option<&Scope>) -> Vec<Rejection> {
+        let mut refusals = Vec::new();
+        if let Some(scope) = scope {
+            (self.requested, refusals) = self.within(scope);
+        }
+        self.fixed = scope.map(|scope| scope.fixed_tags.clone()).unwrap_or_default();
+        self.merge();
+        refusals
+    }
+
+    fn merge(&mut self) {
+        self.tags = self.requested.clone();
+        self.tags.extend(self.fixed.clone());
+    }
+
+    /// Replaces the requested tags and makes an update due immediately.
     pub(super) fn set(&mut self, now: Instant, tags: Tags) {
-        self.tags = tags;
+        self.requested = tags;
+        self.merge();
         self.resend.move_to(now);
     }
 

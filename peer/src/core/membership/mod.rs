@@ -18,8 +18,8 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::message::{Candidate, ClusterId, Roster, TagUpdate};
 use coterie_common::{
-    Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, RunId,
-    SecretKey, Tags, Tally, Token, View, Wire,
+    Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, Rejection,
+    RunId, Scope, SecretKey, Tags, Tally, Token, View, Wire,
 };
 use rand::RngExt;
 
@@ -216,10 +216,12 @@ impl Membership {
         is_due
     }
 
-    /// Builds this peer's registration.
+    /// Builds this peer's registration. A former member omits the tags that a renewed token does not allow, because the
+    /// seeds' rejection would end it.
     pub(crate) fn candidate(&self, token: Option<Token>) -> Candidate {
-        let token = token.map(Box::new);
-        Candidate { tags: self.tags.get().clone(), token, ..Candidate::new(self.me, self.identity.run_id()) }
+        let scope = token.as_ref().and_then(Token::scope).filter(|_| self.ever_joined);
+        let tags = scope.map_or_else(|| self.tags.requested().clone(), |scope| self.tags.within(scope).0);
+        Candidate { tags, token: token.map(Box::new), ..Candidate::new(self.me, self.identity.run_id()) }
     }
 
     /// Generates a new key and run ID. An ended run ID can never join again.
@@ -325,7 +327,17 @@ impl Membership {
 
     // ---- tags ----
 
-    /// Replaces the desired tags.
+    /// Returns the tags that the application has set.
+    pub(crate) fn requested_tags(&self) -> &Tags {
+        self.tags.requested()
+    }
+
+    /// Fits the desired tags to the scope of a new membership. Returns the refusal of each tag that it drops.
+    pub(crate) fn apply_scope(&mut self, scope: Option<&Scope>) -> Vec<Rejection> {
+        self.tags.apply_scope(scope)
+    }
+
+    /// Replaces the requested tags.
     pub(crate) fn set_tags(&mut self, now: Instant, tags: Tags) {
         self.tags.set(now, tags);
     }

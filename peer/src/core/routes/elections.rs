@@ -8,10 +8,12 @@ use crate::core::Peer;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
 
 impl Peer {
-    /// Starts a campaign, unless this peer is leaving.
+    /// Starts a campaign, unless this peer is leaving or its scope does not allow the election.
     pub(super) fn campaign(&mut self, id: CampaignId, election: String) {
         if self.membership.is_leaving() || self.membership.is_stopped() {
             self.cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Left)));
+        } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_election(&election)) {
+            self.cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
         } else {
             self.elections.campaign(&mut self.cx, id, election);
         }

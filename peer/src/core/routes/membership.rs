@@ -1,6 +1,7 @@
 //! Joining the cluster, identifying this member to seeds, and leaving.
 
 use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
+use coterie_common::record::seeds_too_old;
 use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
@@ -16,6 +17,7 @@ impl Peer {
         answer: Registration,
         services: Option<&CatalogUpdate>,
     ) {
+        let scope = self.scope.take_announced(seed);
         let admits = matches!(answer, Registration::Admitted { .. });
         if !self.seeds.handle_registration_answer(seed, admits) || !self.membership.is_joining() {
             return;
@@ -33,6 +35,7 @@ impl Peer {
                 self.check_admission(seed, incarnation, &roster);
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 self.token.handle_admission();
+                self.adopt_scope(scope);
                 // An admission needs no history check, so nothing else would find a topic from before a restore.
                 self.topics.forget_history();
                 let took_view = roster.epoch >= self.membership.view().epoch;
@@ -174,6 +177,13 @@ impl Peer {
     }
 
     fn send_registration(&mut self, seed: SeedSlot) {
+        if let Some(token) =
+            self.token.current().filter(|token| token.version() > self.seeds.version_of(seed))
+        {
+            // The seed could not decode the registration, and would only close the session.
+            let rejection = seeds_too_old("scoped and read-only tokens", token.version());
+            return self.handle_registration(seed, Registration::Rejected(rejection), None);
+        }
         let view = self.membership.view();
         if !view.is_empty() {
             // A rejoining peer first learns how the members of its old view ended.
@@ -211,7 +221,11 @@ impl Peer {
     /// this peer's join yet.
     fn send_pass(&mut self, seed: SeedSlot) {
         if self.cx.config.signs {
-            let pass = Credentials { member: Some(self.cx.me), token: self.token.current() };
+            // The file may have a newer kind of token than the seeds can decode. Those of a scoped member can.
+            let is_decodable =
+                |token: &Token| self.scope().is_some() || token.version() <= self.seeds.version_of(seed);
+            let pass =
+                Credentials { member: Some(self.cx.me), token: self.token.current().filter(is_decodable) };
             self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Authorize(Box::new(pass))));
         }
     }

@@ -13,6 +13,7 @@ mod membership;
 mod neighbours;
 mod records;
 mod relocation;
+mod scope;
 mod seeds;
 mod services;
 mod shard_groups;
@@ -62,6 +63,7 @@ impl Peer {
             Input::SessionUp { seed } => {
                 // The previous session may have ended between the two messages of a push.
                 self.services.take_pending(seed);
+                self.scope.take_announced(seed);
                 self.topics.handle_session_opened(seed);
                 self.seeds.handle_opened(&mut self.cx, seed);
                 // A member presents its token on each new session. A joiner reads the file when it registers.
@@ -96,7 +98,7 @@ impl Peer {
                     self.suspect(member, Cause::Complaint);
                 }
             }
-            Input::SetTags(tags) => self.membership.set_tags(self.cx.now, tags),
+            Input::SetTags(tags) => self.set_tags(tags),
             Input::SetServices(advertisement) => {
                 if !advertisement.is_draining {
                     self.elections.resume();

@@ -29,6 +29,7 @@ impl Peer {
     }
 
     pub(super) fn handle_record_answer(&mut self, RecordAnswer { kind, sequence, result }: RecordAnswer) {
+        self.scope.log_refusals(&mut self.cx, result.iter().flatten().map(|(_, rejection)| rejection));
         let (cx, topics) = (&mut self.cx, &mut self.topics);
         match (kind, result) {
             (RecordKind::ShardGroups, Ok(refused)) => {

@@ -148,6 +148,15 @@ impl Peer {
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }
+            SessionMessage::Scope(scope) => self.scope.handle_announced(seed, scope),
+            SessionMessage::CampaignsRefused { refused, .. } => {
+                self.scope.log_refusals(&mut self.cx, refused.iter().map(|(_, rejection)| rejection));
+                self.elections.handle_refused(&mut self.cx, refused);
+            }
+            SessionMessage::ServicesRefused { sequence, refused } => {
+                self.scope.log_refusals(&mut self.cx, refused.iter().map(|(_, rejection)| rejection));
+                self.services.handle_refused(self.cx.now, sequence, refused);
+            }
             SessionMessage::Topic(update) => self.topics.handle_update(seed, &update),
             SessionMessage::RecordUpdated(answer) => self.handle_record_answer(answer),
             SessionMessage::Status(status) if status.is_in_rejoin_period() => {
@@ -193,9 +202,6 @@ impl Peer {
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::ShardGroups(_)
             | SessionMessage::TokensRequest
-            | SessionMessage::Scope(_)
-            | SessionMessage::CampaignsRefused { .. }
-            | SessionMessage::ServicesRefused { .. }
             | SessionMessage::Tokens(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_)

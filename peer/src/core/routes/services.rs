@@ -2,16 +2,18 @@
 
 use coterie_common::message::OwnAction;
 use coterie_common::record::seeds_too_old;
-use coterie_common::{Instant, MemberId, Version};
+use coterie_common::{Instant, MemberId, ServiceError, Version};
 
 use crate::core::Peer;
 
 impl Peer {
-    /// Sends the advertisement if it is due, and warns while the seeds reject it.
+    /// Sends the advertisement if it is due, and warns while the seeds reject it or a part of it.
     pub(super) fn poll_services(&mut self) {
         let reason = self.services_outcome().and_then(Result::err).map(|error| error.to_string());
         self.cx.set_warning("this peer's services are not advertised", reason);
-        let Some(me) = self.member_with_uncommitted_services() else { return };
+        let refusal = self.services.refused().values().next().map(|it| ServiceError::from(it).to_string());
+        self.cx.set_warning("a service of this peer is not advertised", refusal);
+        let Some(me) = self.member_with_pending_services() else { return };
         if self.seeds.are_all_older_than(Version::FOURTH) && self.services.rejection().is_none() {
             self.services.reject(self.cx.now, seeds_too_old("services", Version::FOURTH));
         }
@@ -23,15 +25,15 @@ impl Peer {
         }
     }
 
-    fn member_with_uncommitted_services(&self) -> Option<MemberId> {
+    fn member_with_pending_services(&self) -> Option<MemberId> {
         self.membership
             .id()
-            .filter(|me| self.membership.is_member() && !self.services.is_committed(Some(*me)))
+            .filter(|me| self.membership.is_member() && self.services.deadline(*me) < Instant::NEVER)
     }
 
     /// Returns when the advertisement must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn services_deadline(&self) -> Instant {
-        let me = self.member_with_uncommitted_services();
+        let me = self.member_with_pending_services();
         me.map_or(Instant::NEVER, |me| self.deadline_of_update(self.services.deadline(me), Version::FOURTH))
     }
 }

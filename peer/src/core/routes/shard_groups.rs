@@ -10,10 +10,12 @@ use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
 const KIND: RecordKind = RecordKind::ShardGroups;
 
 impl Peer {
-    /// Starts a candidacy, unless this peer is stopping.
+    /// Starts a candidacy, unless this peer is stopping or its scope does not allow the group.
     pub(super) fn join_shard_group(&mut self, id: CandidacyId, group: String, shards: u32) {
         if self.stop_deadline.is_some() || self.membership.is_leaving() || self.membership.is_stopped() {
             self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Stopped));
+        } else if let Some(rejection) = self.refuse_by_scope(|scope| scope.check_shard_group(&group)) {
+            self.cx.emit(Effect::Candidacy(id, CandidacyEvent::Rejected(rejection)));
         } else {
             self.shard_groups.join(&mut self.cx, &mut self.topics, id, group, shards);
         }

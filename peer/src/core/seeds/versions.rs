@@ -16,6 +16,11 @@ impl SeedSessions {
         seeds
     }
 
+    /// Returns the version of the session with `seed`. It is the first one until the seed has stated its own.
+    pub(crate) fn version_of(&self, seed: SeedSlot) -> Version {
+        self.slots.get(seed).version
+    }
+
     /// Returns whether some seed has completed the handshake, and none of those supports `version`.
     pub(crate) fn are_all_older_than(&self, version: Version) -> bool {
         self.identified()

@@ -92,7 +92,18 @@ impl Source {
         match target {
             CandidateTarget::Election(name) => {
                 let elections = peer.elections().clone();
-                let handle = Some(elections.campaign_handling_drain(name.clone()));
+                let is_forbidden =
+                    peer.scope().await.is_some_and(|scope| scope.check_election(&name).is_err());
+                let handle = elections.campaign_handling_drain(name.clone());
+                // Only a forbidden campaign waits for the answer, because a queued one gets none.
+                if is_forbidden
+                    && let Ok(CampaignState::Rejected(rejection)) =
+                        timeout(ADMISSION_TIME_MAX, handle.wait_for(|state| *state != CampaignState::Waiting))
+                            .await
+                {
+                    return Err(rejection);
+                }
+                let handle = Some(handle);
                 Ok(Source::Election(Campaign { elections, name, handle, held: None, is_drained: false }))
             }
             CandidateTarget::ShardGroup { name, shards } => {

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coterie_common::EventLine;
 use coterie_common::clock::time_including_suspend;
 use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_common::{EventLine, RejectReason};
 use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -51,7 +51,13 @@ pub(super) async fn run(
     let source = match Source::start(&peer, target).await {
         Ok(source) => source,
         Err(rejection) => {
-            return drop(reply.send(Err(CandidateError::Conflict(rejection.message().to_owned()))));
+            let detail = rejection.message().to_owned();
+            let error = if rejection.reason == RejectReason::NotAllowed {
+                CandidateError::NotAllowed(detail)
+            } else {
+                CandidateError::Conflict(detail)
+            };
+            return drop(reply.send(Err(error)));
         }
     };
     peer.log(started.with("ttl_ms", millis(ttl))).await;

@@ -47,7 +47,7 @@ pub enum PeerEvent {
     Reset,
     /// The next `Changed` comes from a whole view. It omits members that joined and ended in between.
     Skipped,
-    /// The seeds have no capacity for the desired tags.
+    /// The seeds have no capacity for the desired tags, or the token's scope does not allow them.
     TagsRejected {
         /// The rejected tags.
         tags: Tags,

@@ -1,10 +1,11 @@
 //! Applies an operator's change to this peer's own state, and waits until it is committed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::message::{MemberChange, TagEdits};
-use coterie_common::{EventLine, RejectReason, Rejection, ServiceError, Tags, tag_bytes};
+use coterie_common::{EventLine, RejectReason, Rejection, Scope, ServiceError, Tags, tag_bytes};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -25,6 +26,9 @@ pub(super) enum OwnEvent {
     Read(oneshot::Sender<OwnState>),
     /// Edits the desired tags. The reply has the edits that undo this.
     EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
+    /// Replaces the desired tags. The reply also has those that the token fixes.
+    ReplaceTags(Tags, oneshot::Sender<Result<Tags, Rejection>>),
+    ReadScope(oneshot::Sender<Option<Arc<Scope>>>),
     /// Withdraws the campaigns that wait, and asks those that lead to resign.
     DrainCampaigns(oneshot::Sender<()>),
     Log(EventLine),
@@ -50,12 +54,18 @@ impl Node {
                 let _ = reply.send(OwnState {
                     #[cfg(feature = "cli")]
                     address: self.options.address,
-                    desired_tags: self.options.core.tags.clone(),
+                    desired_tags: self.desired_tags(),
                     committed_tags: own.map(|own| own.tags.clone()),
                 });
             }
             OwnEvent::EditTags(edits, reply) => {
                 let _ = reply.send(self.edit_tags(edits));
+            }
+            OwnEvent::ReplaceTags(tags, reply) => {
+                let _ = reply.send(self.replace_tags(tags));
+            }
+            OwnEvent::ReadScope(reply) => {
+                let _ = reply.send(self.core.scope().cloned());
             }
             OwnEvent::DrainCampaigns(reply) => {
                 self.step(Input::PauseCampaigns);
@@ -69,9 +79,30 @@ impl Node {
         }
     }
 
-    /// Edits the desired tags, of which the options hold a copy. Returns the edits that undo this.
+    /// Returns the tags that the application has set, and those that the token fixes.
+    fn desired_tags(&self) -> Tags {
+        let requested = self.core.requested_tags();
+        self.core.scope_of_tags().map_or_else(|| requested.clone(), |scope| scope.with_fixed_tags(requested))
+    }
+
+    fn replace_tags(&mut self, tags: Tags) -> Result<Tags, Rejection> {
+        let completed = self.core.complete_tags(&tags);
+        // The core logs a refusal, and then keeps its tags.
+        self.step(Input::SetTags(tags));
+        completed
+    }
+
+    /// Edits the desired tags. Returns the edits that undo this.
     fn edit_tags(&mut self, edits: TagEdits) -> Result<TagEdits, Rejection> {
-        let mut tags = self.options.core.tags.clone();
+        if let Some(scope) = self.core.scope_of_tags() {
+            // The core would add a removed fixed tag again without an error.
+            let mut kept = scope.fixed_tags.clone();
+            kept.retain(|key, _| edits.get(key) != Some(&None));
+            scope
+                .check_tags(&kept)
+                .inspect_err(|rejection| tracing::warn!("tag update rejected: {rejection}"))?;
+        }
+        let mut tags = self.core.requested_tags().clone();
         let mut undo = TagEdits::new();
         for (key, value) in edits {
             let former = match value {
@@ -85,9 +116,7 @@ impl Node {
             let detail = format!("the tags would take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes");
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
-        self.options.core.tags.clone_from(&tags);
-        self.step(Input::SetTags(tags));
-        Ok(undo)
+        self.replace_tags(tags).map(|_| undo)
     }
 }
 
@@ -105,6 +134,21 @@ impl Handle {
 }
 
 impl Handle {
+    /// Returns the scope of the peer while it is a member, if its token has one.
+    pub async fn scope(&self) -> Option<Arc<Scope>> {
+        self.request_own(OwnEvent::ReadScope).await.ok()?
+    }
+
+    /// Replaces this peer's tags as [`set_tags`](Self::set_tags) does. Returns the tags that the view will show, which
+    /// include those that the token fixes.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason, and changes nothing, if the token does not allow the tags or the peer has stopped.
+    pub async fn replace_tags(&self, tags: Tags) -> Result<Tags, Rejection> {
+        self.request_own(|reply| OwnEvent::ReplaceTags(tags, reply)).await?
+    }
+
     /// Writes `line` to the event log.
     pub(crate) async fn log(&self, line: EventLine) {
         let _ = self.node_events.send(NodeEvent::Own(OwnEvent::Log(line))).await;
@@ -177,7 +221,9 @@ impl Handle {
                 return Err(superseded());
             }
             match events.recv().await {
-                Ok(PeerEvent::TagsRejected { tags, reason }) if is_edited(&tags) => {
+                Ok(PeerEvent::TagsRejected { tags, reason })
+                    if is_edited(&tags) && tags == state.desired_tags =>
+                {
                     // Otherwise every later edit, and the next join, would include the rejected tags.
                     let _ = self.request_own(|reply| OwnEvent::EditTags(undo, reply)).await;
                     let detail = format!("the seeds rejected the tags: {reason}");

@@ -29,6 +29,8 @@ struct Revisions {
 struct Progress {
     revisions: Revisions,
     advertisement: Option<Result<(), ServiceError>>,
+    /// The services that the committed advertisement lacks because of the token, by name.
+    refused_services: BTreeMap<String, ServiceError>,
     instances: Option<InstanceErrors>,
     /// The number of times that the core has received the instances.
     instance_inputs: u64,
@@ -117,19 +119,35 @@ impl Services {
         result
     }
 
-    /// Waits without a time limit until the seeds have committed the desired advertisement, or a later one.
+    /// Waits without a time limit until the seeds have committed the desired advertisement, or a later one. They
+    /// omit the services that the token does not allow, which is no error here.
     ///
     /// # Errors
     ///
     /// Returns the reason if the seeds reject the advertisement or the peer stops. After a rejection, the peer retries
     /// when the cluster is upgraded, and otherwise once a minute.
     pub async fn committed(&self) -> Result<(), ServiceError> {
+        self.advertisement_decided(None).await
+    }
+
+    /// Waits as [`committed`](Self::committed) does.
+    ///
+    /// # Errors
+    ///
+    /// Also returns the reason if the token's scope or quota does not allow the service `name`.
+    pub async fn service_committed(&self, name: &str) -> Result<(), ServiceError> {
+        self.advertisement_decided(Some(name)).await
+    }
+
+    async fn advertisement_decided(&self, service: Option<&str>) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().revisions.advertisement;
         let mut progress = self.progress.clone();
         let decided = progress
             .wait_for(|it| it.revisions.advertisement >= revision && it.advertisement.is_some())
             .await;
-        decided.ok().and_then(|progress| progress.advertisement.clone()).unwrap_or(Err(ServiceError::Stopped))
+        let decided = decided.map_err(|_| ServiceError::Stopped)?;
+        decided.advertisement.clone().unwrap_or(Err(ServiceError::Stopped))?;
+        service.and_then(|name| decided.refused_services.get(name)).cloned().map_or(Ok(()), Err)
     }
 
     /// Waits without a time limit until the seeds have decided about the desired instances, or later ones. If `id` is not
@@ -218,6 +236,7 @@ impl ServiceChannels {
         let progress = Progress {
             revisions: self.revisions,
             advertisement: core.services_outcome(),
+            refused_services: core.refused_services(),
             instances: core.instances_outcome(),
             instance_inputs: self.instance_inputs,
             accepted_input: self.instance_inputs.saturating_sub(core.instance_changes_since_accepted()),
