@@ -1,8 +1,10 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
+mod members;
 mod operator_files;
 mod read_only;
 mod read_only_http;
+mod routes;
 
 use std::fs;
 use std::path::PathBuf;
