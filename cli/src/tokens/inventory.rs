@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use coterie_common::clock::wall;
 use coterie_common::election::check_name;
-use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::message::SeedStatus;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{TokenId, TokenSummary, Version};
+use coterie_seed::tokio_shell::token_use::request_tokens;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -118,16 +119,7 @@ async fn ask(auth: Authenticator, name: &str) -> Result<Answer, Failure> {
             Version::FIFTH
         )));
     }
-    let mut tokens = Vec::new();
-    let is_complete = |message| match message {
-        SessionMessage::Tokens(part) if part.is_empty() => Some(()),
-        SessionMessage::Tokens(part) => {
-            tokens.extend(part);
-            None
-        }
-        _ => None,
-    };
-    session.request(SessionMessage::TokensRequest, is_complete).await?;
+    let tokens = request_tokens(&mut session).await?;
     Ok(Answer { status, cluster_version: session.cluster_version(), tokens, auth })
 }
 

@@ -1,6 +1,7 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
 mod members;
+mod operator;
 mod operator_files;
 mod read_only;
 mod read_only_http;

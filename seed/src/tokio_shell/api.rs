@@ -16,6 +16,7 @@ use super::metrics::{
     election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
 };
 use super::node::Handle;
+use super::token_use::{request_tokens, token_gauges};
 
 /// The `via` label of a broadcast that was submitted through this API.
 const VIA: &str = "http";
@@ -71,6 +72,12 @@ impl coterie_integrations::NodeApi for SeedApi {
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
             if let Ok(groups) = session.shard_groups().await {
                 metrics.extend(shard_group_gauges(&groups));
+            }
+            if auth.is_secure()
+                && session.supports(Version::FIFTH)
+                && let Ok(tokens) = request_tokens(&mut session).await
+            {
+                metrics.extend(token_gauges(&tokens, status.metrics.clock));
             }
             Ok::<_, Failure>(metrics)
         };

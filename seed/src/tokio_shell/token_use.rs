@@ -1,9 +1,12 @@
-//! Decides which tokens are in use, and exports their expiry and their quotas as metrics.
+//! Requests a seed's tokens, decides which are in use, and exports their expiry and their quotas as metrics.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use coterie_common::message::SessionMessage;
 use coterie_common::metric::Metric;
+use coterie_common::net::Failure;
+use coterie_common::net::observer::Observer;
 use coterie_common::{Quota, Scope, Timestamp, TokenSummary};
 
 /// How long a token counts as in use after a read. It covers a command that runs once a day.
@@ -14,6 +17,21 @@ const EXPIRY_SERIES_MAX: usize = 256;
 
 /// The maximum number of tokens that have series for their quotas.
 const TOKENS_WITH_QUOTA_SERIES_MAX: usize = 64;
+
+/// Requests the tokens that a seed knows. The seed must support the fifth version.
+pub async fn request_tokens(session: &mut Observer) -> Result<Vec<TokenSummary>, Failure> {
+    let mut tokens = Vec::new();
+    let is_complete = |message| match message {
+        SessionMessage::Tokens(part) if part.is_empty() => Some(()),
+        SessionMessage::Tokens(part) => {
+            tokens.extend(part);
+            None
+        }
+        _ => None,
+    };
+    session.request(SessionMessage::TokensRequest, is_complete).await?;
+    Ok(tokens)
+}
 
 /// Returns whether `token` has not reached its use limit, or that limit is unknown.
 pub fn has_uses_left(token: &TokenSummary) -> bool {
