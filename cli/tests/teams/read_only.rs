@@ -210,11 +210,7 @@ fn open_admission_warns_that_scopes_do_not_isolate() {
     let mut cluster = TestCluster::form_secure(1, 0);
     assert!(!cluster.stderr().contains("no isolation"));
     cluster.restart_seed(&["--admit", "open"]);
-    assert!(
-        cluster.stderr().contains("scoped and read-only tokens give no isolation"),
-        "{}",
-        cluster.stderr()
-    );
+    wait_until("the warning", || cluster.stderr().contains("scoped and read-only tokens give no isolation"));
     let log = cluster.whole_log(0);
     assert_eq!(log.iter().rfind(|event| event.event == "LISTENING").unwrap().get("admit"), "open");
     let read_only = write_restricted_token(&cluster, "dashboard", Rights::ReadOnly);
