@@ -163,3 +163,31 @@ fn list_explains_an_older_or_insecure_cluster() {
     fs::write(cluster.path().join("insecure.csv"), format!("{}\n", cluster.address(0))).unwrap();
     assert_fails(&cluster, "tokens --config insecure.csv", 1, "only a secure cluster has tokens");
 }
+
+#[test]
+fn token_that_has_read_from_one_seed_is_listed_and_can_be_revoked() {
+    let cluster = TestCluster::form_secure_with(3, 0, &["--http", "0"]);
+    let (key, seed) = (key_of(&cluster, 0), cluster.address(1));
+    stdout(
+        &cluster,
+        &format!("token --key-file {} --read-only --name board --for 5h --to board", key.display()),
+    );
+    let token = read_token(&cluster.path().join("board")).unwrap();
+    let read = format!("members --seed {seed} --token-file board --key-file missing.key");
+    wait_until("a read", || coterie(&cluster, &read).0 == Some(0));
+
+    let entry = listed(&cluster, &token);
+    assert_eq!(entry["rights"], "read-only");
+    assert_eq!(entry["signer"], cluster.address(0).to_string());
+    assert!(entry["last_read"].is_string(), "{entry}");
+    let series = format!("coterie_token_expiry_timestamp_seconds{{id=\"{}\",name=\"board\"}}", token.id());
+    assert!(get(http_address(&cluster, 1), "/metrics").2.contains(&series));
+    assert_eq!(
+        warnings(&cluster),
+        [format!("{} (board) is in use (used for reads) and expires in 5h", token.id())]
+    );
+
+    stdout(&cluster, &format!("revoke --token-id {}", token.id()));
+    wait_until("a rejected read", || coterie(&cluster, &read).2.contains("the token was revoked"));
+    assert_eq!(listed(&cluster, &token)["state"], "revoked");
+}
