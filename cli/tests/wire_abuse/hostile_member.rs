@@ -146,7 +146,7 @@ async fn send(session: &mut Stream, me: Address, message: SessionMessage) {
 }
 
 /// Answers pings so that the seeds admit the member, and ignores all other messages.
-async fn answer(socket: TcpListener, auth: Authenticator, address: Address, run_id: RunId) {
+pub(super) async fn answer(socket: TcpListener, auth: Authenticator, address: Address, run_id: RunId) {
     let (arrivals, mut streams) = mpsc::channel(16);
     let (events, mut inbox) = mpsc::channel(64);
     tokio::spawn(listener::accept_loop(socket, auth.clone(), arrivals, |stream| stream));

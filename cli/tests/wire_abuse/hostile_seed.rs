@@ -1,6 +1,7 @@
 //! A malicious seed of a secure cluster. It has its own key and seed record, and falsifies its mesh messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use coterie_common::codec::VERSION;
 use coterie_common::message::{
@@ -8,14 +9,15 @@ use coterie_common::message::{
     OwnRequest, Revocation, Revoked, SeedHello, SeedId, SoftState, Subject, Vote, VoteReply,
 };
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
-use coterie_common::net::probe::read_message;
-use coterie_common::net::{Authenticator, Identity, Stream};
+use coterie_common::net::{Authenticator, ConnectionEvent, Identity, connection, listener, tcp};
 use coterie_common::seed_list::SeedList;
 use coterie_common::{
     Address, Build, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Version, Wire,
 };
+use tokio::sync::mpsc;
 
 use super::baseline::Baseline;
+use super::framed::Framed;
 use super::shared::{parse_counter, wait_for_links};
 use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run, wait_until};
 
@@ -23,31 +25,29 @@ use crate::common::{ClusterLogs, DEADLINE, LONG_TIMEOUTS, TestCluster, run, wait
 const TIMES: u64 = 30;
 
 /// The malicious seed and its connections to the other seeds.
-struct HostileSeed {
-    key: SecretKey,
-    me: Address,
-    id: SeedId,
-    others: Vec<(SeedId, Stream)>,
+pub(super) struct HostileSeed {
+    pub(super) key: SecretKey,
+    pub(super) id: SeedId,
+    pub(super) others: Vec<(SeedId, Framed)>,
     /// The handshake of an honest seed, which describes the cluster.
-    honest_hello: SeedHello,
+    pub(super) honest_hello: SeedHello,
+    auth: Authenticator,
+    me: Address,
+    /// The last handshake that this seed has sent to each other seed.
+    own_hellos: BTreeMap<SeedId, SeedHello>,
 }
 
-async fn send(stream: &mut Stream, me: Address, message: MeshMessage) {
-    stream.send_message(&Message::Mesh(message), Wire::Native, me).await.unwrap();
-}
-
-async fn read_hello(stream: &mut Stream) -> SeedHello {
+async fn read_hello(stream: &mut Framed) -> SeedHello {
     let hello = |message| match message {
-        Message::Mesh(MeshMessage::Hello(hello)) => Some(Ok(*hello)),
-        Message::Close(reason) => Some(Err(reason)),
+        Message::Mesh(MeshMessage::Hello(hello)) => Some(*hello),
         _ => None,
     };
-    read_message(stream, hello).await.unwrap().expect("an answer").unwrap()
+    stream.read(hello).await
 }
 
 impl HostileSeed {
     /// Connects in place of a stopped seed, using its key. The other seeds' handshakes supply the remaining details.
-    async fn handshake(cluster: &TestCluster, seed: usize) -> Self {
+    pub(super) async fn handshake(cluster: &TestCluster, seed: usize) -> Self {
         let list = cluster.path().join("config.csv");
         let seeds = SeedList::parse(&list, &std::fs::read_to_string(&list).unwrap()).unwrap().seeds;
         let me = cluster.address(seed);
@@ -67,14 +67,13 @@ impl HostileSeed {
         };
         let mut others = Vec::new();
         let mut honest_hello = None;
+        let mut own_hellos = BTreeMap::new();
         for other in cluster.seeds().into_iter().filter(|other| *other != seed) {
             let name = cluster.address(other).to_string();
-            let mut stream = auth.dial_named(&name, Identity::Seed(&name), DEADLINE).await.unwrap();
-            stream
-                .send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me)
-                .await
-                .unwrap();
-            send(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
+            let stream = auth.dial_named(&name, Identity::Seed(&name), DEADLINE).await.unwrap();
+            let mut stream = Framed::new(stream, me);
+            stream.send(Message::Versions(Build::own(Version::LATEST))).await;
+            stream.send(Message::Mesh(MeshMessage::Hello(Box::new(hello.clone())))).await;
             let answer = read_hello(&mut stream).await;
             let history = answer.history.clone().expect("the honest seed belongs to a cluster");
             let (id, record) =
@@ -83,11 +82,56 @@ impl HostileSeed {
             hello.directory_id = record.directory_id.unwrap();
             hello.history = Some(history);
             hello.directory = DirectoryState { run: 1_000, process: 1, ..answer.directory };
-            send(&mut stream, me, MeshMessage::Hello(Box::new(hello.clone()))).await;
+            stream.send(Message::Mesh(MeshMessage::Hello(Box::new(hello.clone())))).await;
+            own_hellos.insert(answer.id, hello.clone());
             others.push((answer.id, stream));
             honest_hello = Some(answer);
         }
-        HostileSeed { key: key.secret, me, id: hello.id, others, honest_hello: honest_hello.unwrap() }
+        HostileSeed {
+            key: key.secret,
+            id: hello.id,
+            others,
+            honest_hello: honest_hello.unwrap(),
+            auth,
+            me,
+            own_hellos,
+        }
+    }
+
+    /// Accepts the connections of the other seeds, and returns the messages that they send to this one.
+    pub(super) fn listen(&self) -> mpsc::UnboundedReceiver<MeshMessage> {
+        let (auth, me, own_hellos) = (self.auth.clone(), self.me, self.own_hellos.clone());
+        let socket = tcp::adopt(tcp::bind(SocketAddr::new(me.ip(), me.port())).unwrap()).unwrap();
+        let (arrivals, mut streams) = mpsc::channel(16);
+        let (events, mut inbox) = mpsc::channel(64);
+        let (received, messages) = mpsc::unbounded_channel();
+        tokio::spawn(listener::accept_loop(socket, auth.clone(), arrivals, |stream| stream));
+        tokio::spawn(async move {
+            let mut outboxes = Vec::new();
+            loop {
+                tokio::select! {
+                    Some(stream) = streams.recv() => {
+                        outboxes.push(connection::spawn(outboxes.len(), &auth, stream, events.clone()));
+                    }
+                    Some((key, event)) = inbox.recv() => {
+                        let ConnectionEvent::Message { message, .. } = event else { continue };
+                        let answer = match message {
+                            Message::Versions(_) => Message::Versions(Build::own(Version::LATEST)),
+                            Message::Mesh(MeshMessage::Hello(hello)) => {
+                                Message::Mesh(MeshMessage::Hello(Box::new(own_hellos[&hello.id].clone())))
+                            }
+                            Message::Mesh(message) => {
+                                let _ = received.send(message);
+                                continue;
+                            }
+                            _ => continue,
+                        };
+                        let _ = outboxes[key].send_message(&answer, Wire::Native, me);
+                    }
+                }
+            }
+        });
+        messages
     }
 
     /// Returns every message that could remove `dead`, in this seed's name and in the names of the others.
@@ -145,10 +189,9 @@ fn hostile_seed_cannot_remove_members() {
         for number in 1..=TIMES {
             for dead in &members {
                 let forged = hostile.forge_messages(*dead, number);
-                let me = hostile.me;
                 for (_, stream) in &mut hostile.others {
                     for message in &forged {
-                        send(stream, me, message.clone()).await;
+                        stream.send(Message::Mesh(message.clone())).await;
                     }
                 }
             }

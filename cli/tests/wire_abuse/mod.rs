@@ -4,11 +4,14 @@
 mod baseline;
 mod descriptors;
 mod floods;
+mod framed;
 mod host_limit;
 mod hostile_member;
 mod hostile_seed;
+mod hostile_team;
 mod idle;
 mod malformed;
 mod registrations;
+mod scoped_client;
 mod shared;
 mod sockets;
