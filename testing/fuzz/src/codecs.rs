@@ -7,7 +7,7 @@ use coterie_common::{Address, Message, Wire};
 use coterie_seed::core::Entry;
 
 use crate::stream::Stream;
-use crate::{shard_groups, versions};
+use crate::{scopes, shard_groups, versions};
 
 /// The length of a frame's length prefix.
 const PREFIX_BYTES: usize = 4;
@@ -15,10 +15,13 @@ const PREFIX_BYTES: usize = 4;
 pub(crate) fn target(input: &[u8]) {
     let me = Address::new([127, 0, 0, 1].into(), 6_001);
     check_round_trip(input, me);
-    // The input also chooses messages about versions and shard groups, and a byte to corrupt in each.
+    // The input also chooses messages about versions, shard groups and scopes, and a byte to corrupt in each.
     let mut stream = Stream::new(input);
-    let generators: [fn(&mut Stream<'_>) -> Message; 2] =
-        [versions::message, |stream| Message::Session(shard_groups::message(stream))];
+    let generators: [fn(&mut Stream<'_>) -> Message; 3] = [
+        versions::message,
+        |stream| Message::Session(shard_groups::message(stream)),
+        |stream| Message::Session(scopes::message(stream)),
+    ];
     for generate in generators {
         let mut payload = encode(&generate(&mut stream), Wire::Native, me)[PREFIX_BYTES..].to_vec();
         check_round_trip(&payload, me);

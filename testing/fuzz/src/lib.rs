@@ -9,20 +9,24 @@ mod elections;
 mod frames;
 mod peer;
 mod registry;
+mod scopes;
 mod seed_lists;
 mod services;
 mod shard_groups;
 mod stream;
+mod tokens;
 mod versions;
 
 /// A fuzz target: its name and its entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 8] = [
     ("frames", frames::target),
     ("codecs", codecs::target),
     ("seed_lists", seed_lists::target),
+    ("tokens", tokens::target),
+    ("scopes", scopes::target),
     ("peer", peer::target),
     ("registry", registry::target),
     ("ballots", ballots::target),

@@ -15,7 +15,7 @@ use coterie_common::{
 use coterie_peer::core::{CampaignId, Config, ConnectionId, DialFailure, Effect, Input, Peer, SeedSlot};
 
 use crate::stream::Stream;
-use crate::{elections, services, shard_groups, versions};
+use crate::{elections, scopes, services, shard_groups, versions};
 
 /// The number of consecutive wake-ups at one instant that counts as a busy loop.
 const WAKES_MAX: usize = 100;
@@ -104,7 +104,8 @@ fn inputs(
     let kind = match stream.byte() {
         byte @ ..192 => byte % 12,
         192..198 => 17,
-        198..216 => {
+        198..202 => 18,
+        202..216 => {
             let input = |message| Input::Session { seed, message: Message::Session(message) };
             return Some(services::messages(stream, view, other).into_iter().map(input).collect());
         }
@@ -140,6 +141,7 @@ fn inputs(
             Some(services::instances(stream)).filter(|it| coterie_common::check_instances(it).is_ok())?,
         ),
         17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
+        18 => Input::Session { seed, message: Message::Session(scopes::message(stream)) },
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     };
     Some(vec![input])

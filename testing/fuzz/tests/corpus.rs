@@ -92,6 +92,16 @@ fn parsed_seed_lists_round_trip() {
 }
 
 #[test]
+fn parsed_tokens_round_trip_and_changed_ones_never_verify() {
+    run_target("tokens");
+}
+
+#[test]
+fn scopes_allow_only_what_they_name() {
+    run_target("scopes");
+}
+
+#[test]
 fn peer_survives_arbitrary_input() {
     run_target("peer");
 }
