@@ -11,4 +11,5 @@ mod restores;
 mod services;
 mod shard_groups;
 mod simulation;
+mod teams;
 mod versions;

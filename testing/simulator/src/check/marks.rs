@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 117] = [
+pub const MARKS: [&str; 131] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -113,6 +113,21 @@ pub const MARKS: [&str; 117] = [
     "candidacies_withdrawn",
     "candidacies_rejected",
     "exits_without_leave",
+    // scoped tokens
+    "joins_beyond_quota",
+    "tags_beyond_scope",
+    "tags_beyond_quota",
+    "services_beyond_scope",
+    "services_beyond_quota",
+    "instances_beyond_scope",
+    "instances_beyond_quota",
+    "campaigns_beyond_scope",
+    "campaigns_beyond_quota",
+    "candidacies_beyond_scope",
+    "candidacies_beyond_quota",
+    "instances_beyond_addresses",
+    "scoped_joins_forged",
+    "scoped_updates_forged",
     // recoveries and changes of the lease
     "clusters_recovered",
     "recoveries_with_lost_entries",

@@ -9,6 +9,7 @@ pub mod measure;
 pub mod observed;
 pub mod processes;
 pub mod report;
+pub(crate) mod scoped_members;
 pub(crate) mod survivors;
 pub mod truth;
 pub(crate) mod versions;

@@ -1,6 +1,8 @@
 //! All peers with the same view have the same catalog, which holds only members of that view. In the end, the catalog
 //! shows what each member's application last advertised, also after a rejoin, an upgrade or a restore.
 //!
+//! A scoped member lacks only what its scope does not allow, and what does not fit within its quotas in the end.
+//!
 //! After the seeds have returned to older copies, later changes can make a peer's view and services equal to theirs before
 //! it detects that. Its catalog may then name another epoch of its last change, until the next one.
 //!
@@ -10,12 +12,15 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::{Address, Advertisement, Catalog, Epoch, Instant, MemberId, ServiceInstance, Version};
+use coterie_common::{
+    Address, Advertisement, Catalog, Epoch, Instant, MemberId, Quota, ServiceInstance, Version,
+};
 use coterie_peer::core::Peer;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
+use crate::check::scoped_members::{ScopedMembers, allows_instance, is_listed};
 use crate::check::truth::Truth;
 
 #[derive(Default)]
@@ -30,6 +35,7 @@ pub(super) struct Catalogs {
     running: BTreeMap<Address, Version>,
     /// After a restore, the peers that have since started or shown the log's catalog with its epoch.
     exact_since_restore: Option<BTreeSet<Address>>,
+    scoped: ScopedMembers,
 }
 
 /// Returns what a program of version 4 has instead of `catalog`.
@@ -58,6 +64,20 @@ impl Catalogs {
         }
     }
 
+    /// Returns the advertisement of `peer` without the services that its token keeps out of the log.
+    fn admissible_services(&self, peer: Address, truth: &Truth) -> Option<Advertisement> {
+        let mut desired = self.desired.get(&peer)?.clone();
+        if let Some((scope, usage)) = self.scoped.bounds_at(truth.registry(), peer) {
+            let member = truth.registry().at(peer)?.id;
+            let logged = truth.registry().services_of(member).map(|(_, it)| &it.advertisement.services);
+            let fits = usage[Quota::Instances] < scope.quotas[Quota::Instances];
+            desired.services.retain(|name, _| {
+                is_listed(&scope.services, name) && (fits || logged.is_some_and(|it| it.contains_key(name)))
+            });
+        }
+        Some(desired)
+    }
+
     /// Describes how the log or the outcome at `peer` differs from the instances that its application has registered.
     fn find_missing_instances(&self, peer: Address, core: &Peer, truth: &Truth) -> Option<String> {
         let desired = self.registered.get(&peer).map_or(&[][..], Vec::as_slice);
@@ -67,7 +87,18 @@ impl Catalogs {
             // A draining peer holds its instances back while the seeds reject its drain.
             errors == Some(desired.len()) || matches!(core.services_outcome(), Some(Err(_)))
         } else {
-            errors == Some(0) && logged.iter().map(AsRef::as_ref).eq(desired)
+            let bounds = self.scoped.bounds_at(truth.registry(), peer);
+            let is_admissible = |instance: &&ServiceInstance| {
+                bounds.is_none_or(|(scope, usage)| {
+                    let fits = usage[Quota::Instances] < scope.quotas[Quota::Instances]
+                        && usage[Quota::InstanceBytes] + instance.size()
+                            <= scope.quotas[Quota::InstanceBytes];
+                    allows_instance(scope, peer.ip(), instance)
+                        && (fits || logged.iter().any(|it| it.id == instance.id))
+                })
+            };
+            logged.iter().map(AsRef::as_ref).eq(desired.iter().filter(is_admissible))
+                && errors == Some(desired.len() - logged.len())
         };
         (!is_settled).then(|| {
             format!("{peer} registers {desired:?} with {errors:?} errors, and the log has {logged:?}")
@@ -99,6 +130,7 @@ impl Invariant for Catalogs {
     }
 
     fn observe(&mut self, _now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
+        self.scoped.observe(observed);
         match *observed {
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
                 if self.exact_since_restore.is_some()
@@ -142,7 +174,8 @@ impl Invariant for Catalogs {
             if let Some(difference) = self.find_missing_instances(*peer, core, truth) {
                 return Some(difference);
             }
-            let desired = self.desired.get(peer).filter(|desired| !desired.is_empty());
+            let admissible = self.admissible_services(*peer, truth);
+            let desired = admissible.as_ref().filter(|desired| !desired.is_empty());
             let outcome = core.services_outcome();
             if registry.version() < Version::FOURTH || self.version_of(*peer) < Version::FOURTH {
                 let is_rejected = matches!(outcome, Some(Err(_)));

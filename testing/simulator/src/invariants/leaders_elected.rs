@@ -1,8 +1,8 @@
 //! After healing, every election with a live candidate has exactly one leader, which knows that it leads. The registry
 //! holds exactly the live campaigns, every resignation is confirmed, and every peer knows the leaders.
 //!
-//! A cluster below the third version rejects every candidate instead. No campaign is rejected for another reason,
-//! because the simulated applications stay within the limits.
+//! A cluster below the third version rejects every candidate instead. `scopes` checks the refusals by a token.
+//! No campaign is rejected for another reason, because the simulated applications stay within the cluster's limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ use crate::check::campaigns::OpenCampaigns;
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
+use crate::check::scoped_members::is_by_token;
 use crate::check::truth::Truth;
 use crate::check::versions::KnownVersions;
 use crate::model::host::Host;
@@ -60,7 +61,7 @@ impl Invariant for LeadersElected {
         self.versions.observe(observed);
         match *observed {
             Observed::CampaignChanged { id, state: CampaignState::Rejected(rejection) } => {
-                if !rejection.detail.contains("coterie upgrade") {
+                if !rejection.detail.contains("coterie upgrade") && !is_by_token(rejection) {
                     return Err(format!("a valid campaign was rejected: {rejection}"));
                 }
                 self.rejected.extend(self.campaigns.get(id).map(|campaign| campaign.peer));

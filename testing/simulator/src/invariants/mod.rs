@@ -35,6 +35,7 @@ mod one_history;
 mod overlay;
 mod proportion;
 mod restores;
+mod scopes;
 mod seed_directories;
 mod shard_moves;
 mod shard_tokens;
@@ -102,6 +103,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<shards_assigned::ShardsAssigned>::default(),
         Box::<shard_moves::ShardMoves>::default(),
         Box::<shard_watchers::ShardWatchers>::default(),
+        Box::<scopes::Scopes>::default(),
     ]
 }
 

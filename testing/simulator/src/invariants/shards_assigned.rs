@@ -3,7 +3,8 @@
 //!
 //! With leases, a candidate that cannot open connections blocks no shard, although it answers probes.
 //!
-//! Only an older cluster or another number of shards rejects a candidacy, because the applications stay within the limits.
+//! Only an older cluster, another number of shards or a token rejects a candidacy, because the applications stay within
+//! the cluster's limits. `scopes` checks the refusals by a token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ use crate::check::candidacies::{Candidacies, Holding, OpenCandidacy};
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::processes::Processes;
+use crate::check::scoped_members::is_by_token;
 use crate::check::truth::Truth;
 
 #[derive(Default)]
@@ -82,7 +84,10 @@ impl Invariant for ShardsAssigned {
             Observed::CandidacyChanged { event: CandidacyEvent::Rejected(rejection), .. } => {
                 let has_other_count = rejection.reason == RejectReason::Superseded
                     && rejection.detail.contains("this member expects");
-                if !has_other_count && !rejection.detail.contains("coterie upgrade") {
+                if !has_other_count
+                    && !rejection.detail.contains("coterie upgrade")
+                    && !is_by_token(rejection)
+                {
                     return Err(format!("a valid candidacy was rejected: {rejection}"));
                 }
             }

@@ -135,6 +135,10 @@ pub enum Fault {
     /// A peer changes its tags.
     #[serde(alias = "Carry")]
     SetTags(usize),
+    /// A peer of a team requests a tag that its scope does not allow.
+    SetForbiddenTags(usize),
+    /// A peer of a team requests tags that exceed its quota, until its next change or the end of fault injection.
+    SetLargeTags(usize),
     /// A peer replaces its services. From the lowest, the bits of the number mean: it has `web`, `web` is healthy, it
     /// has `api`, `api` is healthy, and it is draining. The next bits register instances of `web`: it has
     /// one at its own address, that one is healthy, and it has one elsewhere. A restart of the peer forgets them all.
@@ -190,6 +194,8 @@ impl Fault {
             }
             Fault::Campaign(peer, _)
             | Fault::Resign(peer, _)
+            | Fault::SetForbiddenTags(peer)
+            | Fault::SetLargeTags(peer)
             | Fault::Advertise(peer, _)
             | Fault::JoinGroup(peer, _)
             | Fault::WithdrawFromGroup(peer, _)

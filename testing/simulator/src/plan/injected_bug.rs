@@ -169,6 +169,10 @@ pub enum InjectedBug {
     RebalancesReleaseAll,
     /// Seeds omit the last owner from each push of changes to a shard group.
     ShardPushLeavesOneOut,
+    /// The signature of a vote does not cover the joiner's token, so a leader can remove the token from the entry.
+    VotesOmitToken,
+    /// Seeds apply the default quotas instead of those of a token.
+    QuotasIgnored,
 }
 
 impl InjectedBug {
@@ -203,7 +207,7 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 48] = [
+    pub const ALL: [(InjectedBug, &'static str); 50] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -252,6 +256,8 @@ impl InjectedBug {
         (InjectedBug::ReleasesDropped, "shards_assigned"),
         (InjectedBug::RebalancesReleaseAll, "shard_moves"),
         (InjectedBug::ShardPushLeavesOneOut, "shard_watchers"),
+        (InjectedBug::VotesOmitToken, "scopes"),
+        (InjectedBug::QuotasIgnored, "scopes"),
     ];
 
     /// The bugs that each let two leaders or two owners overlap. The scenarios in `testing/simulator/tests/elections.rs`

@@ -12,6 +12,7 @@ pub(crate) mod script;
 mod services;
 mod shard_groups;
 pub mod swarm;
+pub mod teams;
 pub mod trigger;
 mod versions;
 
@@ -84,6 +85,9 @@ impl Plan {
                 plan.faults.extend(generate(&plan));
                 plan.faults.sort_by_key(|(at, _)| *at);
             }
+            let of_teams = teams::generate(&mut plan);
+            plan.faults.extend(of_teams);
+            plan.faults.sort_by_key(|(at, _)| *at);
         }
         plan
     }

@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde::{Deserialize, Serialize};
 
+use super::teams::Team;
 use crate::model::host::Host;
 use crate::model::latency::Latency;
 use crate::model::machine::CpuModel;
@@ -152,6 +153,9 @@ pub struct Swarm {
     pub old_programs: BTreeMap<Host, Version>,
     /// The time until an operator upgrades a seed that is too old for its cluster.
     pub outdated_for: Duration,
+    /// The groups of peers that join with a scoped token. They need a secure cluster of the latest version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub teams: Vec<Team>,
 }
 
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
@@ -193,6 +197,7 @@ impl Swarm {
             lease: Duration::ZERO,
             old_programs: BTreeMap::new(),
             outdated_for: OUTDATED_FOR,
+            teams: Vec::new(),
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, set_tags] = SAMPLED_LAST;
@@ -243,6 +248,7 @@ impl Swarm {
             lease: Duration::ZERO,
             old_programs: BTreeMap::new(),
             outdated_for: OUTDATED_FOR,
+            teams: Vec::new(),
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::model::host::Host;
 use crate::plan::injected_bug::InjectedBug;
 
 /// The index of the Byzantine seed, and of the Byzantine peer.
-const BYZANTINE: usize = 0;
+pub(super) const BYZANTINE: usize = 0;
 
 impl Simulation {
     /// Returns the secret key of a seed's host, or `None` in an insecure cluster.

@@ -6,8 +6,10 @@ use coterie_common::Version;
 use coterie_peer::core::{CampaignId, CampaignState, Input, LossReason};
 
 use super::Simulation;
+use super::phases::RunPhase;
 use super::queue::SimEvent;
 use crate::check::observed::Observed;
+use crate::check::scoped_members::is_by_token;
 use crate::model::host::Host;
 use crate::plan::injected_bug::InjectedBug;
 
@@ -68,6 +70,10 @@ impl Simulation {
             CampaignState::Lost(reason) => {
                 marks.hit(&format!("campaigns_lost_{reason}"));
                 (!matches!(reason, LossReason::Left | LossReason::Resigned)).then_some(AFTER_LOSS)
+            }
+            // A token may refuse a campaign forever, so the task stops trying when fault injection ends.
+            CampaignState::Rejected(rejection) if is_by_token(rejection) => {
+                matches!(self.phase, RunPhase::Chaos).then_some(AFTER_REJECTION)
             }
             CampaignState::Rejected(_) => {
                 marks.hit("campaigns_rejected");

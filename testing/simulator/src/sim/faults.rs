@@ -11,6 +11,7 @@ use coterie_seed::core::Input as SeedInput;
 
 use super::Simulation;
 use super::queue::SimEvent;
+use super::teams::LARGE_TAG_BYTES;
 use crate::check::observed::Observed;
 use crate::model::host::Host;
 use crate::model::tcp::Packet;
@@ -99,11 +100,9 @@ impl Simulation {
             }
             Fault::FailElection(voters) => self.fail_election(voters),
             Fault::Broadcast(index) => drop(self.broadcast(*index)),
-            Fault::SetTags(index) => {
-                let start = self.peers[*index].start;
-                let turn = ("turn".to_owned(), self.now.as_nanos().to_string());
-                self.step_peer(*index, start, PeerInput::SetTags([turn].into()));
-            }
+            Fault::SetTags(peer) => self.set_tag(*peer, "turn", self.now.as_nanos().to_string()),
+            Fault::SetForbiddenTags(peer) => self.set_tag(*peer, "name", "db".to_owned()),
+            Fault::SetLargeTags(peer) => self.set_tag(*peer, "turn", "x".repeat(LARGE_TAG_BYTES)),
             Fault::Trigger(trigger) => self.trigger(trigger),
         }
         if !fault.is_use_of_shard_group()
@@ -112,6 +111,8 @@ impl Simulation {
                 Fault::Start(_)
                     | Fault::Broadcast(_)
                     | Fault::SetTags(_)
+                    | Fault::SetForbiddenTags(_)
+                    | Fault::SetLargeTags(_)
                     | Fault::Advertise(..)
                     | Fault::Campaign(..)
                     | Fault::Resign(..)
@@ -170,6 +171,7 @@ impl Simulation {
             Fault::Trigger(_) => self.peers.len() + self.seeds.len(),
             Fault::Heal | Fault::Broadcast(_) | Fault::SetTags(_) | Fault::Upgrade(..) => 0,
             Fault::Campaign(..) | Fault::Resign(..) | Fault::Advertise(..) => 0,
+            Fault::SetForbiddenTags(_) | Fault::SetLargeTags(_) => 0,
             other if other.is_use_of_shard_group() => 0,
             other => other.hosts().len(),
         }

@@ -7,6 +7,7 @@
 mod applications;
 mod broadcasts;
 mod byzantine;
+mod byzantine_team;
 mod connections;
 mod elections;
 mod faults;
@@ -28,6 +29,7 @@ mod services;
 mod shard_groups;
 mod tally;
 mod tampering;
+mod teams;
 mod tokens;
 mod traffic;
 mod triggers;

@@ -37,8 +37,8 @@ impl Simulation {
             ping_misses: self.plan.swarm.network.ping_misses(),
             signs: self.plan.swarm.is_secure
                 && self.plan.injected_bug != Some(InjectedBug::BroadcastsNotVerified),
-            token: self.operator.token.clone(),
-            token_file: self.has_token_file().then(|| "join.token".into()),
+            token: self.team_token(index).or_else(|| self.operator.token.clone()),
+            token_file: (self.has_token_file() && self.team_of(index).is_none()).then(|| "join.token".into()),
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             hand_over_timeout: HAND_OVER_TIMEOUT,
@@ -214,7 +214,9 @@ impl Simulation {
                     self.observe(&Observed::Requested { peer: host.address(), request });
                 }
                 if let Some(id) = self.traffic.session(index, seed) {
-                    self.send_message(id, host, message);
+                    for message in self.exceed_scope(host, message) {
+                        self.send_message(id, host, message);
+                    }
                 }
             }
             Effect::CloseSession(seed) => {
@@ -243,8 +245,10 @@ impl Simulation {
                 if is_revoked {
                     self.tally.marks.hit("revoked_peers_rejected");
                 }
+                let has_lost_signer =
+                    result.as_ref().is_err_and(|reason| self.has_lost_signer(index, reason));
                 assert!(
-                    result.is_ok() || is_misled || is_displaced || is_revoked,
+                    result.is_ok() || is_misled || is_displaced || is_revoked || has_lost_signer,
                     "{host} gave up: {result:?}"
                 );
                 self.end_process(host);

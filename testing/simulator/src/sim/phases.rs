@@ -76,6 +76,7 @@ impl Simulation {
         (0..self.seeds.len()).for_each(|index| self.start_seed(index));
         (0..self.seeds.len()).for_each(|index| self.resume(Host::Seed(index)));
         (0..self.peers.len()).for_each(|index| self.resume(Host::Peer(index)));
+        self.end_large_tags();
         (0..self.peers.len()).for_each(|index| self.update_reached(index));
         self.update_calm();
     }
@@ -180,6 +181,7 @@ impl Simulation {
         }
         self.restart_abandoned_peers();
         self.stop_revoked_peers_without_seeds();
+        self.stop_surplus_peers();
         match find(self) {
             None => Ok(true),
             Some((invariant, message)) if self.now >= until => {

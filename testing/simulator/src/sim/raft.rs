@@ -258,7 +258,9 @@ impl Simulation {
             return self
                 .after(Duration::from_millis(1), SimEvent::ProposalFailed { seed: index, start, entry });
         }
-        for entry in self.forge_entry(index, &entry).into_iter().chain([entry]) {
+        let forged =
+            self.forge_entry(index, &entry).into_iter().chain(self.forge_team_entries(index, &entry));
+        for entry in forged.chain([entry]) {
             self.observe(&Observed::Proposed { entry: &entry });
             self.seeds[index].replica.append(Payload::Entry(entry));
         }

@@ -6,6 +6,7 @@ use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;
 
 use super::Simulation;
+use super::byzantine_team::hide_added_refusals;
 use super::queue::SimEvent;
 use super::scheduler::work_of_seed;
 use super::seed_host::SeedHost;
@@ -217,6 +218,7 @@ impl Simulation {
             self.tally.marks.hit("upgrades_refused");
         }
         if let (Message::Session(message), Some(address)) = (&message, peer) {
+            self.mark_refusals(message);
             match message {
                 SessionMessage::Registered(Registration::Admitted { incarnation, .. }) => {
                     let member = MemberId { address, incarnation: *incarnation };
@@ -232,7 +234,9 @@ impl Simulation {
                 _ => {}
             }
         }
-        self.send_message(to.0, host, message);
+        if let Some(message) = hide_added_refusals(message) {
+            self.send_message(to.0, host, message);
+        }
     }
 
     /// Replaces a seed's registry with a snapshot.

@@ -10,7 +10,8 @@ use coterie_common::message::{
 };
 use coterie_common::record::{Record, RecordUpdate, TopicChanges};
 use coterie_common::{
-    Address, Build, Change, Event, Finding, MemberId, Message, RejectReason, Version, VersionRange,
+    Address, Amounts, Build, Change, Event, Finding, MemberId, Message, RejectReason, Scope, Version,
+    VersionRange,
 };
 use coterie_peer::core::{CampaignState, Effect, Peer};
 use coterie_seed::core::entry::Body;
@@ -209,6 +210,14 @@ impl Simulation {
             (InjectedBug::GrantsShareToken, SessionMessage::Topic(update)) => {
                 let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
                 changes.owned.iter_mut().flat_map(|(_, grants)| grants).for_each(|grant| grant.token = 1);
+            }
+            (InjectedBug::QuotasIgnored, SessionMessage::Register(candidate)) => {
+                if let Host::Peer(peer) = from
+                    && let Some(team) = self.team_of(peer)
+                {
+                    let scope = Scope { quotas: Amounts::default_limits(), ..team.scope.clone() };
+                    candidate.token = self.sign_scope(team.signer, scope).map(Box::new);
+                }
             }
             (InjectedBug::ShardPushLeavesOneOut, SessionMessage::Topic(update))
                 if update.previous.is_some() =>
