@@ -27,7 +27,10 @@ fn peer_refuses_only_what_its_token_forbids() {
     let mut cluster = TestCluster::form_secure_with(1, 0, &LONG_TIMEOUTS);
     let mut quotas = Amounts::default_limits();
     quotas[Quota::Instances] = 2;
-    let token = write_scoped_token(&cluster, "b", Scope { quotas, ..team_b() });
+    quotas[Quota::TagBytes] = 100;
+    let mut scope = Scope { quotas, ..team_b() };
+    scope.allowed_tags.push(("note".into(), "*".into()));
+    let token = write_scoped_token(&cluster, "b", scope);
     // The cluster passes this file to each peer.
     fs::copy(token, cluster.path().join("join.token")).unwrap();
     let secret = cluster.path().join("secret");
@@ -47,9 +50,10 @@ fn peer_refuses_only_what_its_token_forbids() {
     let no_web = "the token does not allow service web; it allows b-*";
     let no_cron = "the token does not allow election cron; it allows b-*";
     let no_queue = "the token does not allow shard group queue; it allows b-*";
-    let no_name = "the token does not allow the tag name=db; it allows zone=*, team=b";
+    let no_name = "the token does not allow the tag name=db; it allows zone=*, note=*, team=b";
     let fixed = "the token fixes the tag team=b";
     let over_quota = "would exceed the token's quota instances=2";
+    let large_tags = json!({"team": "b", "note": "x".repeat(100)}).to_string();
     for (request, body, status, text) in [
         ("PUT /v1/registrations/w", r#"{"service": "web"}"#, 403, no_web),
         (
@@ -66,6 +70,8 @@ fn peer_refuses_only_what_its_token_forbids() {
         ("PATCH /v1/tags", r#"{"name": "db"}"#, 403, no_name),
         ("PATCH /v1/tags", r#"{"team": "a"}"#, 403, fixed),
         ("PATCH /v1/tags", r#"{"team": null}"#, 403, fixed),
+        // The peer undoes this edit, although it repeats a fixed tag. Otherwise the next one would fail too.
+        ("PATCH /v1/tags", &large_tags, 409, "quota tag-bytes=100"),
         ("PATCH /v1/tags", r#"{"zone": "1"}"#, 204, ""),
     ] {
         expect(at, request, body, status, text);

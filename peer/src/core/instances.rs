@@ -181,8 +181,8 @@ impl Instances {
 
     fn set_outcome(&mut self, now: Instant, errors: InstanceErrors) {
         // A scope does not change while this peer is a member.
-        let may_pass = errors.values().any(|error| !matches!(error, ServiceError::NotAllowed(_)));
-        self.retry_at = may_pass.then(|| now + REJECTED_RESEND);
+        let is_retryable = errors.values().any(|error| !matches!(error, ServiceError::NotAllowed(_)));
+        self.retry_at = is_retryable.then(|| now + REJECTED_RESEND);
         self.outcome = Some(errors);
     }
 

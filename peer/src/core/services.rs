@@ -160,8 +160,9 @@ impl Services {
         self.refused = refused;
         self.unexplained.clear();
         // A scope does not change while this peer is a member.
-        let may_pass = self.refused.values().any(|rejection| rejection.reason != RejectReason::NotAllowed);
-        self.retry_at = may_pass.then(|| now + REJECTED_RESEND);
+        let is_retryable =
+            self.refused.values().any(|rejection| rejection.reason != RejectReason::NotAllowed);
+        self.retry_at = is_retryable.then(|| now + REJECTED_RESEND);
     }
 
     /// Returns the services that the seeds have last refused, by name.

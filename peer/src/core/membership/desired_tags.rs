@@ -25,13 +25,15 @@ pub(super) struct DesiredTags {
     fixed: Tags,
     /// The union of both.
     tags: Tags,
+    /// This peer's tags in the last view that listed it.
+    committed: Tags,
     resend: Resend,
 }
 
 impl DesiredTags {
     pub(super) fn new(tags: Tags) -> Self {
         let resend = Resend::with_delays(UPDATE_RETRY.get(), UPDATE_RETRY.get());
-        DesiredTags { requested: tags.clone(), fixed: Tags::new(), tags, resend }
+        DesiredTags { requested: tags.clone(), fixed: Tags::new(), tags, committed: Tags::new(), resend }
     }
 
     pub(super) fn get(&self) -> &Tags {
@@ -42,22 +44,27 @@ impl DesiredTags {
         &self.requested
     }
 
-    /// Returns the requested tags that `scope` allows, and the refusal of each other one.
-    pub(super) fn within(&self, scope: &Scope) -> (Tags, Vec<Rejection>) {
-        let (mut allowed, mut refusals) = (self.requested.clone(), Vec::new());
-        allowed.retain(|key, value| {
-            let checked = scope.check_tags(&scope.with_fixed_tags(&[(key.clone(), value.clone())].into()));
-            checked.map_err(|rejection| refusals.push(rejection)).is_ok()
-        });
-        (allowed, refusals)
+    /// Records this peer's tags in a new view.
+    pub(super) fn handle_committed(&mut self, tags: &Tags) {
+        if self.committed != *tags {
+            self.committed.clone_from(tags);
+        }
+    }
+
+    /// Returns the tags with which a former member rejoins within `scope`.
+    ///
+    /// A tag beyond the scope or the quota would make the seeds reject the join. Each requested tag therefore has its last
+    /// committed value or is omitted, and an update after the join requests the rest.
+    pub(super) fn for_rejoin(&self, scope: &Scope) -> Tags {
+        let mut tags = self.committed.clone();
+        tags.retain(|key, _| self.requested.contains_key(key));
+        remove_forbidden(&mut tags, scope);
+        tags
     }
 
     /// Adopts the scope of a new membership. Drops the requested tags that it does not allow, and returns the reasons.
     pub(super) fn apply_scope(&mut self, scope: Option<&Scope>) -> Vec<Rejection> {
-        let mut refusals = Vec::new();
-        if let Some(scope) = scope {
-            (self.requested, refusals) = self.within(scope);
-        }
+        let refusals = scope.map(|scope| remove_forbidden(&mut self.requested, scope)).unwrap_or_default();
         self.fixed = scope.map(|scope| scope.fixed_tags.clone()).unwrap_or_default();
         self.merge();
         refusals
@@ -105,5 +112,32 @@ impl DesiredTags {
     /// Returns when the next update is due, or `Instant::NEVER` if the view has the desired tags.
     pub(super) fn deadline(&self, own: &Member) -> Instant {
         if own.tags == self.tags { Instant::NEVER } else { self.resend.due_at() }
+    }
+}
+
+/// Removes the tags that `scope` does not allow, and returns the reasons.
+fn remove_forbidden(tags: &mut Tags, scope: &Scope) -> Vec<Rejection> {
+    let mut refusals = Vec::new();
+    tags.retain(|key, value| {
+        let checked = scope.check_tags(&scope.with_fixed_tags(&[(key.clone(), value.clone())].into()));
+        checked.map_err(|rejection| refusals.push(rejection)).is_ok()
+    });
+    refusals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tags(pairs: &[(&str, &str)]) -> Tags {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn rejoin_has_only_committed_tags_that_are_still_requested_and_allowed() {
+        let scope = Scope { allowed_tags: vec![("a*".into(), "*".into())], ..Scope::default() };
+        let mut desired = DesiredTags::new(tags(&[("a1", "longer"), ("a2", "new"), ("b", "forbidden")]));
+        desired.handle_committed(&tags(&[("a1", "old"), ("a3", "removed"), ("b", "forbidden")]));
+        assert_eq!(desired.for_rejoin(&scope), tags(&[("a1", "old")]));
     }
 }

@@ -216,11 +216,10 @@ impl Membership {
         is_due
     }
 
-    /// Builds this peer's registration. A former member omits the tags that a renewed token does not allow, because the
-    /// seeds' rejection would end it.
+    /// Builds this peer's registration.
     pub(crate) fn candidate(&self, token: Option<Token>) -> Candidate {
         let scope = token.as_ref().and_then(Token::scope).filter(|_| self.ever_joined);
-        let tags = scope.map_or_else(|| self.tags.requested().clone(), |scope| self.tags.within(scope).0);
+        let tags = scope.map_or_else(|| self.tags.requested().clone(), |scope| self.tags.for_rejoin(scope));
         Candidate { tags, token: token.map(Box::new), ..Candidate::new(self.me, self.identity.run_id()) }
     }
 
@@ -260,6 +259,7 @@ impl Membership {
         let known = self.former.remember(&self.view, &changes);
         let delta = self.view.apply(epoch, changes);
         assert!(self.view.epoch >= before, "the view went back from {before} to {}", self.view.epoch);
+        self.record_own_tags();
         ViewDelta::new(delta, known)
     }
 
@@ -291,6 +291,7 @@ impl Membership {
         let delta = self.view.difference(&next, ended);
         let known = self.former.remember(&self.view, &delta);
         self.view = next;
+        self.record_own_tags();
         Some(ViewDelta::new(delta, known))
     }
 
@@ -326,6 +327,12 @@ impl Membership {
     }
 
     // ---- tags ----
+
+    fn record_own_tags(&mut self) {
+        if let Some(own) = self.id().and_then(|id| self.view.get(id)) {
+            self.tags.handle_committed(&own.tags);
+        }
+    }
 
     /// Returns the tags that the application has set.
     pub(crate) fn requested_tags(&self) -> &Tags {

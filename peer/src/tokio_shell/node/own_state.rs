@@ -116,6 +116,10 @@ impl Node {
             let detail = format!("the tags would take {bytes} bytes; the limit is {TAG_BYTES_MAX} bytes");
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
+        if let Some(scope) = self.core.scope_of_tags() {
+            // An edit may repeat a fixed tag, but the undo must not remove it.
+            undo.retain(|key, _| !scope.fixed_tags.contains_key(key));
+        }
         self.replace_tags(tags).map(|_| undo)
     }
 }

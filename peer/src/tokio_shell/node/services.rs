@@ -120,7 +120,7 @@ impl Services {
     }
 
     /// Waits without a time limit until the seeds have committed the desired advertisement, or a later one. They
-    /// omit the services that the token does not allow, which is no error here.
+    /// omit the services that the token does not allow, which is not an error.
     ///
     /// # Errors
     ///
