@@ -450,5 +450,5 @@ pub const SCOPE_BYTES_MAX: usize = 4 << 10;
 /// The maximum size of the scopes of all tokens that have members, in bytes. Every snapshot holds them.
 pub const ALL_SCOPE_BYTES_MAX: usize = 2 << 20;
 
-/// The number of tokens without a member that the registry describes. Beyond it, it forgets the one that expires first.
+/// The number of tokens without a member that the registry keeps. It evicts the one that expires first.
 pub const IDLE_TOKENS_KEPT: usize = 256;

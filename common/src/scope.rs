@@ -22,7 +22,7 @@ pub use quota::{Amounts, Quota};
 /// The number of characters that a rejection quotes of a tag, and of the list of what the token allows.
 const QUOTED_CHARS_MAX: usize = 256;
 
-/// What the members of a scoped token may do. The default allows membership alone, within the default quotas.
+/// The permissions of a scoped token's members. The default allows membership alone, within the default quotas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     /// The services that they may advertise or register.
@@ -35,10 +35,10 @@ pub struct Scope {
     pub fixed_tags: Tags,
     /// The other tags that they may set, each as a key and a value.
     pub allowed_tags: Vec<(Pattern, Pattern)>,
-    /// Where they may register instances, besides their own IP address. Each entry is an IP address, a network such as
+    /// The addresses of their instances, besides their own IP address. Each entry is an IP address, a network such as
     /// `10.1.0.0/16`, a host name, a domain such as `*.a.example`, or `*`.
     pub addresses: Vec<String>,
-    /// What they may hold together.
+    /// The quotas that they share.
     pub quotas: Amounts,
 }
 

@@ -31,7 +31,7 @@ pub struct Token {
     pub seed: PublicKey,
     /// The seed's signature over `number`, `until`, `uses` and `restriction`.
     pub signature: Signature,
-    /// What limits the holder. Without it, the holder may join, read, and do everything that a member can.
+    /// The token's restriction. Without it, the holder may join, read, and do everything that a member can.
     pub restriction: Option<Arc<Restriction>>,
 }
 
@@ -40,11 +40,11 @@ pub struct Token {
 pub struct Restriction {
     /// A name for operators. It follows the rule for the name of an election, and grants nothing.
     pub name: Option<String>,
-    /// What the holder may do.
+    /// The holder's rights.
     pub rights: Rights,
 }
 
-/// What the holder of a restricted token may do.
+/// The rights of a restricted token's holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rights {
     /// Read, but neither join nor broadcast.
@@ -85,7 +85,7 @@ impl Restriction {
     }
 }
 
-/// What a seed knows about a token. It is not enough to use the token.
+/// A seed's record of a token. It is not enough to use the token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSummary {
     /// The token's ID, which includes its expiry.
@@ -103,7 +103,7 @@ pub struct TokenSummary {
     pub is_revoked: bool,
     /// The current members that the token admitted.
     pub members: Vec<Address>,
-    /// What the members of a scoped token hold of each quota.
+    /// The usage of each quota of a scoped token.
     pub usage: Amounts,
     /// When a client that is not a member last presented the token to the answering seed.
     pub last_read: Option<Timestamp>,

@@ -1,4 +1,4 @@
-//! What all members of one token may hold together.
+//! The quotas that all members of one token share.
 
 use std::ops::{Index, IndexMut};
 

@@ -47,7 +47,7 @@ enum Refusal {
 }
 
 impl Refusal {
-    /// Words the refusal of `instance` of `member`. Returns `None` if it cannot concern that instance.
+    /// Builds the rejection of `instance` of `member`. Returns `None` if it cannot concern that instance.
     fn rejection(
         self,
         member: MemberId,

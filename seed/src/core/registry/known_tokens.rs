@@ -1,4 +1,4 @@
-//! What the registry knows about each token that has admitted a member, from the fifth cluster version on.
+//! The registry's record of each token that has admitted a member, from the fifth cluster version on.
 //!
 //! A member keeps the scope of the token that admitted it for as long as it is a member. The record of a token with
 //! members is therefore never evicted.

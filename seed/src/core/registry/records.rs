@@ -111,7 +111,7 @@ impl Records {
             self.sequences.insert((member.id, kind), update.sequence);
             match &update.record {
                 Record::ShardGroups(candidacies) => {
-                    self.shard_groups.update(index, member, candidacies, bounds)
+                    self.shard_groups.update(index, member, candidacies, bounds);
                 }
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, advertised, bounds);

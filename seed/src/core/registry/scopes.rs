@@ -1,10 +1,10 @@
-//! Holds each member to the scope and the quotas of its token.
+//! Enforces the scope and the quotas of each member's token.
 //!
 //! A join or a tag update beyond the scope is rejected as a whole. Of any other update, only the offending items are
-//! refused, so that a member can always report a failure or hand something over.
+//! refused, so that a member can always report a failure, resign or release a shard.
 //!
 //! The registry stores little about a refusal, because a member could otherwise fill it with long texts. The seed that
-//! answers the member words the reason from the update and the scope.
+//! answers the member builds the reason from the update and the scope.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

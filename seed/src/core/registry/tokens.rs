@@ -88,7 +88,7 @@ impl Registry {
     pub fn tokens(&self) -> Vec<TokenSummary> {
         let mut ids = self.reusable_tokens.tokens();
         ids.extend(self.admissions.tokens().chain(self.known_tokens.ids()));
-        // An address may have had several tokens. The later sources are the more exact ones.
+        // An address may have had several tokens. Later entries name the current one, and overwrite the earlier ones.
         let counted = self.admissions.addresses().filter(|(address, _)| self.at(*address).is_some());
         let recorded = self.reusable_tokens.members().iter().chain(self.known_tokens.members());
         let mut token_of = BTreeMap::new();
@@ -135,8 +135,8 @@ impl Registry {
             self.admissions.add(token, address);
         }
         // Under `--admit open`, no seed has verified an unrestricted token, and it may name any key.
-        let is_of_a_seed = self.seeds.values().any(|record| record.key == Some(token.seed));
-        if self.version() >= Version::FIFTH && (is_of_a_seed || was_admitted || token.scope().is_some()) {
+        let names_seed_key = self.seeds.values().any(|record| record.key == Some(token.seed));
+        if self.version() >= Version::FIFTH && (names_seed_key || was_admitted || token.scope().is_some()) {
             let holdings = self.holdings_at(address).unwrap_or_default();
             self.known_tokens.add_member(token, address, &holdings);
         }

@@ -38,8 +38,8 @@ impl Node {
         for id in self.connections.reader_ids() {
             self.poll_reader(id);
         }
-        let is_unisolated = self.admits_without_token() && self.core.registry().has_scoped_members();
-        self.core.set_warning("scopes give no isolation", is_unisolated.then(|| OPEN_ADMISSION.to_owned()));
+        let lacks_isolation = self.admits_without_token() && self.core.registry().has_scoped_members();
+        self.core.set_warning("scopes give no isolation", lacks_isolation.then(|| OPEN_ADMISSION.to_owned()));
     }
 
     /// Records that the token of session `id` is still in use, or closes the session if the token is restricted and has
