@@ -367,7 +367,7 @@ pub enum Command {
     /// --token-file. An address that the token has admitted can rejoin with it even after the token expires.
     ///
     /// A token without a scope lets its members do everything. With any option under Scope, it allows only what those
-    /// options name. Scoped and read-only tokens need cluster version 5.
+    /// options name. A scoped token needs cluster version 5, and a read-only token needs seeds that support it.
     #[command(
         after_help = "Example:\n  coterie token --key-file seed_10.0.0.1_5011.key --uses 6 --to join.token"
     )]

@@ -61,8 +61,8 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
     }
     if let Some(name) = rotated {
         diagnostics::print_line(&format!(
-            "once {name} restarts, the tokens that its old key signed admit no new addresses; `coterie tokens` shows \
-             them as no-signer"
+            "once {name} restarts, the tokens that its old key signed admit no new addresses and allow no reads; \
+             `coterie tokens` shows them as no-signer"
         ));
     }
     print(&format!("{}: seed list with the public keys; copy it to every node", file.display())).map(drop)

@@ -47,7 +47,7 @@ pub struct AnySeed {
     )]
     #[arg(help_heading = "Connection")]
     seeds: Vec<String>,
-    /// File with a join token, which allows reads in a secure cluster
+    /// File with a read-only token or a join token, which allows reads in a secure cluster
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
     #[arg(skip)]
@@ -174,7 +174,7 @@ impl AnySeed {
     }
 
     /// Returns the seed list, if there is one and the cluster is secure.
-    fn secure_list(&self) -> Option<&SeedList> {
+    pub(crate) fn secure_list(&self) -> Option<&SeedList> {
         self.read_seed_list().ok().filter(|list| list.is_secure())
     }
 
@@ -285,8 +285,8 @@ pub async fn change_seeds(seed: AnySeed, mut change: SeedChange) -> Result<(), F
     request_change(&seed, &change).await?;
     if matches!(change, SeedChange::Remove(_)) && seed.secure_list().is_some() {
         diagnostics::print_line(&format!(
-            "the join tokens that {} signed admit no new addresses now; replace them with `coterie token` and the key of \
-             a remaining seed",
+            "the join tokens that {} signed admit no new addresses now, and its read-only tokens allow no reads; replace \
+             them with `coterie token` and the key of a remaining seed",
             change.address()
         ));
     }

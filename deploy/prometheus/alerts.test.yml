@@ -352,6 +352,8 @@ tests:
         values: _x30 9000000x10
       - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="03", name="team-b"}'
         values: 9000000x40
+      - series: 'coterie_token_expiry_timestamp_seconds{job="coterie", instance="s1", id="04", name="team-a", rights="read-only"}'
+        values: 9000000x40
     promql_expr_test:
       - expr: *firing
         eval_time: 15m

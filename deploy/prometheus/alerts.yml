@@ -160,12 +160,12 @@ groups:
           summary: "A release in the shard group {{ $labels.group }} of {{ $labels.job }} has waited for {{ $value }} s."
           runbook: docs/operate/alerts.md#coterieshardreleasehangs
 
-      # The latest expiry of each name counts, so a replacement ends the alert. Members can keep an expired token for
+      # The latest expiry of each name and kind counts, so a replacement ends the alert. Members can keep an expired token for
       # ever, so the alert also ends a day after the expiry.
       - alert: CoterieTokenExpiring
         expr: |
-          max by (job, name) (coterie_token_expiry_timestamp_seconds and on (job, instance) coterie_ready == 1) - time()
-          < 7 * 86400 > -86400
+          max by (job, name, rights) (coterie_token_expiry_timestamp_seconds and on (job, instance) coterie_ready == 1)
+          - time() < 7 * 86400 > -86400
         for: 10m
         labels:
           severity: warning

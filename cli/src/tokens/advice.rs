@@ -1,4 +1,4 @@
-//! What `doctor`, `seed-remove` and `backup restore` report about tokens.
+//! The warnings about tokens in `doctor`, `seed-remove` and `backup restore`.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::seed_client::AnySeed;
 const WARNING_BEFORE_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
 
 /// The share of a quota, in percent, from which a token gets a warning.
-const QUOTA_PERCENT_MAX: usize = 90;
+const QUOTA_WARNING_PERCENT: usize = 90;
 
 /// The number of tokens that a command names for one cause.
 const NAMED_MAX: usize = 20;
@@ -33,10 +33,11 @@ fn is_active(token: &ListedToken) -> bool {
     token.state() == State::Valid || !token.summary.members.is_empty()
 }
 
-/// Returns whether a valid token with the same name and a later expiry is in use.
+/// Returns whether a valid token with the same name, the same rights and a later expiry is in use.
 fn is_replaced(token: &ListedToken, tokens: &[ListedToken]) -> bool {
     let replaces = |other: &ListedToken| {
         other.name() == token.name()
+            && other.rights() == token.rights()
             && other.summary.id > token.summary.id
             && other.state() == State::Valid
             && is_in_use(&other.summary, other.now)
@@ -73,15 +74,16 @@ fn validity_warning(token: &ListedToken) -> Option<String> {
     };
     Some(format!(
         "{} is in use ({}) and {problem}. New addresses and commands need a valid token. Create one with `coterie \
-         token`",
+         token`, and then run `coterie revoke --token-id {}`, which removes no member",
         token.label(),
-        holders(token)
+        holders(token),
+        token.summary.id
     ))
 }
 
 fn quota_warning(token: &ListedToken) -> Option<String> {
     let full =
-        token.quota_percentages().into_iter().filter(|(_, percentage)| *percentage >= QUOTA_PERCENT_MAX);
+        token.quota_percentages().into_iter().filter(|(_, percentage)| *percentage >= QUOTA_WARNING_PERCENT);
     let full: Vec<_> = full.map(|(quota, _)| token.format_quota(quota)).collect();
     (!full.is_empty()).then(|| {
         format!(
@@ -94,10 +96,12 @@ fn quota_warning(token: &ListedToken) -> Option<String> {
 
 /// Returns the lines that name the tokens that become invalid if the seed at `address` is removed.
 pub(crate) async fn before_seed_removal(seed: &AnySeed, address: &str) -> Vec<String> {
-    let tokens = match Inventory::fetch(seed, SHORT_WAIT).await {
-        Ok(inventory) => inventory.tokens,
-        // The removal reports a seed that does not answer, and ends with general advice about tokens.
-        Err(_) => return Vec::new(),
+    if seed.secure_list().is_none() {
+        return Vec::new();
+    }
+    let Inventory { tokens, warnings } = match Inventory::fetch(seed, SHORT_WAIT).await {
+        Ok(inventory) => inventory,
+        Err(failure) => return vec![format!("cannot list the tokens that {address} signed: {failure}")],
     };
     let line = |token: &ListedToken| {
         let verb = match &token.signer {
@@ -107,7 +111,7 @@ pub(crate) async fn before_seed_removal(seed: &AnySeed, address: &str) -> Vec<St
         };
         Some(format!("removing {address} {verb} {}", summarize(token)))
     };
-    limited(tokens.iter().filter(|token| token.needs_signer()).filter_map(line))
+    [limited(tokens.iter().filter(|token| token.needs_signer()).filter_map(line)), warnings].concat()
 }
 
 /// Returns the lines that name the `tokens` that are invalid while `key` belongs to the only seed.
@@ -139,7 +143,7 @@ fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut named: Vec<String> = lines.by_ref().take(NAMED_MAX).collect();
     let others = lines.count();
     named.extend(
-        (others > 0).then(|| format!("the same applies to {others} more tokens; see `coterie tokens`")),
+        (others > 0).then(|| format!("the same applies to further tokens ({others}); see `coterie tokens`")),
     );
     named
 }

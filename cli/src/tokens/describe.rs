@@ -1,8 +1,9 @@
-//! The text and the JSON for the parts of a token that both its file and the seeds have.
+//! The text and the JSON that `coterie tokens` and `coterie token --inspect` share.
 
 use std::fmt::{self, Display};
 
 use coterie_common::{Amounts, Pattern, Quota, Restriction, Rights, Scope, Timestamp, Value, format_tags};
+use coterie_seed::tokio_shell::token_use::rights_name;
 use serde_json::{Map, json};
 
 /// The width of the labels of [`Fields`].
@@ -62,15 +63,6 @@ pub(crate) fn expiry(until: Timestamp, now: Timestamp) -> String {
     format!("{} ({expired}{})", rfc3339(until), relative(until, now))
 }
 
-/// Returns the word for a token's rights.
-pub(super) fn rights(restriction: Option<&Restriction>) -> &'static str {
-    match restriction.map(|restriction| &restriction.rights) {
-        None => "unscoped",
-        Some(Rights::ReadOnly) => "read-only",
-        Some(Rights::Scoped(_)) => "scoped",
-    }
-}
-
 /// Returns each list of `scope` with its label. Items with special characters are quoted.
 pub(super) fn scope_lists(scope: &Scope) -> [(&'static str, Vec<String>); 6] {
     let words = |patterns: &[Pattern]| patterns.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -102,7 +94,7 @@ pub(crate) fn restriction_fields(
         Some(Rights::ReadOnly) => "may read, but cannot join, broadcast or change anything",
         Some(Rights::Scoped(_)) => "may read, broadcast, and join with only what is listed below",
     };
-    fields.add("rights", format_args!("{}: {meaning}", rights(restriction)));
+    fields.add("rights", format_args!("{}: {meaning}", rights_name(restriction)));
     let Some(scope) = restriction.and_then(Restriction::scope) else { return };
     for (label, mut items) in scope_lists(scope) {
         if label == "addresses" {
@@ -145,5 +137,5 @@ pub(crate) fn restriction_json(
         }))
     });
     let name = restriction.and_then(|restriction| restriction.name.as_deref());
-    json!({ "name": name, "rights": rights(restriction), "scope": lists, "quotas": quotas })
+    json!({ "name": name, "rights": rights_name(restriction), "scope": lists, "quotas": quotas })
 }

@@ -1,9 +1,9 @@
 //! Collects the tokens that the seeds know.
 //!
-//! The log records the tokens that have admitted a member or are revoked. A token that only reads is known only to the
-//! seeds that it has contacted, so every seed is asked.
+//! The log records the tokens that have admitted a member or are revoked. A token that is used only for reads is known
+//! only to the seeds that its holder has contacted. Every seed of the list is therefore asked, even with `--seed`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::clock::wall;
@@ -22,7 +22,7 @@ use crate::seed_client::{AnySeed, no_seed, staleness_warning};
 /// The time that a seed gets to connect and answer, if the list is the command's result.
 pub(crate) const FULL_WAIT: Duration = ANSWER_TIME_MAX.saturating_mul(2);
 
-/// The same time, if the list only adds advice to another command.
+/// The time that a seed gets if the list only adds advice to another command.
 pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(3);
 
 /// The merged answers of the seeds.
@@ -53,7 +53,8 @@ impl Inventory {
             ));
         }
         let mut requests = JoinSet::new();
-        for name in seed.addresses()? {
+        let listed = seed.secure_list().into_iter().flat_map(|list| &list.seeds).map(ToString::to_string);
+        for name in seed.addresses()?.into_iter().chain(listed).collect::<BTreeSet<_>>() {
             let auth = seed.auth_for(&name)?;
             requests.spawn(async move {
                 let answer = timeout(time_max, ask(auth, &name)).await;
@@ -73,7 +74,7 @@ impl Inventory {
             return Err(if failures.is_empty() { no_seed() } else { Failure::running(failures.join("; ")) });
         };
         let incomplete =
-            |failure| format!("{failure}; the list lacks tokens that have only read from this seed");
+            |failure| format!("{failure}; the list lacks tokens that were used only for reads at this seed");
         let mut warnings: Vec<String> = failures.into_iter().map(incomplete).collect();
         warnings.extend(staleness_warning(&newest.status));
         if newest.cluster_version < Version::FIFTH {

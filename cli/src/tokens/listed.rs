@@ -1,9 +1,7 @@
 //! A token that the seeds know, and its state.
 
 use coterie_common::{Quota, Restriction, Scope, Timestamp, TokenSummary, Value};
-use coterie_seed::tokio_shell::token_use::{has_uses_left, is_in_use};
-
-use super::describe::rights;
+use coterie_seed::tokio_shell::token_use::{has_uses_left, is_in_use, rights_name};
 
 /// The holder of the key that has signed a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +70,7 @@ impl ListedToken {
     }
 
     pub(super) fn rights(&self) -> &'static str {
-        if self.has_known_rights() { rights(self.restriction()) } else { "unknown" }
+        if self.has_known_rights() { rights_name(self.restriction()) } else { "unknown" }
     }
 
     pub(super) fn state(&self) -> State {
@@ -89,7 +87,7 @@ impl ListedToken {
         }
     }
 
-    /// Returns whether a holder loses something with the signer's key: new addresses, or reads.
+    /// Returns whether removing the signer's key would stop joins or reads.
     pub(super) fn needs_signer(&self) -> bool {
         self.state() == State::Valid || self.state() == State::UsedUp && is_in_use(&self.summary, self.now)
     }
@@ -108,7 +106,7 @@ impl ListedToken {
         format!("{}={}/{limit}", quota.name(), self.summary.usage[quota])
     }
 
-    /// Returns the words with which a message names the token.
+    /// Formats the ID and the name for messages.
     pub(super) fn label(&self) -> String {
         let name = self.name().map(|name| format!(" ({})", Value::from(name))).unwrap_or_default();
         format!("token {}{name}", self.summary.id)

@@ -93,7 +93,8 @@ pub(super) fn details(token: &ListedToken) -> String {
     let effect = match token.state() {
         State::Valid => "",
         _ if token.is_read_only() => ": allows no reads",
-        State::Revoked | State::Expired | State::NoSigner | State::UsedUp => {
+        State::Revoked => ": admits no new address and allows no reads; its members stay",
+        State::Expired | State::NoSigner | State::UsedUp => {
             ": admits no new address, but addresses that it has admitted may rejoin"
         }
     };

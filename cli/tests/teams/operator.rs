@@ -93,7 +93,10 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
     let labels = format!("id=\"{old_id}\",name=\"team-a\"");
     let expiries: Vec<_> = metrics.lines().filter(|line| line.starts_with("coterie_token_expiry")).collect();
     let expiry = old.until.as_micros() / 1_000_000;
-    assert_eq!(expiries, [format!("coterie_token_expiry_timestamp_seconds{{{labels}}} {expiry}")]);
+    assert_eq!(
+        expiries,
+        [format!("coterie_token_expiry_timestamp_seconds{{{labels},rights=\"scoped\"}} {expiry}")]
+    );
     for kind in ["used", "limit"] {
         assert!(metrics.contains(&format!("coterie_token_quota_{kind}{{{labels},quota=\"members\"}} 1\n")));
     }
@@ -180,7 +183,10 @@ fn token_that_has_read_from_one_seed_is_listed_and_can_be_revoked() {
     assert_eq!(entry["rights"], "read-only");
     assert_eq!(entry["signer"], cluster.address(0).to_string());
     assert!(entry["last_read"].is_string(), "{entry}");
-    let series = format!("coterie_token_expiry_timestamp_seconds{{id=\"{}\",name=\"board\"}}", token.id());
+    let series = format!(
+        "coterie_token_expiry_timestamp_seconds{{id=\"{}\",name=\"board\",rights=\"read-only\"}}",
+        token.id()
+    );
     assert!(get(http_address(&cluster, 1), "/metrics").2.contains(&series));
     assert_eq!(
         warnings(&cluster),

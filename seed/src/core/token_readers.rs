@@ -1,6 +1,6 @@
 //! The tokens with which non-members have read from this seed.
 //!
-//! A read is not an entry, so the registry does not know a token that has only read. This record is in memory, and
+//! A read is not an entry, so the registry does not know a token that is used only for reads. This record is in memory, and
 //! differs between the seeds.
 
 use std::collections::BTreeMap;

@@ -95,8 +95,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     );
     if options.auth.is_secure() && !others.is_empty() {
         tracing::warn!(
-            "the tokens that those seeds signed admit no new addresses until you add them with the same keys; \
-             coterie tokens shows such tokens as no-signer"
+            "the tokens that those seeds signed admit no new addresses and allow no reads until you add them with \
+             the same keys; coterie tokens shows such tokens as no-signer"
         );
     }
     Ok(Some(name.clone()))

@@ -7,7 +7,7 @@ use coterie_common::message::SessionMessage;
 use coterie_common::metric::Metric;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
-use coterie_common::{Quota, Scope, Timestamp, TokenSummary};
+use coterie_common::{Quota, Restriction, Rights, Scope, Timestamp, TokenSummary};
 
 /// How long a token counts as in use after a read. It covers a command that runs once a day.
 const IN_USE_AFTER_READ: Duration = Duration::from_secs(25 * 3_600);
@@ -33,6 +33,15 @@ pub async fn request_tokens(session: &mut Observer) -> Result<Vec<TokenSummary>,
     Ok(tokens)
 }
 
+/// Returns the word for a token's rights.
+pub fn rights_name(restriction: Option<&Restriction>) -> &'static str {
+    match restriction.map(|restriction| &restriction.rights) {
+        None => "unscoped",
+        Some(Rights::ReadOnly) => "read-only",
+        Some(Rights::Scoped(_)) => "scoped",
+    }
+}
+
 /// Returns whether `token` has not reached its use limit, or that limit is unknown.
 pub fn has_uses_left(token: &TokenSummary) -> bool {
     token.uses.is_none_or(|uses| token.used < uses)
@@ -41,10 +50,12 @@ pub fn has_uses_left(token: &TokenSummary) -> bool {
 /// Returns whether a workload or a reader depends on the validity of `token` at the time `now`.
 ///
 /// A token readmits its known addresses even after its expiry. The members of one without uses left therefore lose
-/// nothing.
+/// nothing. Below cluster version 5 the seeds record no limit. A token with a recorded use is then assumed to have none
+/// left, as with the default of one use.
 pub fn is_in_use(token: &TokenSummary, now: Timestamp) -> bool {
     let is_read = token.last_read.is_some_and(|at| now.since(at) <= IN_USE_AFTER_READ);
-    !token.is_revoked && (is_read || !token.members.is_empty() && has_uses_left(token))
+    let admits_more = token.uses.map_or(token.used == 0, |uses| token.used < uses);
+    !token.is_revoked && (is_read || !token.members.is_empty() && admits_more)
 }
 
 /// Returns the gauges of `tokens`. Above the limits, the tokens nearest to their expiry or to a quota have series.
@@ -52,8 +63,11 @@ pub(super) fn token_gauges(tokens: &[TokenSummary], now: Timestamp) -> [Metric; 
     let mut in_use: Vec<_> = tokens.iter().filter(|token| is_in_use(token, now)).collect();
     in_use.sort_by_key(|token| token.id.until().as_micros().abs_diff(now.as_micros()));
     let expiries = in_use.iter().take(EXPIRY_SERIES_MAX);
-    let expiries =
-        expiries.map(|token| (labels(token), token.id.until().since(Timestamp::default()).as_secs()));
+    let expiries = expiries.map(|token| {
+        let mut labels = labels(token);
+        labels.push(("rights", rights_name(token.restriction.as_deref()).to_owned()));
+        (labels, token.id.until().since(Timestamp::default()).as_secs())
+    });
 
     let with_members = tokens.iter().filter(|token| !token.members.is_empty());
     let mut scoped: Vec<(&TokenSummary, &Scope)> =
@@ -76,8 +90,8 @@ pub(super) fn token_gauges(tokens: &[TokenSummary], now: Timestamp) -> [Metric; 
     [
         Metric::gauge_family(
             "token_expiry_timestamp_seconds",
-            "Unix time at which the token with the labels `id` and `name` expires, if it has members and uses left or \
-             has read from this seed within 25 hours; `name` is the ID if the token has no name",
+            "Unix time at which the token with the labels `id`, `name` and `rights` expires, if it has members and uses \
+             left or a client has read with it from this seed within 25 hours; `name` is the ID if the token has no name",
             expiries,
         ),
         quota_family(
@@ -93,7 +107,7 @@ pub(super) fn token_gauges(tokens: &[TokenSummary], now: Timestamp) -> [Metric; 
     ]
 }
 
-/// An alert groups by `name`, so that a token's replacement ends it. A token without a name forms its own group.
+/// An alert groups by `name` and `rights`, so that a token's replacement ends it. A token without a name forms its own group.
 fn labels(token: &TokenSummary) -> Vec<(&'static str, String)> {
     let name = token.restriction.as_ref().and_then(|restriction| restriction.name.clone());
     vec![("id", token.id.to_string()), ("name", name.unwrap_or_else(|| token.id.to_string()))]
@@ -134,6 +148,8 @@ mod tests {
             (TokenSummary { members: Vec::new(), ..token(at(200)) }, false),
             (TokenSummary { last_read: Some(at(75)), ..used_up.clone() }, true),
             (TokenSummary { last_read: Some(at(74)), ..used_up.clone() }, false),
+            (TokenSummary { uses: None, ..token(at(200)) }, false),
+            (TokenSummary { uses: None, used: 0, ..token(at(200)) }, true),
             (used_up, false),
         ] {
             assert_eq!(is_in_use(&token, at(100)), expected, "{token:?}");

@@ -244,7 +244,7 @@ impl Node {
         let was_reader = connection.reader_token.is_some();
         let verdict = access.authorize_read(connection, &message);
         // `poll_tokens` records the later reads of the connection.
-        if let Some(token) = connection.reader_token.as_deref().filter(|_| !was_reader) {
+        if let Some(token) = connection.token_used_for_reads().filter(|_| !was_reader) {
             self.core.note_token_read(token, wall());
         }
         match verdict {

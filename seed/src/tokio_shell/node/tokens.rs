@@ -2,18 +2,28 @@
 
 use std::time::Duration;
 
+use coterie_common::Token;
 use coterie_common::clock::wall;
 use coterie_common::message::CloseReason;
 
 use super::Node;
 use super::access::Access;
+use super::connections::OpenConnection;
 
 /// The interval between checks, and so the longest time by which a session outlasts its token.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why `--admit open` defeats restricted tokens.
+/// The text of the warnings about `--admit open`.
 const OPEN_ADMISSION: &str = "this seed runs with --admit open, so any client can read and join without a token; to \
                               separate teams, restart every seed with --admit token";
+
+impl OpenConnection {
+    /// Returns the token with which a command or a dashboard reads. A peer also reads while it joins, but it names its
+    /// address and needs no valid token later.
+    pub(super) fn token_used_for_reads(&self) -> Option<&Token> {
+        self.reader_token.as_deref().filter(|token| self.pass.member.is_none() || token.is_read_only())
+    }
+}
 
 impl Node {
     /// Whether the cluster is secure, but a client needs no token.
@@ -56,7 +66,7 @@ impl Node {
         let has_expired = token.restriction.is_some() && token.until < now;
         if has_expired && let Err(rejection) = access.check_credentials(connection) {
             self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
-        } else {
+        } else if let Some(token) = connection.token_used_for_reads() {
             self.core.note_token_read(token, now);
         }
     }
