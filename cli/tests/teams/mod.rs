@@ -1,5 +1,6 @@
 //! Teams that share a secure cluster: scoped tokens, read-only tokens, and what operators see of them.
 
+mod manual;
 mod members;
 mod operator;
 mod operator_files;

@@ -78,6 +78,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie reach", "reach_lists_unreachable_nodes"),
     ("coterie sim", "target/installed/bin/coterie sim"),
     ("coterie tokens", "operator_sees_tokens_from_first_use_to_the_loss_of_their_signer"),
+    ("coterie token ", "two_teams_follow_the_manual"),
     ("coterie top", "top_summarises_seeds_and_members"),
     // explain, members, send, status, watch
     ("coterie", "operator_commands_work_on_running_cluster"),
