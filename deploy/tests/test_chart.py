@@ -76,6 +76,14 @@ def test_example_passes_admission(api, file):
     api.dry_run([*objects, pod_of(objects[-1], "example")])
 
 
+def test_teams_pass_admission_in_their_own_namespaces(api):
+    deployments = list(yaml.safe_load_all((EXAMPLES / "teams.yaml").read_text()))
+    assert [it["metadata"]["namespace"] for it in deployments] == ["team-a", "team-b"]
+    for deployment in deployments:
+        api.kubectl("create", "namespace", deployment["metadata"]["namespace"])
+        api.dry_run([deployment, pod_of(deployment, "example")])
+
+
 def test_server_rejects_a_wrong_field(api):
     stateful_set = render(api, {})["StatefulSet"]
     stateful_set["spec"]["podManagementPolicies"] = "Parallel"

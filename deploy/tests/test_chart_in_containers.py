@@ -160,6 +160,7 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
         rotate_a_key(manual, pods)
         revoke_a_member(manual, pods, peers)
         restore_the_backup(manual, pods, peers)
+        add_two_teams(manual, pods)
         assert not any(manual.unused.values()), manual.unused
 
         revoked = manual.run(
@@ -253,3 +254,27 @@ def restore_the_backup(manual, pods, peers):
     wait_for_voters(pods, 3)
     assert_restarts_kept_the_quorum(pods, ["coterie-0"])
     wait_for_members(pods, peers)
+
+
+def add_two_teams(manual, pods):
+    """Starts a pod of each team. That of team b also claims the service of team a."""
+    manual.follow("Give each team its own token")
+    shop = pods.start(pod_of(pods.api.get("team-a", "deployment", "shop"), "shop-0"))
+    manifest = pod_of(pods.api.get("team-b", "deployment", "billing"), "billing-0")
+    variables = {it["name"]: it for it in manifest["spec"]["initContainers"][0]["env"]}
+    variables["COTERIE_SERVICE"]["value"] += ",shop:8001"
+    variables["COTERIE_HEALTH_CHECK"]["value"] = "billing=tcp"
+    billing = pods.start(manifest)
+
+    refusal = "the token does not allow service shop; it allows billing"
+    wait_until("the refusal", lambda: refusal in billing.log())
+
+    def instances():
+        lines = pods["coterie-0"].coterie("services").stdout.splitlines()[1:]
+        return [line.split()[:2] for line in lines]
+
+    expected = [["billing", f"{billing.address}:8000"], ["shop", f"{shop.address}:8000"]]
+    wait_until(f"the instances {expected}", lambda: instances() == expected)
+    for team, pod, other in [("a", shop, billing), ("b", billing, shop)]:
+        listed = pods["coterie-0"].coterie("members", f"--tag=team={team}").stdout
+        assert f"{pod.address}:6001" in listed and f"{other.address}:6001" not in listed

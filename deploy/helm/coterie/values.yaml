@@ -29,7 +29,7 @@ bindAddress: 0.0.0.0
 
 secure:
   # A Secret with the output of `coterie keygen`: config.csv and one key file per seed. Without it, the cluster is
-  # insecure. Set it at the installation.
+  # insecure. Set it at the installation. Scoped tokens, as in deploy/helm/examples/teams.yaml, need it too.
   existingSecret: ""
 
 # Variables of docs/reference/cli.md, such as `COTERIE_LEASE: 10s`. They also apply to commands run by `kubectl exec`.
