@@ -28,8 +28,18 @@ pub const JSON_PEER_LIST_MAX: usize = 5_000;
 /// The maximum size of one member's tags, in bytes. Every member stores the tags of all members.
 pub const TAG_BYTES_MAX: usize = 16 << 10;
 
-/// The maximum size of all members' tags together, in bytes. A new member receives them in one message.
+/// The maximum size of all members' tags together below cluster version 5, in bytes.
 pub const ALL_TAGS_BYTES_MAX: usize = 512 << 10;
+
+/// The bytes of one member's tags that do not draw on [`TAG_POOL_BYTES`]. An estimate: about ten short labels.
+pub const TAG_ALLOWANCE_BYTES: usize = 256;
+
+/// The maximum size of all members' tags above their allowances, in bytes. It admits whatever version 4 admits.
+pub const TAG_POOL_BYTES: usize = ALL_TAGS_BYTES_MAX;
+
+/// The maximum size of the members and their tags in a whole view, in bytes. The rest of [`MESSAGE_BYTES_MAX`] holds the
+/// tombstones, which take up to 40 bytes each, and the envelope.
+pub const VIEW_BYTES_MAX: usize = 2_745_000;
 
 /// The maximum number of seeds (an estimate; three or five are usual). Every entry waits for a majority of the seeds,
 /// and every seed runs every probe.
@@ -58,7 +68,7 @@ pub const HEALTH_CHECK_NONCE: u64 = 1;
 
 /// The maximum number of members.
 ///
-/// Each takes up to 55 bytes in a whole view, which must fit in [`MESSAGE_BYTES_MAX`] with all tags and tombstones.
+/// Each takes up to 54 bytes of [`VIEW_BYTES_MAX`], beside its tags.
 pub const MEMBERS_MAX: usize = 25_000;
 
 /// The maximum number of deaths in one log entry, so that their votes and jurors fit in a frame.

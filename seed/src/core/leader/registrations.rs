@@ -155,7 +155,7 @@ impl Registrations {
     }
 
     /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
-    /// members.
+    /// members. From version 5 on, the registry checks each join instead.
     fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Rejection> {
         let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.member_tags())).sum();
         let own = tag_bytes(&joiner.member_tags());

@@ -5,25 +5,13 @@
 
 use std::sync::Arc;
 
-use coterie_common::limits::{ALL_TAGS_BYTES_MAX, REVOCATIONS_KEPT};
-use coterie_common::{Address, Member, RejectReason, Rejection, tag_bytes};
+use coterie_common::limits::REVOCATIONS_KEPT;
+use coterie_common::{Address, Member, tag_bytes};
 
+use super::capacity::ViewSize;
 use super::{Registry, revocations};
 
 impl Registry {
-    /// Checks that additional bytes of tags fit within the cluster's limit. The limit exists because every new member
-    /// receives all tags.
-    pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
-        if self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
-            Err(Rejection::new(
-                RejectReason::Limit,
-                format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
-            ))
-        } else {
-            Ok(())
-        }
-    }
-
     /// Checks that some log could have produced this registry. Every snapshot must pass before it is installed.
     pub fn check(&self) -> Result<(), String> {
         let is_misplaced = |(address, member): &(&Address, &Arc<Member>)| {
@@ -57,7 +45,13 @@ impl Registry {
             self.check_services()?;
             self.check_scopes()?;
             self.records.check(|member| self.member(member).is_some())?;
-            self.elections.check(|member| self.member(member).is_some())
+            self.elections.check(|member| self.member(member).is_some())?;
+            let size = ViewSize::total(self.members.values().map(AsRef::as_ref));
+            if self.view_size == size {
+                Ok(())
+            } else {
+                Err(format!("view size mismatch: cached {:?}, actual {size:?}", self.view_size))
+            }
         }
     }
 

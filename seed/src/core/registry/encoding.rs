@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::admissions::Admissions;
 use super::bars::Bars;
+use super::capacity::ViewSize;
 use super::elections::Elections;
 use super::known_tokens::KnownTokens;
 use super::records::Records;
@@ -84,6 +85,7 @@ impl Serialize for Registry {
             removed_seeds,
             members,
             tag_bytes,
+            view_size: _,
             ended,
             admissions,
             revocations,
@@ -147,6 +149,7 @@ impl<'de> Deserialize<'de> for Registry {
             voters: snapshot.voters.into_owned(),
             seeds: snapshot.seeds.into_owned(),
             removed_seeds: snapshot.removed_seeds.into_owned(),
+            view_size: ViewSize::total(snapshot.members.values().map(AsRef::as_ref)),
             members: snapshot.members.into_owned(),
             tag_bytes: snapshot.tag_bytes,
             ended: snapshot.ended.into_owned(),

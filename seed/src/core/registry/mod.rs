@@ -13,6 +13,7 @@
 
 mod admissions;
 mod bars;
+mod capacity;
 mod check;
 mod elections;
 mod encoding;
@@ -55,6 +56,7 @@ pub use succession::{restored_from, successor_index, successor_of};
 
 use admissions::Admissions;
 use bars::Bars;
+use capacity::ViewSize;
 use elections::Elections;
 use known_tokens::KnownTokens;
 use reusable::ReusableTokens;
@@ -82,6 +84,8 @@ pub struct Registry {
     members: BTreeMap<Address, Arc<Member>>,
     /// The total size of all members' tags, in bytes. Cached, because every join is checked against the limit.
     tag_bytes: usize,
+    /// The total of `members`. Cached for the same reason, and not stored in snapshots.
+    view_size: ViewSize,
     elections: Elections,
     services: Services,
     records: Records,
@@ -226,6 +230,9 @@ impl Registry {
         }
         let id = MemberId { address, incarnation: Incarnation(index) };
         let tags = candidate.member_tags().into_owned();
+        if let Err(rejection) = self.check_view_size(address, &tags) {
+            return Applied::Rejected(rejection);
+        }
         let new = Arc::new(Member {
             id,
             life: candidate.run_id,
@@ -239,6 +246,7 @@ impl Registry {
         };
         changes.push(Change { epoch: Epoch(index), event });
         self.tag_bytes += tag_bytes(&new.tags);
+        self.view_size.add(&new);
         let displaced = self.members.insert(address, new);
         assert!(displaced.is_none(), "{id} overwrote a current member: {displaced:?}");
         if let Some(token) = &candidate.token {
@@ -311,13 +319,17 @@ impl Registry {
         }
         let new = tag_bytes(&update.tags);
         let old = tag_bytes(&member.tags);
-        let checked = self.check_tag_update(member, &update.tags);
+        let checked = self
+            .check_tag_update(member, &update.tags)
+            .and_then(|()| self.check_view_size(member.id.address, &update.tags));
         if let Err(rejection) = checked.and_then(|()| self.check_all_tags(new.saturating_sub(old))) {
             return Applied::Rejected(rejection);
         }
         let id = member.id;
         let updated = Arc::new(Member { tags: update.tags.clone(), updated: Epoch(index), ..*member });
         self.tag_bytes = self.tag_bytes + new - old;
+        self.view_size.remove(member);
+        self.view_size.add(&updated);
         let before = self.members.insert(id.address, Arc::clone(&updated));
         assert!(before.is_some_and(|before| before.id == id), "{id} was updated but is not a member");
         changes.push(Change { epoch: Epoch(index), event: Event::Updated(updated) });
@@ -373,6 +385,7 @@ impl Registry {
         self.drop_records(epoch.0, self.at(address)?.id, false);
         let member = self.members.remove(&address)?;
         self.tag_bytes -= tag_bytes(&member.tags);
+        self.view_size.remove(&member);
         self.ended.add(&member, epoch, ending);
         self.elections.remove_member(epoch.0, member.id);
         self.reusable_tokens.remove_member(epoch.0, address);

@@ -144,13 +144,6 @@ impl Registry {
         self.records.instances().of(member)
     }
 
-    /// Returns the cost of a whole view, as the number of members whose entries would have the size of the view's members
-    /// and registered instances.
-    pub(crate) fn whole_view_cost(&self) -> usize {
-        const BYTES_PER_MEMBER: usize = 55;
-        self.members.len() + self.records.instances().bytes() / BYTES_PER_MEMBER
-    }
-
     /// Returns the registered instances of `member`.
     pub fn registered_by(&self, member: MemberId) -> &[Arc<ServiceInstance>] {
         self.instances_of(member).map_or(&[], |(_, record)| &record.instances)

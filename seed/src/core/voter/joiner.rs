@@ -65,6 +65,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
         ));
     }
     let tags = joiner.member_tags();
+    registry.check_view_size(joiner.address, &tags)?;
     if !tags.is_empty() {
         // The tags of the replaced member still count, which is slightly too strict but simple.
         registry.check_all_tags(tag_bytes(&tags))?;

@@ -1,0 +1,112 @@
+//! The limits on the size of the view.
+//!
+//! Below version 5, all tags share one limit. From version 5 on, each member has an allowance, and only the tags above it
+//! draw on a shared pool. The allowances of all possible members exceed one message, so the view has a limit of its own.
+
+use coterie_common::limits::{
+    ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES, VIEW_BYTES_MAX,
+};
+use coterie_common::{Address, Member, RejectReason, Rejection, Tags, Version, tag_bytes};
+
+use super::Registry;
+
+/// The longest encoding of a member with an IPv4 address and of its degree, without tags.
+const IPV4_MEMBER_BYTES: usize = 42;
+
+/// The same for an IPv6 address.
+const IPV6_MEMBER_BYTES: usize = 54;
+
+/// The shortest length whose encoding takes three bytes instead of one.
+const LONG_LENGTH: usize = 251;
+
+/// The bytes that one member, or all of them, count against the limits of version 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct ViewSize {
+    /// The tags above the allowance.
+    pooled: usize,
+    /// An upper bound on the encoding in a whole view.
+    encoded: usize,
+}
+
+impl ViewSize {
+    fn of(address: Address, tags: &Tags) -> Self {
+        let fixed = if address.socket().is_ipv4() { IPV4_MEMBER_BYTES } else { IPV6_MEMBER_BYTES };
+        let lengths = tags.iter().flat_map(|(key, value)| [key.len(), value.len()]).chain([tags.len()]);
+        let long_lengths = lengths.filter(|length| *length >= LONG_LENGTH).count();
+        let bytes = tag_bytes(tags);
+        ViewSize {
+            pooled: bytes.saturating_sub(TAG_ALLOWANCE_BYTES),
+            encoded: fixed + bytes + 2 * long_lengths,
+        }
+    }
+
+    pub(super) fn total<'a>(members: impl Iterator<Item = &'a Member>) -> Self {
+        let mut total = ViewSize::default();
+        members.for_each(|member| total.add(member));
+        total
+    }
+
+    pub(super) fn add(&mut self, member: &Member) {
+        let size = ViewSize::of(member.id.address, &member.tags);
+        self.pooled += size.pooled;
+        self.encoded += size.encoded;
+    }
+
+    pub(super) fn remove(&mut self, member: &Member) {
+        let size = ViewSize::of(member.id.address, &member.tags);
+        self.pooled -= size.pooled;
+        self.encoded -= size.encoded;
+    }
+}
+
+impl Registry {
+    /// Checks that additional bytes of tags fit within the limit of the versions below 5. Later versions always pass.
+    pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
+        if self.version < Version::FIFTH && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
+            Err(Rejection::new(
+                RejectReason::Limit,
+                format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that a member at `address` with `tags` fits, in place of any member there. Versions below 5 always pass.
+    pub fn check_view_size(&self, address: Address, tags: &Tags) -> Result<(), Rejection> {
+        if self.version < Version::FIFTH {
+            return Ok(());
+        }
+        let old = ViewSize::total(self.at(address).into_iter());
+        let new = ViewSize::of(address, tags);
+        // Below version 5, concurrent joins can overfill the pool. A member that takes no more of it still fits.
+        let detail = if new.pooled > old.pooled
+            && self.view_size.pooled + new.pooled - old.pooled > TAG_POOL_BYTES
+        {
+            format!(
+                "the tags of all members would exceed the limit of {TAG_POOL_BYTES} bytes above their allowances; \
+                 use at most {TAG_ALLOWANCE_BYTES} bytes of tags"
+            )
+        } else if self.view_size.encoded + new.encoded - old.encoded > VIEW_BYTES_MAX {
+            format!("the members and their tags would exceed the limit of {VIEW_BYTES_MAX} bytes")
+        } else {
+            return Ok(());
+        };
+        Err(Rejection::new(RejectReason::Limit, detail))
+    }
+
+    /// Returns the cost of a whole view with its catalog, as the number of members without tags that have the same size.
+    pub(crate) fn whole_view_cost(&self) -> usize {
+        const BYTES_PER_MEMBER: usize = 55;
+        /// An estimate for an advertised service with its share of the member's record.
+        const BYTES_PER_SERVICE: usize = 30;
+        /// It leaves ten requests per second, because one command makes several.
+        const COST_MAX: usize = 4 * MEMBERS_MAX;
+        let bytes =
+            self.tag_bytes + self.services.count() * BYTES_PER_SERVICE + self.records.instances().bytes();
+        (self.members.len() + bytes / BYTES_PER_MEMBER).min(COST_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests;
