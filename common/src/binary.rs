@@ -44,6 +44,11 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError
     finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG))
 }
 
+/// Like [`from_bytes`], for a value that borrows from `bytes`.
+pub fn from_borrowed_bytes<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MalformedError> {
+    finish(bytes, bincode::serde::borrow_decode_from_slice(bytes, CONFIG))
+}
+
 /// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
 pub fn from_trusted_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
     finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))

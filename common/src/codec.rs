@@ -8,7 +8,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use crate::binary::{MalformedError, from_bytes, from_trusted_bytes, to_bytes};
+pub use crate::binary::{MalformedError, from_borrowed_bytes, from_bytes, from_trusted_bytes, to_bytes};
 use crate::json::{self, JsonError};
 use crate::{Address, Message, Wire, binary};
 

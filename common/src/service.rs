@@ -5,6 +5,7 @@
 
 mod catalog;
 mod instance;
+mod member_map;
 mod pending;
 
 use std::collections::BTreeMap;

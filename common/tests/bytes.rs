@@ -11,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, Credentials, DeathProposal, DeathReport,
-    DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse, LapseProposal, Lease, LinkMessage,
-    Links, LogHello, LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage,
-    Outages, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation, Revoked,
-    Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus,
-    SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
+    Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
+    DeathReport, DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse, LapseProposal, Lease,
+    LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport,
+    MeshMessage, Outages, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation,
+    Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord,
+    SeedStatus, SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote,
+    VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -521,7 +522,23 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         .chain(records())
         .chain(instances())
         .chain(tokens())
+        .chain(pushes())
         .collect()
+}
+
+fn pushes() -> [(Message, &'static str); 2] {
+    let changes = vec![
+        CompactChange::SameTags { epoch: Epoch(5), member: id(6001) },
+        CompactChange::Full(Change { epoch: Epoch(6), event: Event::Left(id(6001)) }),
+    ];
+    [
+        (SessionMessage::ReadsServices(false), "05044300"),
+        (
+            SessionMessage::CompactChanges { previous: Epoch(4), epoch: Epoch(6), changes },
+            "0504440406020105007f000001fb7117fb7117000602007f000001fb7117fb7117",
+        ),
+    ]
+    .map(|(message, bytes)| (Message::Session(message), bytes))
 }
 
 fn tokens() -> [(Message, &'static str); 5] {

@@ -97,6 +97,7 @@ fn requests_decode_to_session_messages() {
             json!({"type": "COTERIE_SUBSCRIBE", "kind": "shard_groups", "name": "jobs", "later": 1}),
             SessionMessage::Subscribe(Topic::shard_group("jobs")),
         ),
+        (json!({"type": "COTERIE_READS_SERVICES", "reads": false}), SessionMessage::ReadsServices(false)),
         (
             json!({"type": "COTERIE_UNSUBSCRIBE", "kind": "shard_groups", "name": "jobs"}),
             SessionMessage::Unsubscribe(Topic::shard_group("jobs")),

@@ -25,12 +25,17 @@ impl LocalMember {
     ///
     /// A restore of the seeds is the exception. The member then keeps its last catalog, with the former member IDs, until
     /// the members have had time to rejoin. That catalog shows no change, not even this member's own.
+    ///
+    /// From the first call of this method or of [`catalog_changes`](Self::catalog_changes) on, the seeds push each
+    /// withdrawal of an instance to this member at once. In a large cluster, the first catalog may be seconds old.
     pub fn catalog(&self) -> Arc<Catalog> {
+        self.services().start_reading();
         self.services().catalog().borrow().clone().unwrap_or_default()
     }
 
     /// Returns a stream that yields the current catalog, and then the catalog after each change.
     pub fn catalog_changes(&self) -> CatalogChanges {
+        self.services().start_reading();
         CatalogChanges { update: Box::pin(std::future::ready(Some(self.services().catalog()))) }
     }
 

@@ -67,3 +67,20 @@ async fn values_and_text_have_the_same_series() {
     }
     assert!(metrics.to_open_metrics().ends_with("# EOF\n"));
 }
+
+#[tokio::test]
+async fn member_becomes_a_reader_of_services_with_its_first_read() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let (one, other) = (cluster.join().await.unwrap(), cluster.join().await.unwrap());
+    let wait_for_readers = async |count: f64| {
+        let of_seed = async || cluster.seeds[0].metrics().await;
+        wait_for("the number of readers", of_seed, |it| it.get("coterie_service_readers") == Some(count))
+            .await;
+    };
+    one.advertise("web", 80).await.unwrap();
+    wait_for_readers(0.0).await;
+    drop(one.catalog());
+    wait_for_readers(1.0).await;
+    drop(other.catalog_changes());
+    wait_for_readers(2.0).await;
+}

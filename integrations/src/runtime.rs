@@ -162,6 +162,11 @@ impl Integrations {
         self.dns.as_ref().map(DnsServer::address)
     }
 
+    /// Returns whether an integration passes the services of other members on to its clients.
+    pub fn reads_services(&self) -> bool {
+        self.http().is_some() || self.consul().is_some() || self.dns.is_some() || !self.view_hooks.is_idle()
+    }
+
     /// Runs `work`, during which the node waits for something that `cause` describes.
     ///
     /// Meanwhile the HTTP listeners answer `/health` and `/metrics` with status 200, and other paths with status 503

@@ -88,3 +88,21 @@ fn renamed_metric_is_exported_under_both_names() {
     assert!(value("coterie_health_score ").is_some(), "{text}");
     assert_eq!(value("coterie_health_score "), value("coterie_unwell "));
 }
+
+#[test]
+fn only_peers_that_pass_services_on_are_readers() {
+    let mut cluster = cluster(1, 1);
+    let seed = http_address(&cluster, 0);
+    for (option, readers) in
+        [("--http-monitor=0", 1), ("--dns=0", 2), ("--consul=0", 3), ("--on-event=true", 4)]
+    {
+        cluster.cluster.layout.peer_args = vec![option.to_owned(), "--service=web:80".to_owned()];
+        let mark = cluster.mark();
+        let peer = cluster.add_peer();
+        // The peer's statement precedes its advertisement on the session.
+        cluster.wait("the advertisement", mark, |events| {
+            events.iter().any(|(at, it)| *at == peer && it.event == "SERVICES")
+        });
+        wait_until(option, || value(seed, "coterie_service_readers") == Some(readers));
+    }
+}

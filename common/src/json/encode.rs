@@ -161,6 +161,8 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::ShardGroupsRequest
         | SessionMessage::ShardGroups(_)
         | SessionMessage::TokensRequest
+        | SessionMessage::ReadsServices(_)
+        | SessionMessage::CompactChanges { .. }
         | SessionMessage::Scope(_)
         | SessionMessage::CampaignsRefused { .. }
         | SessionMessage::ServicesRefused { .. }

@@ -16,6 +16,7 @@
 //! so a released type never changes, and new variants go last ([`crate::version`]). Clients in other languages use a subset in JSON ([`crate::json`]).
 
 mod ballot;
+mod compact_change;
 mod evidence;
 mod lease;
 mod link;
@@ -32,6 +33,7 @@ mod soft_state;
 use serde::{Deserialize, Serialize};
 
 pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal, Subject, Vote, VoteReply};
+pub use compact_change::CompactChange;
 pub use evidence::{Evidence, SeedFinding, Stages};
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};

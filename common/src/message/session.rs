@@ -29,8 +29,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cause, ClusterId, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked, SeedChange,
-    SharedRoster, ViewDigest,
+    Cause, ClusterId, CompactChange, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked,
+    SeedChange, SharedRoster, ViewDigest,
 };
 use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
@@ -290,6 +290,18 @@ pub enum SessionMessage {
     TokensRequest,
     /// Seed: answers `TokensRequest` in parts. An empty part ends the answer.
     Tokens(Vec<TokenSummary>),
+    /// Peer: states whether it reads the catalog, which a seed assumes until then. If it does not, the seed batches
+    /// withdrawals of instances like joins.
+    ReadsServices(bool),
+    /// Seed: replaces `Changes` in a push to a native member, if that saves repeating tags.
+    CompactChanges {
+        /// The last epoch that the seed sent on this session.
+        previous: Epoch,
+        /// The epoch to which these changes lead.
+        epoch: Epoch,
+        /// The changes, in log order.
+        changes: Vec<CompactChange>,
+    },
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -362,6 +374,8 @@ impl SessionMessage {
             | SessionMessage::CampaignsRefused { .. }
             | SessionMessage::ServicesRefused { .. }
             | SessionMessage::TokensRequest
+            | SessionMessage::ReadsServices(_)
+            | SessionMessage::CompactChanges { .. }
             | SessionMessage::Tokens(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::member_map::MemberMap;
 use super::{Advertisement, CatalogUpdate, Endpoint, ServiceInstance};
-use crate::{Epoch, MemberId, View};
+use crate::{Change, Epoch, Event, MemberId, View};
 
 /// One member's instance of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,9 +54,9 @@ pub struct Catalog {
     /// nodes with the same epoch have the same catalog.
     pub epoch: Epoch,
     /// Each member has an instance or is draining.
-    members: BTreeMap<MemberId, Arc<MemberServices>>,
+    members: MemberMap<Arc<MemberServices>>,
     /// Each service has an endpoint. Copies of a catalog share the services that have not changed.
-    services: BTreeMap<String, Arc<Instances>>,
+    services: BTreeMap<String, Arc<ServiceIndex>>,
 }
 
 /// The two records of one member, and what follows from them.
@@ -106,6 +107,21 @@ impl MemberServices {
     }
 }
 
+/// The members that have an endpoint of one service.
+#[derive(Clone, Debug, Default, Eq)]
+struct ServiceIndex {
+    members: MemberMap<()>,
+    /// Built at the first read, because each later change of the service copies them.
+    instances: OnceLock<Instances>,
+}
+
+impl PartialEq for ServiceIndex {
+    /// Ignores the instances, which follow from the members' services.
+    fn eq(&self, other: &Self) -> bool {
+        self.members == other.members
+    }
+}
+
 /// The instances of one service, ordered by member and then by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Instances {
@@ -140,9 +156,22 @@ fn splice<T>(
 }
 
 impl Catalog {
+    fn listed(&self, service: &str) -> Option<&Instances> {
+        let index = self.services.get(service)?;
+        Some(index.instances.get_or_init(|| {
+            let mut instances = Instances::default();
+            for member in index.members.members().collect::<BTreeSet<_>>() {
+                if let Some(services) = self.members.get(member) {
+                    instances.replace(member, service, services);
+                }
+            }
+            instances
+        }))
+    }
+
     /// Returns the names of the services that have an [instance](Self::instances), in alphabetical order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.services.iter().filter(|(_, instances)| !instances.all.is_empty()).map(|(name, _)| name.as_str())
+        self.endpoint_names().filter(|name| self.instances(name).next().is_some())
     }
 
     /// Returns the names of the services that have an endpoint, in alphabetical order.
@@ -152,18 +181,18 @@ impl Catalog {
 
     /// Returns all endpoints of `service`, whatever their health, ordered by member and then by ID.
     pub fn endpoints(&self, service: &str) -> &[Endpoint] {
-        self.services.get(service).map_or(&[], |instances| &instances.endpoints)
+        self.listed(service).map_or(&[], |instances| &instances.endpoints)
     }
 
     /// Returns the endpoints of `service` that should get requests, ordered by member and then by ID. The call reads an
     /// index, and does not scan the endpoints.
     pub fn available_endpoints(&self, service: &str) -> &[Endpoint] {
-        self.services.get(service).map_or(&[], |instances| &instances.available_endpoints)
+        self.listed(service).map_or(&[], |instances| &instances.available_endpoints)
     }
 
     /// Returns the endpoints of `member`, ordered by ID.
     pub fn endpoints_of(&self, member: MemberId) -> &[Endpoint] {
-        self.members.get(&member).map_or(&[], |services| &services.endpoints)
+        self.members.get(member).map_or(&[], |services| &services.endpoints)
     }
 
     /// Returns whether `service` has the same endpoints in both catalogs. If one catalog results from the other, an
@@ -171,7 +200,9 @@ impl Catalog {
     #[doc(hidden)]
     pub fn has_same_endpoints(&self, other: &Catalog, service: &str) -> bool {
         match (self.services.get(service), other.services.get(service)) {
-            (Some(ours), Some(theirs)) => Arc::ptr_eq(ours, theirs) || ours.endpoints == theirs.endpoints,
+            (Some(ours), Some(theirs)) => {
+                Arc::ptr_eq(ours, theirs) || self.endpoints(service) == other.endpoints(service)
+            }
             (ours, theirs) => ours.is_none() && theirs.is_none(),
         }
     }
@@ -179,23 +210,23 @@ impl Catalog {
     /// Returns one instance of `service` per member, whatever its health, ordered by member.
     /// [`endpoints`](Self::endpoints) also lists a member's further instances, and those at other addresses.
     pub fn instances(&self, service: &str) -> impl Iterator<Item = Instance> + use<'_> {
-        self.services.get(service).into_iter().flat_map(|instances| instances.all.iter().copied())
+        self.listed(service).into_iter().flat_map(|instances| instances.all.iter().copied())
     }
 
     /// Returns those [`instances`](Self::instances) of `service` that are healthy and not draining, ordered by member. The
     /// call reads an index, and does not scan the instances.
     pub fn available(&self, service: &str) -> &[Instance] {
-        self.services.get(service).map_or(&[], |instances| &instances.available)
+        self.listed(service).map_or(&[], |instances| &instances.available)
     }
 
     /// Counts the instances of each service. Services without an available instance come first, and fully available
     /// ones last. `lost` names further services to list, which may have no instance.
     #[doc(hidden)]
     pub fn availability<'a>(&'a self, lost: &'a [String]) -> Vec<Availability<'a>> {
-        let counts = self.services.iter().map(|(service, instances)| Availability {
+        let counts = self.endpoint_names().map(|service| Availability {
             service,
-            available: instances.available_endpoints.len(),
-            total: instances.endpoints.len(),
+            available: self.available_endpoints(service).len(),
+            total: self.endpoints(service).len(),
         });
         let lost = lost.iter().filter(|service| !self.services.contains_key(*service));
         let lost = lost.map(|service| Availability { service, available: 0, total: 0 });
@@ -206,19 +237,19 @@ impl Catalog {
 
     /// Returns the advertisement of `member`, or `None` if it has no [instance](Self::instances) and is not draining.
     pub fn of(&self, member: MemberId) -> Option<&Advertisement> {
-        self.members.get(&member).map(|services| services.advertisement()).filter(|it| !it.is_empty())
+        self.members.get(member).map(|services| services.advertisement()).filter(|it| !it.is_empty())
     }
 
     /// Returns the advertisement that `member` has sent, without its registered instances, unless it is empty.
     #[doc(hidden)]
     pub fn advertised_by(&self, member: MemberId) -> Option<&Advertisement> {
-        self.members.get(&member).map(|services| &services.advertised).filter(|it| !it.is_empty())
+        self.members.get(member).map(|services| &services.advertised).filter(|it| !it.is_empty())
     }
 
     /// Returns the instances that `member` has registered, ordered by ID.
     #[doc(hidden)]
     pub fn registered_by(&self, member: MemberId) -> &[Arc<ServiceInstance>] {
-        self.members.get(&member).map_or(&[], |services| &services.registered)
+        self.members.get(member).map_or(&[], |services| &services.registered)
     }
 
     /// Replaces or removes all services of `member` in this copy. It does not change the epoch.
@@ -247,7 +278,7 @@ impl Catalog {
         advertised: Advertisement,
         registered: Vec<Arc<ServiceInstance>>,
     ) {
-        let old = self.members.remove(&member).unwrap_or_default();
+        let old = self.members.remove(member).unwrap_or_default();
         let new = MemberServices::new(member, advertised, registered);
         let names: BTreeSet<&str> =
             old.endpoints.iter().chain(&new.endpoints).map(|it| it.instance.service.as_str()).collect();
@@ -257,9 +288,16 @@ impl Catalog {
             {
                 continue;
             }
-            let instances = Arc::make_mut(self.services.entry(name.to_owned()).or_default());
-            instances.replace(member, name, &new);
-            if instances.endpoints.is_empty() {
+            let index = Arc::make_mut(self.services.entry(name.to_owned()).or_default());
+            if new.endpoints(name).next().is_some() {
+                index.members.insert(member, ());
+            } else {
+                index.members.remove(member);
+            }
+            if let Some(instances) = index.instances.get_mut() {
+                instances.replace(member, name, &new);
+            }
+            if index.members.is_empty() {
                 self.services.remove(name);
             }
         }
@@ -272,12 +310,24 @@ impl Catalog {
     /// catalog.
     #[doc(hidden)]
     pub fn apply(&mut self, update: &CatalogUpdate, view: &View) {
-        let removed: Vec<MemberId> =
-            self.members.keys().copied().filter(|id| view.get(*id).is_none()).collect();
+        let removed: Vec<MemberId> = self.members.members().filter(|id| view.get(*id).is_none()).collect();
         for member in removed {
             self.set(member, None);
         }
         self.merge(update, |member| view.get(member).is_some());
+    }
+
+    /// Removes the services of the members that `changes` remove. With [`merge`](Self::merge), it does the work of
+    /// [`apply`](Self::apply) without a scan of all members. `changes` must be the result of [`View::apply`].
+    #[doc(hidden)]
+    pub fn remove_ended(&mut self, changes: &[Change]) {
+        for change in changes {
+            if let Event::Left(member) | Event::Died(member, _) | Event::Replaced { old: member, .. } =
+                change.event
+            {
+                self.set(member, None);
+            }
+        }
     }
 
     /// Applies the records in `update` whose member `is_member`.
@@ -331,5 +381,33 @@ mod tests {
         catalog.set(member(1), Some(Advertisement::default()));
         (2..=4).for_each(|port| catalog.set(member(port), None));
         assert_eq!(catalog, Catalog::default());
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn lists_do_not_depend_on_when_they_are_first_read(
+            steps in proptest::collection::vec((0_u16..6, 0_u8..32), 1..40),
+        ) {
+            let (mut early, mut late) = (Catalog::default(), Catalog::default());
+            let lists = |catalog: &Catalog| ["web", "api"].map(|name| catalog.listed(name).cloned());
+            let mut copies = Vec::new();
+            for (port, bits) in steps {
+                let address = crate::Address::new([10, 0, 0, 1].into(), port);
+                let member = MemberId { address, incarnation: crate::Incarnation(9 - u64::from(port / 2)) };
+                let bit = |place: u8| bits >> place & 1 == 1;
+                let services = bit(0).then(|| ("web".to_owned(), crate::Service { port: 80, is_healthy: bit(1) }));
+                let advertised = Advertisement { services: services.into_iter().collect(), is_draining: bit(2) };
+                // The ID `web` hides the advertised service.
+                let registered = bit(3).then(|| ServiceInstance::new("api", 81).with_id(if bit(4) { "web" } else { "a" }));
+                for catalog in [&mut early, &mut late] {
+                    catalog.replace(member, advertised.clone(), registered.clone().map(Arc::new).into_iter().collect());
+                }
+                copies.push((lists(&early), late.clone()));
+            }
+            assert_eq!(early, late);
+            for (expected, copy) in copies {
+                assert_eq!(lists(&copy), expected);
+            }
+        }
     }
 }

@@ -238,6 +238,8 @@ pub enum Input {
     SetTags(Tags),
     /// The application replaces this peer's services. The advertisement must pass [`Advertisement::check`].
     SetServices(Advertisement),
+    /// States whether the application reads the catalog, which the peer assumes until then.
+    ReadsServices(bool),
     /// The application replaces this peer's registered instances. They must pass [`coterie_common::check_instances`].
     SetInstances(Vec<coterie_common::ServiceInstance>),
     /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.

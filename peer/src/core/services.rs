@@ -78,8 +78,16 @@ impl Services {
 
     /// Applies the services that came with the changes that led to `view`. Returns whether they show a new update from
     /// this peer.
-    pub(crate) fn apply(&mut self, cx: &mut Context, update: &CatalogUpdate, view: &View) -> bool {
-        Arc::make_mut(&mut self.catalog).apply(update, view);
+    pub(crate) fn apply(
+        &mut self,
+        cx: &mut Context,
+        update: &CatalogUpdate,
+        changes: &[Change],
+        view: &View,
+    ) -> bool {
+        let catalog = Arc::make_mut(&mut self.catalog);
+        catalog.remove_ended(changes);
+        catalog.merge(update, |member| view.get(member).is_some());
         let own =
             update.members.iter().find(|it| it.member.address == cx.me && Some(it.member) == self.sent_as);
         let Some(own) = own.filter(|own| self.committed != Some((own.member, own.sequence))) else {
@@ -114,7 +122,7 @@ impl Services {
         // After `--force-new-cluster`, the seeds may lack an update that the lost ones had committed.
         self.committed.take_if(|(member, _)| update.members.iter().all(|it| it.member != *member));
         self.catalog = Arc::default();
-        self.apply(cx, update, view);
+        self.apply(cx, update, &[], view);
     }
 
     // ---- this peer's advertisement ----

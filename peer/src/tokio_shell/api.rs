@@ -35,6 +35,9 @@ pub(super) fn start_with_registrations(
     auth: Authenticator,
     registrations: Option<Registrations>,
 ) -> Result<RunningHooks, Failure> {
+    if integrations.reads_services() {
+        peer.services().start_reading();
+    }
     let api = PeerApi(peer.clone(), HttpCandidates::new(peer.clone()), registrations);
     integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(api))
 }

@@ -167,6 +167,7 @@ impl Player {
                     tags.concat()
                 )
             }
+            SessionMessage::ReadsServices(reads) => format!("reads-services {reads}"),
             SessionMessage::HealthScore(score) => format!("health-score {score}"),
             SessionMessage::Open { member, run_id, epoch } => {
                 format!("open {member} run_id={} epoch={epoch}", self.show_run_id(*run_id))

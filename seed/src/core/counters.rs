@@ -63,6 +63,7 @@ coterie_common::counters! {
         "Death reports, leaves and tag changes that no quorum decided in time; the client retries";
     SeedsOfTheSameId "seeds_of_the_same_id"
         "Connections from a seed with this seed's ID, while this seed's log was empty";
+    SessionBytesSent "session_bytes_sent" "Bytes of the messages that this seed sent to members and observers";
     SessionsBehind "sessions_behind" "Sessions that started with a view older than this seed's";
     SessionsOfOtherClusters "sessions_of_other_clusters"
         "Sessions that were rejected because the member belongs to another cluster";

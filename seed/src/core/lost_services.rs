@@ -49,11 +49,11 @@ impl LostServices {
     ) -> impl Iterator<Item = &String> + use<'_> {
         self.died_at.retain(|_, at| now.since(*at) < KEPT_FOR);
         if !self.died_at.is_empty() && self.searched.replace(registry.epoch()) != Some(registry.epoch()) {
-            let whole = registry.whole_catalog().unwrap_or_default();
-            let advertised = whole.members.iter().flat_map(|it| it.advertisement.services.keys());
-            let registered = whole.instances.iter().flat_map(|it| &it.instances).map(|it| &it.service);
-            for service in advertised.chain(registered) {
+            for service in registry.service_names() {
                 self.died_at.remove(service);
+                if self.died_at.is_empty() {
+                    break;
+                }
             }
             while self.died_at.len() > SERVICES_MAX {
                 self.died_at.pop_last();

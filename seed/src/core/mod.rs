@@ -163,6 +163,7 @@ impl Seed {
         self.poll_upkeep();
         self.poll_registrations();
         self.poll_deaths();
+        self.poll_admissions();
         self.sessions.poll_push(&mut self.cx, &self.registry, &self.presence);
         let requests_deadline = self.leader.deadline().min(self.forwarding.deadline());
         let own_deadline = self.upkeep_next.min(self.leadership.election_at());
@@ -233,6 +234,11 @@ impl Seed {
         &self.cx.measured
     }
 
+    /// Returns the number of members' sessions that get each withdrawal of an instance at once.
+    pub fn service_readers(&self) -> usize {
+        self.sessions.service_readers()
+    }
+
     /// Returns the number of open death ballots, including those that wait for a retry. Zero on a follower.
     pub fn open_deaths(&self) -> usize {
         self.leader.deaths.len()
@@ -294,5 +300,10 @@ impl Seed {
     /// Increments a counter on behalf of the shell. The status lists it with the core's counters.
     pub fn count(&mut self, counter: Counter) {
         self.cx.count(counter);
+    }
+
+    /// Adds `amount` to a counter on behalf of the shell.
+    pub fn count_many(&mut self, counter: Counter, amount: usize) {
+        *self.cx.counters.entry(counter.name()).or_insert(0) += amount as u64;
     }
 }

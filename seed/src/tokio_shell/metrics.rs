@@ -109,6 +109,11 @@ pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -
     Metric::gauge_family("election_leader_active", help, series)
 }
 
+fn service_readers_gauge(count: usize) -> Metric {
+    let help = "Number of sessions of members that read services, and so get each withdrawal at once";
+    Metric::gauge("service_readers", help, count as u64)
+}
+
 fn cluster_version_gauge(version: Version) -> Metric {
     let help = "Cluster version in this seed's log; absent until the seed is in a cluster";
     Metric::gauge("cluster_version", help, version.0.into())
@@ -147,6 +152,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
     let (leaders, outages) = (core.registry().leaders(), core.outages());
     let others = [
+        service_readers_gauge(core.service_readers()),
         Metric::build_info(Build::own(max_version)),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &outages.leaders_without_grant),
@@ -180,6 +186,7 @@ pub fn metric_catalog() -> Vec<Metric> {
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
     let leaders = Leaders::default();
     let others = [
+        service_readers_gauge(0),
         cluster_version_gauge(Version(0)),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &[]),

@@ -339,7 +339,11 @@ impl Player {
                 let to: Vec<String> = to.iter().map(|s| s.0.to_string()).collect();
                 format!("push {} {}", to.join(","), show_message(message))
             }
-            Effect::SendShared { to, message } => format!("send {to:?} {}", show_message(message)),
+            Effect::SendShared { to, message } => {
+                let lines: Vec<String> =
+                    to.iter().map(|to| format!("send {} {}", to.0, show_message(message))).collect();
+                lines.join("\n")
+            }
             Effect::Close { session, reason } => {
                 self.live_sessions.remove(session);
                 format!("close {} {reason}", session.0)

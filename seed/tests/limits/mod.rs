@@ -1,5 +1,6 @@
 //! Tests of the seed's limits. Input beyond a limit is rejected with that limit's value, and affects nothing else.
 
+mod fan_out;
 mod mass_failure;
 mod one_down;
 mod probes;

@@ -44,40 +44,6 @@ fn join_pushes_coalesce_with_many_sessions() {
     assert_eq!(pushes(seed.step(at(75), Input::Wake)), NONE);
 }
 
-/// Joins travel with the next pong, which is due within seconds. A separate push would cost one packet per session.
-#[test]
-fn joins_piggyback_on_pongs_at_scale() {
-    let members = 6_000;
-    let mut seed = leader(registry(members, 0));
-    let start = Instant::START + Duration::from_secs(1);
-    seed.step(start, Input::Wake);
-    for number in 0..members {
-        report(&mut seed, number as u64 + 1, number, 0..0);
-    }
-    assert_eq!(apply(&mut seed, start, admission(members, 0)), NONE);
-    let ping =
-        || Input::Session { session: SessionId(9), wire: Wire::Native, message: Message::Ping { nonce: 1 } };
-    let describe = |effects: Vec<Effect>| -> Vec<String> {
-        let of = |effect| match effect {
-            Effect::Send { message: Message::Session(SessionMessage::PingEvery(time)), .. } => {
-                format!("ping every {time:?}")
-            }
-            Effect::Send { message: Message::Session(SessionMessage::Changes { changes, .. }), .. } => {
-                format!("{} changes", changes.len())
-            }
-            Effect::Send { message: Message::Session(SessionMessage::Leads(true)), .. } => "leads".to_owned(),
-            Effect::Send { message: Message::Pong { .. }, .. } => "pong".to_owned(),
-            other => panic!("{other:?}"),
-        };
-        effects.into_iter().map(of).collect()
-    };
-    assert_eq!(describe(seed.step(start, ping())), ["leads", "ping every 3s", "1 changes", "pong"]);
-    assert_eq!(describe(seed.step(start, ping())), ["pong"]);
-    let left = apply(&mut seed, start, Body::Own(leave(member(3))));
-    assert_eq!(left, [2, 1], "a leave is pushed at once, separately to the session that has the join");
-    seed.verify();
-}
-
 #[test]
 fn session_behind_history_gets_whole_view() {
     let mut seed = leader(registry(CHANGES_KEPT.get() + 2, 0));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{CompactChange, SessionMessage};
 use coterie_common::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
 use coterie_common::{
     Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, Member, MemberId,
@@ -68,6 +68,10 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
     match stream.below(8) {
         0 => vec![catalog],
         1 => vec![changes],
+        7 => {
+            let changes = vec![CompactChange::SameTags { epoch, member: other }];
+            vec![catalog, SessionMessage::CompactChanges { previous: view.epoch, epoch, changes }]
+        }
         2 | 3 => {
             let (sequence, instances) =
                 (stream.below(8), instances(stream).into_iter().map(Arc::new).collect());

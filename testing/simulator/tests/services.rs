@@ -143,3 +143,18 @@ fn invariant_finds_missing_instances() {
     let violation = run(&plan, Some("catalogs")).unwrap_err();
     assert!(violation.invariant == "catalogs" && violation.message.contains("canary"), "{violation}");
 }
+
+/// Peers 1 and 3 read no services. Their batches mix new tags with changes of health, which omit the tags.
+#[test]
+fn batched_changes_of_tags_and_health_give_the_logs_view() {
+    let round = |at| {
+        [
+            (at, Fault::Advertise(0, UNHEALTHY)),
+            (at + 100, Fault::SetTags(0)),
+            (at + 200, Fault::Advertise(0, HEALTHY)),
+        ]
+    };
+    let mut plan = plan([4_000, 4_400, 4_800, 9_000].into_iter().flat_map(round));
+    (plan.swarm.is_crowded, plan.swarm.peers) = (true, 12);
+    assert_eq!(commits(&plan), 9);
+}

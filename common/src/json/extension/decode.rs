@@ -82,6 +82,8 @@ enum Request {
     Subscribe(Topic),
     #[serde(rename = "COTERIE_UNSUBSCRIBE")]
     Unsubscribe(Topic),
+    #[serde(rename = "COTERIE_READS_SERVICES")]
+    ReadsServices { reads: bool },
     #[serde(rename = "COTERIE_SHORT_TIMEOUTS")]
     ShortTimeouts {},
     #[serde(rename = "COTERIE_CLOSE")]
@@ -134,6 +136,7 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             token: token.and_then(|token| token.parse().ok()),
         })),
         // The seed chooses the timeout, and ignores this value.
+        Request::ReadsServices { reads } => SessionMessage::ReadsServices(reads),
         Request::ShortTimeouts {} => SessionMessage::SilenceMax(Duration::ZERO),
         Request::ChangesSince { epoch } => SessionMessage::ChangesSince(epoch),
         Request::View { linearizable } => {

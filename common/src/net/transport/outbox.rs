@@ -143,7 +143,7 @@ impl Outbox {
     }
 
     /// Returns the number of queued bytes.
-    fn unwritten(&self) -> usize {
+    pub fn unwritten(&self) -> usize {
         self.unwritten.bytes.load(Ordering::Relaxed)
     }
 

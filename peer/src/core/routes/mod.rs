@@ -105,6 +105,7 @@ impl Peer {
                 }
                 self.services.set(advertisement);
             }
+            Input::ReadsServices(reads) => self.seeds.set_reads_services(&mut self.cx, reads),
             Input::SetInstances(instances) => self.instances.set(instances),
             Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
             Input::PauseCampaigns => {}

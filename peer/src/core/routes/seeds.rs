@@ -3,7 +3,7 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{CloseReason, SessionMessage};
+use coterie_common::message::{CloseReason, CompactChange, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
 use crate::core::Counter;
@@ -93,6 +93,10 @@ impl Peer {
                 self.handle_registration(seed, registration, services.as_deref());
             }
             SessionMessage::Changes { epoch, previous, changes } => {
+                self.handle_changes(seed, previous, epoch, changes);
+            }
+            SessionMessage::CompactChanges { epoch, previous, changes } => {
+                let changes = CompactChange::expand(changes, self.membership.view());
                 self.handle_changes(seed, previous, epoch, changes);
             }
             SessionMessage::Whole { roster, ended } => {
@@ -186,6 +190,7 @@ impl Peer {
             | SessionMessage::ProgressRequest
             | SessionMessage::Progress(_)
             | SessionMessage::HealthScore(_)
+            | SessionMessage::ReadsServices(_)
             | SessionMessage::PastRequest
             | SessionMessage::Past(_)
             | SessionMessage::Authorize(_)
@@ -222,7 +227,8 @@ impl Peer {
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
         if let Some(update) = services {
-            let has_own_services = self.services.apply(&mut self.cx, &update, self.membership.view());
+            let has_own_services =
+                self.services.apply(&mut self.cx, &update, delta.changes(), self.membership.view());
             if self.instances.handle_catalog(&mut self.cx, &update, epoch) || has_own_services {
                 self.membership.handle_own_services_changed(self.cx.now);
             }

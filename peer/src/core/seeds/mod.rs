@@ -54,6 +54,8 @@ pub(crate) struct SeedSessions {
     leases: LeaseGrants,
     history: HistoryCheck,
     digest: DigestCache,
+    /// Whether this peer needs the withdrawals of instances at once.
+    reads_services: bool,
 }
 
 impl SeedSessions {
@@ -68,6 +70,7 @@ impl SeedSessions {
             leases: LeaseGrants::default(),
             history: HistoryCheck::default(),
             digest: DigestCache::default(),
+            reads_services: true,
         }
     }
 
@@ -140,8 +143,27 @@ impl SeedSessions {
     /// Negotiates the version of a session. Closes the session if the two ends share none.
     pub(crate) fn handle_versions(&mut self, cx: &mut Context, seed: SeedSlot, theirs: VersionRange) {
         match VersionRange::up_to(cx.config.max_version).negotiate(theirs) {
-            Ok(version) => self.slots.get_mut(seed).version = version,
+            Ok(version) => {
+                self.slots.get_mut(seed).version = version;
+                if !self.reads_services {
+                    self.send_reads_services(cx, seed);
+                }
+            }
             Err(reason) => self.close(cx, seed, &format!("was rejected: {reason}")),
+        }
+    }
+
+    /// Records whether the application reads the catalog, and notifies the seeds of a change.
+    pub(crate) fn set_reads_services(&mut self, cx: &mut Context, reads: bool) {
+        if std::mem::replace(&mut self.reads_services, reads) != reads {
+            self.open().for_each(|seed| self.send_reads_services(cx, seed));
+        }
+    }
+
+    fn send_reads_services(&self, cx: &mut Context, seed: SeedSlot) {
+        let message = Message::Session(SessionMessage::ReadsServices(self.reads_services));
+        if self.version_of(seed) >= message.version() {
+            cx.emit(Effect::SendToSeed { seed, message });
         }
     }
 

@@ -15,6 +15,8 @@ struct Desired {
     advertisement: Advertisement,
     /// The registered instances, by ID.
     instances: BTreeMap<String, ServiceInstance>,
+    /// Whether the application has started to read the catalog.
+    reads_catalog: bool,
 }
 
 /// The number of changes so far to each of the two records.
@@ -51,6 +53,14 @@ impl Services {
     /// stays while the seeds have no quorum or members are rejoining. The receiver closes when the peer stops.
     pub fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
         self.catalog.clone()
+    }
+
+    /// Asks the seeds to push each withdrawal of an instance at once, for as long as this peer runs. Until then they
+    /// may batch withdrawals like joins.
+    pub fn start_reading(&self) {
+        if !self.desired.borrow().reads_catalog {
+            self.desired.send_modify(|desired| desired.reads_catalog = true);
+        }
     }
 
     /// Returns the desired advertisement, which may not be committed yet.
@@ -190,6 +200,8 @@ pub(super) struct ServiceChannels {
     revisions: Revisions,
     /// The number of times that the core has received the instances.
     instance_inputs: u64,
+    /// Whether the core takes the application for a reader of the catalog.
+    reads_catalog: bool,
     progress: watch::Sender<Progress>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
 }
@@ -205,6 +217,7 @@ impl ServiceChannels {
                 desired: desired.1,
                 revisions: Revisions::default(),
                 instance_inputs: 0,
+                reads_catalog: true,
                 progress: progress.0,
                 catalog: catalog.0,
             },
@@ -214,7 +227,12 @@ impl ServiceChannels {
 
     /// Waits for the next change of the desired services. The caller must pass it to the core at once.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        let desired = self.desired.wait_for(|desired| desired.revisions != self.revisions).await.ok()?;
+        let is_new = |it: &Desired| it.revisions != self.revisions || it.reads_catalog != self.reads_catalog;
+        let desired = self.desired.wait_for(is_new).await.ok()?;
+        if desired.reads_catalog != self.reads_catalog {
+            self.reads_catalog = desired.reads_catalog;
+            return Some(Input::ReadsServices(self.reads_catalog));
+        }
         // The advertisement goes first, because it may drain the instances.
         Some(if desired.revisions.advertisement == self.revisions.advertisement {
             self.revisions.instances = desired.revisions.instances;

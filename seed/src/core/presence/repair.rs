@@ -33,6 +33,8 @@ const REPAIR_INTERVAL: Knob<Duration> = Knob::new("REPAIR_INTERVAL", Duration::f
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repair {
     split_since: Option<Instant>,
+    /// The last revision of the topology at which the overlay was connected.
+    connected_at: Option<u64>,
     next_check: Instant,
     /// The earliest time of the next round of orders. An election does not reset it.
     next_repair: Instant,
@@ -71,8 +73,12 @@ impl Repair {
             return Vec::new();
         }
         self.next_check = now + CHECK_INTERVAL.get();
+        if self.connected_at == Some(topology.revision()) {
+            return Vec::new();
+        }
         let groups = components(&links_of_members(registry, topology));
         if groups.len() < 2 {
+            self.connected_at = Some(topology.revision());
             self.split_since = None;
             return Vec::new();
         }

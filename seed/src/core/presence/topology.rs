@@ -20,12 +20,18 @@ pub(super) struct Topology {
     inbound_counts: BTreeMap<Address, u32>,
     /// The members whose links have changed since the last report to the leader.
     changed: BTreeSet<Address>,
+    /// A number that rises with each change of the members or their links.
+    revision: u64,
 }
 
 impl Topology {
     /// Returns the number of members with a link report.
     pub(super) fn len(&self) -> usize {
         self.links.len()
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Stores a report that came directly from a member, and queues it for the leader.
@@ -44,6 +50,7 @@ impl Topology {
         if known.is_some_and(|(id, known)| order(id, known) >= order(&member, &links)) {
             return false;
         }
+        self.revision += 1;
         links.to.iter().for_each(|to| *self.inbound_counts.entry(*to).or_insert(0) += 1);
         let before = self.links.insert(member.address, (member, links));
         self.uncount(before);
@@ -64,6 +71,7 @@ impl Topology {
 
     /// Drops any report that another incarnation made for the address of a newly admitted member.
     pub(super) fn admit(&mut self, member: MemberId) {
+        self.revision += 1;
         if self.links.get(&member.address).is_some_and(|(reporter, _)| *reporter != member) {
             let before = self.links.remove(&member.address);
             self.uncount(before);
@@ -72,6 +80,7 @@ impl Topology {
 
     /// Drops the report of a removed member. A report from another incarnation at the same address is kept.
     pub(super) fn forget(&mut self, member: MemberId) {
+        self.revision += 1;
         if self.links.get(&member.address).is_some_and(|(known, _)| *known == member) {
             let before = self.links.remove(&member.address);
             self.uncount(before);

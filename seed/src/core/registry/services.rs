@@ -164,6 +164,14 @@ impl Registry {
         self.services.withdrawn
     }
 
+    /// Returns the name of each instance's service.
+    pub(crate) fn service_names(&self) -> impl Iterator<Item = &String> {
+        let advertised =
+            self.services.records.values().flat_map(|it| it.update.advertisement.services.keys());
+        let registered = self.records.instances().all().flat_map(|(_, it)| &it.instances);
+        advertised.chain(registered.map(|it| &it.service))
+    }
+
     /// Returns the services that belong to the whole view, or `None` if no member has ever advertised anything.
     pub fn whole_catalog(&self) -> Option<CatalogUpdate> {
         let Services { epoch, records, .. } = &self.services;

@@ -1,6 +1,6 @@
 //! Routes for inputs from Raft: committed entries, snapshots, failed proposals and leader changes.
 
-use coterie_common::message::{Answer, BallotId, ClusterId, OwnRequest, SeedId, Stages};
+use coterie_common::message::{Answer, BallotId, ClusterId, OwnAction, OwnRequest, SeedId, Stages};
 use coterie_common::{Change, Epoch, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
 
 use crate::core::Counter;
@@ -54,7 +54,11 @@ impl Seed {
         self.leader.pending_removals.resolve(&entry.body);
         self.log_changes(index, &outcome.changes);
         // Record the changes before anything is answered, because an answer flushes the recorded changes.
-        self.sessions.record_changes(&outcome.changes);
+        let keeps_tags = matches!(
+            &entry.body,
+            Body::Own(OwnRequest { action: OwnAction::Services(_) | OwnAction::Record(_), .. })
+        );
+        self.sessions.record_changes(&outcome.changes, keeps_tags);
         self.extend_rejoin(&outcome.changes);
         for change in &outcome.changes {
             self.update_soft_state(change);

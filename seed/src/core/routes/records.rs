@@ -51,7 +51,9 @@ impl Seed {
         let result = if let Answer::Rejected(rejection) = answer { Err(rejection) } else { Ok(()) };
         let message = match (action, result) {
             // The member learns these outcomes from its view.
-            (OwnAction::Leave(_), _) | (OwnAction::Update(_), Ok(())) => return,
+            (OwnAction::Leave(_), _) | (OwnAction::Update(_), Ok(())) => {
+                return self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
+            }
             (OwnAction::Services(update), Ok(())) => {
                 self.report_refused_services(id, &update);
                 return self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);

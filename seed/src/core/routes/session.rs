@@ -4,6 +4,8 @@
 //! the content. A request over a rate limit is rejected if the client waits for an answer, and is counted and dropped
 //! if the client retries by itself.
 
+use std::collections::BTreeMap;
+
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
     Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, Registration, SessionMessage,
@@ -28,7 +30,7 @@ impl Seed {
             Message::Ping { nonce } => {
                 self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
                 let leads = self.leadership.leads();
-                self.sessions.handle_ping(&mut self.cx, &self.registry, &self.presence, id, leads);
+                self.sessions.handle_ping(&mut self.cx, id, leads);
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, nonce);
@@ -138,6 +140,9 @@ impl Seed {
             SessionMessage::ProgressRequest => self.handle_progress_request(id),
             SessionMessage::PastRequest => self.handle_past_request(id),
             SessionMessage::SilenceMax(_) if self.sessions.shorten_timeouts(id) => {}
+            SessionMessage::ReadsServices(reads) => {
+                self.sessions.set_reads_services(&mut self.cx, &self.registry, &self.presence, id, reads);
+            }
             SessionMessage::HealthScore(score) => self.sessions.set_health_score(id, score),
             SessionMessage::Upgrade(target) => self.handle_upgrade(id, target),
             SessionMessage::ViewDigest(digest) => self.sessions.set_digest(id, digest),
@@ -153,6 +158,7 @@ impl Seed {
             SessionMessage::Registered(_)
             | SessionMessage::List(_)
             | SessionMessage::Changes { .. }
+            | SessionMessage::CompactChanges { .. }
             | SessionMessage::Whole { .. }
             | SessionMessage::Rejected { .. }
             | SessionMessage::Dial(_)
@@ -352,19 +358,32 @@ impl Seed {
     }
 
     fn answer_admitted(&mut self, id: SessionId, member: MemberId) {
-        if !self.sessions.contains(id) {
-            // The joiner will retry, and then be recognised as a member.
-            return;
+        if let Some(earlier) = self.sessions.queue_admission(id, member) {
+            self.send_admissions([(id, earlier)].into());
         }
-        if self.registry.member(member).is_none() {
-            // The joiner was admitted and has been removed since. It must rejoin with a new run ID.
+        self.poll_admissions();
+    }
+
+    pub(in crate::core) fn poll_admissions(&mut self) {
+        if let Some(due) = self.sessions.poll_admissions(self.cx.now) {
+            self.send_admissions(due);
+        }
+    }
+
+    fn send_admissions(&mut self, mut admitted: BTreeMap<SessionId, MemberId>) {
+        // A joiner whose session has ended will retry, and then be recognised as a member.
+        admitted.retain(|id, _| self.sessions.contains(*id));
+        // A joiner that has been removed since must rejoin with a new run ID.
+        for (id, _) in admitted.extract_if(.., |_, member| self.registry.member(*member).is_none()) {
             let ended = SessionMessage::Registered(Registration::Rejected(RejectReason::Ended.into()));
-            return self.sessions.send(&mut self.cx, id, ended);
+            self.sessions.send(&mut self.cx, id, ended);
         }
-        self.announce_rejoin_period(id);
-        self.announce_scope(id, member);
-        self.sessions.send_admission(&mut self.cx, &self.registry, &self.presence, id, member);
-        self.grant_for_last_ping(id);
+        for (id, member) in &admitted {
+            self.announce_rejoin_period(*id);
+            self.announce_scope(*id, *member);
+        }
+        self.sessions.send_admissions(&mut self.cx, &self.registry, &self.presence, &admitted);
+        admitted.into_keys().for_each(|id| _ = self.grant_for_last_ping(id));
     }
 
     /// Orders `member` to dial `target`, to repair the overlay. Does nothing if the member has no session here.

@@ -4,17 +4,17 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Change, Epoch, Message, Version};
+use coterie_common::{CatalogUpdate, Change, Epoch, Version};
 
 use super::Sessions;
 use crate::core::context::Context;
-use crate::core::effect::{Effect, SessionId};
+use crate::core::effect::SessionId;
 use crate::core::registry::Registry;
 
 impl Sessions {
     /// Sends the services that belong to a whole view.
-    pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, id: SessionId) {
-        self.send_catalog(cx, registry, &[id], registry.whole_catalog());
+    pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, to: &[SessionId]) {
+        self.send_catalog(cx, registry, to, registry.whole_catalog());
     }
 
     /// Sends the services that belong to `changes`, which lead from `previous` to the current view.
@@ -40,18 +40,16 @@ impl Sessions {
         let at = |versions: RangeInclusive<Version>| {
             to.iter().copied().filter(move |id| versions.contains(&self.version(*id)))
         };
-        let mut older = None;
-        for id in at(Version::FOURTH..=Version::FOURTH) {
-            let update = older.get_or_insert_with(|| Arc::new(registry.catalog_for_older_clients(&update)));
-            self.send(cx, id, SessionMessage::Catalog(Arc::clone(update)));
+        let older: Vec<SessionId> = at(Version::FOURTH..=Version::FOURTH).collect();
+        if !older.is_empty() {
+            let update = Arc::new(registry.catalog_for_older_clients(&update));
+            Self::send_shared(cx, older, SessionMessage::Catalog(update));
         }
         let current: Vec<SessionId> = at(Version::FIFTH..=Version(u8::MAX)).collect();
         if !update.instances.is_empty() {
-            let message =
-                Message::Session(SessionMessage::Instances(std::mem::take(&mut update.instances).into()));
-            cx.emit(Effect::SendShared { to: current.clone(), message });
+            let instances = std::mem::take(&mut update.instances).into();
+            Self::send_shared(cx, current.clone(), SessionMessage::Instances(instances));
         }
-        let update = Arc::new(update);
-        current.into_iter().for_each(|id| self.send(cx, id, SessionMessage::Catalog(Arc::clone(&update))));
+        Self::send_shared(cx, current, SessionMessage::Catalog(Arc::new(update)));
     }
 }

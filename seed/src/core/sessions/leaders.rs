@@ -24,16 +24,17 @@ impl Sessions {
             elected.flat_map(|leader| self.by_member.of(leader.member)).collect();
         let others =
             self.all.iter().filter(|(id, session)| session.sent_epoch.is_some() && !first.contains(id));
-        first.iter().chain(others.map(|(id, _)| id)).for_each(|id| self.send_leaders(cx, *id));
+        self.send_leaders(cx, first.iter().chain(others.map(|(id, _)| id)).copied());
         Some(previous)
     }
 
-    /// Sends the leaders on a session that supports them. Both ends start without any.
-    pub(super) fn send_leaders(&self, cx: &mut Context, id: SessionId) {
+    /// Sends the leaders on those of `sessions` that support them. Both ends start without any.
+    pub(super) fn send_leaders(&self, cx: &mut Context, sessions: impl IntoIterator<Item = SessionId>) {
         let needs_lease = !cx.config.lease.is_zero();
         let message = SessionMessage::Leaders { leaders: Arc::clone(&self.leaders), needs_lease };
-        if self.leaders.epoch > Epoch(0) && self.version(id) >= message.version() {
-            self.send(cx, id, message);
+        if self.leaders.epoch > Epoch(0) {
+            let to = sessions.into_iter().filter(|id| self.version(*id) >= message.version()).collect();
+            Self::send_shared(cx, to, message);
         }
     }
 }

@@ -7,6 +7,7 @@
 //! reads. It reads the context, the registry and `presence`, which supplies the degrees in rosters. It decides nothing:
 //! `routes` dispatches each request, and the answer follows the commit.
 
+mod admissions;
 mod backup;
 mod catalog;
 mod leaders;
@@ -17,6 +18,7 @@ mod rate;
 mod reads;
 mod recent_changes;
 mod rosters;
+mod schedule;
 mod session;
 mod silence;
 mod topics;
@@ -38,12 +40,12 @@ pub(crate) use reads::Query;
 use reads::Reads;
 use recent_changes::RecentChanges;
 use rosters::RosterCache;
+use schedule::Schedule;
 pub(crate) use session::JSON_EXTENSION;
 use session::Session;
 use silence::{Silence, silence_max};
 
 use crate::core::Counter;
-use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::presence::Presence;
@@ -76,8 +78,8 @@ pub(crate) struct Sessions {
     all: BTreeMap<SessionId, Session>,
     by_member: MemberIndex,
     recent: RecentChanges,
-    /// Coalesces the pushes of joins.
-    joins: Coalescer,
+    schedule: Schedule,
+    admissions: admissions::Admissions,
     reads: Reads,
     rosters: RosterCache,
     /// The shared rate limit for views sent to non-members.
@@ -98,7 +100,8 @@ impl Sessions {
             all: BTreeMap::new(),
             by_member: MemberIndex::default(),
             recent: RecentChanges::from_registry(registry),
-            joins: Coalescer::default(),
+            schedule: Schedule::default(),
+            admissions: admissions::Admissions::default(),
             reads: Reads::default(),
             rosters: RosterCache::default(),
             non_member_views: RateLimiter::default(),
@@ -148,6 +151,16 @@ impl Sessions {
     /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.all.len()
+    }
+
+    /// Returns the number of members' sessions that get each withdrawal of an instance at once.
+    pub(crate) fn service_readers(&self) -> usize {
+        self.all.values().filter(|session| session.member.is_some() && session.reads_services).count()
+    }
+
+    /// Returns whether so many members have a session that this seed slows their pings.
+    fn is_large(&self) -> bool {
+        !pings::interval(self.by_member.len()).is_zero()
     }
 
     /// Returns the sessions of `member`.
@@ -342,6 +355,13 @@ impl Sessions {
     /// Sends a message on a session.
     pub(crate) fn send(&self, cx: &mut Context, to: SessionId, message: SessionMessage) {
         cx.emit(Effect::Send { to, message: Message::Session(message) });
+    }
+
+    /// Sends a message on several sessions, which share its encoding.
+    fn send_shared(cx: &mut Context, to: Vec<SessionId>, message: SessionMessage) {
+        if !to.is_empty() {
+            cx.emit(Effect::SendShared { to, message: Message::Session(message) });
+        }
     }
 
     /// Removes a session, and has the shell send `reason` and close the connection.

@@ -3,8 +3,6 @@
 //! A ping and its answer cost a seed about 20 µs, mostly in the kernel. At one ping per second, 10,000 sessions would
 //! take a fifth of a core. From 2,000 members on, the seed therefore requests a longer interval, and both ends tolerate
 //! a longer silence. This delays only the detection of a lost session, because neighbours detect deaths.
-//!
-//! Pending joins are sent in the same packet as the answer to a ping.
 
 use std::time::Duration;
 

@@ -2,16 +2,15 @@
 //!
 //! Each push names the previous epoch and the new one, so a peer can detect a gap and send `ChangesSince`. A session
 //! has at most one push in flight, and later changes go into the next. A slow reader therefore gets few large pushes,
-//! and no queue grows here.
+//! and no queue grows here. `schedule` decides when a push is due.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::{CloseReason, MemberProgress, Registration, SessionMessage};
+use coterie_common::message::{CloseReason, MemberProgress, SessionMessage};
 use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Version, Wire};
 
 use super::recent_changes::RecentChanges;
+use super::schedule::Lane;
 use super::{Session, Sessions, pings};
 use crate::core::Counter;
 use crate::core::context::Context;
@@ -19,17 +18,14 @@ use crate::core::effect::{Effect, SessionId};
 use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
-/// The time for which a push of joins may wait for more joins: per session, and in total. The values are estimated from
-/// the time that 2,000 peers took to join. The total is half the time for which a neighbour holds the hello of an
-/// unknown newcomer. Removals never wait.
-const JOINS_WAIT: Knob<(Duration, Duration)> =
-    Knob::new("JOINS_WAIT", (Duration::from_millis(1), Duration::from_secs(1)));
-
 impl Sessions {
     // ---- changes ----
 
     /// Records view changes. Call it before pushing them, because pushes read from this record.
-    pub(crate) fn record_changes(&mut self, changes: &[Change]) {
+    pub(crate) fn record_changes(&mut self, changes: &[Change], keeps_tags: bool) {
+        if keeps_tags {
+            self.recent.mark_same_tags(changes);
+        }
         self.recent.extend(changes);
     }
 
@@ -39,42 +35,65 @@ impl Sessions {
         self.recent = RecentChanges::from_registry(registry);
     }
 
-    /// Pushes new changes to every session that has no push in flight. Removals go out at once, and joins are
-    /// coalesced. With thousands of sessions, joins wait for each session's next ping.
-    pub(crate) fn push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
-        self.recent.mark_urgent(registry.last_withdrawal());
-        let epoch = registry.epoch();
-        let can_wait = |session: &Session| session.sent_epoch >= Some(self.recent.urgent());
-        let waits_for_pings = !pings::interval(self.by_member.len()).is_zero();
-        let is_deferred = |session: &Session| waits_for_pings && session.pings() && can_wait(session);
-        let is_behind = |session: &Session| {
-            !session.in_flight && session.sent_epoch.is_some_and(|sent| sent < epoch) && !is_deferred(session)
-        };
-        let behind = self.all.iter().filter(|(_, session)| is_behind(session));
-        let behind: Vec<(SessionId, bool)> = behind.map(|(id, session)| (*id, can_wait(session))).collect();
-        if behind.is_empty() {
-            // Every session is up to date, waits for its ping, or gets the changes after its current push.
-            return self.joins.clear_pending();
+    /// Returns the function that finds a session's lane. A session that is up to date or has a push in flight has none.
+    fn lanes(&self, registry: &Registry) -> impl Fn(&Session) -> Option<Lane> + use<> {
+        let (epoch, urgent) = (registry.epoch(), self.recent.urgent());
+        let urgent_for_readers = urgent.max(registry.last_withdrawal());
+        let is_large = self.is_large();
+        move |session| {
+            let sent = session.sent_epoch.filter(|sent| *sent < epoch && !session.in_flight)?;
+            Some(if session.reads_services && sent < urgent_for_readers {
+                Lane::UrgentReader
+            } else if sent < urgent {
+                Lane::Urgent
+            } else if is_large && session.member.is_some() {
+                Lane::Rotating
+            } else {
+                Lane::Batched
+            })
         }
-        // A session that is due a removal gets the pending joins with it.
-        let (each, max) = JOINS_WAIT.get();
-        let joins_due = !behind.iter().any(|(_, can_wait)| *can_wait)
-            || self.joins.try_send(cx.now, each, max, self.all.len());
-        let due = behind.into_iter().filter(|(_, can_wait)| joins_due || !can_wait);
-        let due: Vec<SessionId> = due.map(|(id, _)| id).collect();
-        self.push_to(cx, registry, presence, &due);
     }
 
-    /// Pushes the coalesced joins if they are due. Called in every step.
+    /// Pushes the pending changes to the sessions that are due, and schedules the others.
+    pub(crate) fn push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
+        let lane_of = self.lanes(registry);
+        let mut lanes = Lane::ALL.map(|lane| (lane, Vec::new()));
+        for (id, session) in &self.all {
+            if let Some(lane) = lane_of(session) {
+                lanes[lane as usize].1.push(*id);
+            }
+        }
+        let round = pings::interval(self.by_member.len());
+        for (lane, waiting) in lanes {
+            let due = self.schedule.take_due(cx.now, lane, waiting, self.all.len(), round);
+            self.push_to(cx, registry, presence, &due);
+        }
+    }
+
+    /// Pushes the scheduled changes if they are due. Called in every step.
     pub(crate) fn poll_push(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
-        if cx.now >= self.joins.deadline() {
+        if cx.now >= self.schedule.deadline() {
             self.push(cx, registry, presence);
         }
     }
 
-    /// Returns the time at which the coalesced joins are due.
+    /// Returns the time at which the next scheduled push or admission is due.
     pub(crate) fn push_deadline(&self) -> Instant {
-        self.joins.deadline()
+        self.schedule.deadline().min(self.admissions.coalescer.deadline())
+    }
+
+    /// Records whether a session reads the catalog. One that starts to gets its pending changes at once.
+    pub(crate) fn set_reads_services(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        presence: &Presence,
+        id: SessionId,
+        reads: bool,
+    ) {
+        if !std::mem::replace(&mut self.session(id).reads_services, reads) && reads {
+            self.push_now(cx, registry, presence, id);
+        }
     }
 
     /// Pushes the coalesced changes to one session, unless it has a push in flight.
@@ -92,7 +111,7 @@ impl Sessions {
 
     /// Sends `sessions` their pending changes, even if a push is in flight. Call it before an answer that must not
     /// overtake the changes that caused it.
-    fn push_to(
+    pub(super) fn push_to(
         &mut self,
         cx: &mut Context,
         registry: &Registry,
@@ -112,14 +131,24 @@ impl Sessions {
                 to.into_iter().for_each(|id| self.send_whole(cx, registry, presence, id));
                 continue;
             };
-            for id in &to {
-                let session = self.session(*id);
+            self.send_catalog_since(cx, registry, &to, previous, &changes);
+            let compact = self.recent.compact(&changes);
+            let (mut to_compact, mut to_full) = (Vec::new(), Vec::new());
+            for id in to {
+                let session = self.session(id);
                 session.sent_epoch = Some(epoch);
                 session.in_flight = true;
+                let is_compact = compact.is_some() && session.accepts_compact_changes();
+                if is_compact { &mut to_compact } else { &mut to_full }.push(id);
             }
-            self.send_catalog_since(cx, registry, &to, previous, &changes);
-            let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
-            cx.emit(Effect::Push { to, message });
+            let compact =
+                SessionMessage::CompactChanges { previous, epoch, changes: compact.unwrap_or_default() };
+            let full = SessionMessage::Changes { previous, epoch, changes };
+            for (to, message) in [(to_compact, compact), (to_full, full)] {
+                if !to.is_empty() {
+                    cx.emit(Effect::Push { to, message: Message::Session(message) });
+                }
+            }
         }
     }
 
@@ -131,24 +160,17 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
+        let lane_of = self.lanes(registry);
         // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };
         session.in_flight = false;
-        let is_urgent = session.sent_epoch < Some(self.recent.urgent());
-        if is_urgent || session.sent_epoch >= Some(registry.epoch()) || self.joins.poll_ready(cx.now) {
+        if lane_of(session).is_some_and(|lane| self.schedule.poll_ready(cx.now, lane)) {
             self.push_to(cx, registry, presence, &[id]);
         }
     }
 
-    /// Handles a ping. Sends the updates that waited for it: the leader flag, the ping interval and pending changes.
-    pub(crate) fn handle_ping(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-        id: SessionId,
-        leads: bool,
-    ) {
+    /// Handles a ping. Sends the updates that waited for it: the leader flag and the ping interval.
+    pub(crate) fn handle_ping(&mut self, cx: &mut Context, id: SessionId, leads: bool) {
         // Count only members. Otherwise non-members could lengthen every member's ping interval.
         let every = pings::interval(self.by_member.len());
         let session = self.session(id);
@@ -163,14 +185,6 @@ impl Sessions {
             session.ping_every = every;
             self.send(cx, id, SessionMessage::PingEvery(every));
         }
-        // If a push is in flight, the remaining changes follow when it completes.
-        let session = self.session(id);
-        let Some(sent) = session.sent_epoch.filter(|sent| *sent < registry.epoch() && !session.in_flight)
-        else {
-            return;
-        };
-        session.sent_epoch = Some(registry.epoch());
-        self.send_changes_since(cx, registry, presence, id, sent);
     }
 
     /// Sends the changes since `epoch`, or the whole view if they are no longer available.
@@ -219,7 +233,7 @@ impl Sessions {
             roster = others.into();
         }
         if compares_catalog {
-            self.send_whole_catalog(cx, registry, id);
+            self.send_whole_catalog(cx, registry, &[id]);
         }
         self.send(cx, id, SessionMessage::List(roster));
     }
@@ -239,9 +253,9 @@ impl Sessions {
         let ended = registry.ended().copied().collect();
         let whole =
             SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, is_peer_list), ended };
-        self.send_whole_catalog(cx, registry, id);
+        self.send_whole_catalog(cx, registry, &[id]);
         self.send(cx, id, whole);
-        self.send_leaders(cx, id);
+        self.send_leaders(cx, [id]);
     }
 
     // ---- members ----
@@ -274,35 +288,7 @@ impl Sessions {
         }
         self.push_to(cx, registry, presence, &[id]);
         self.send_voters(cx, registry, id);
-        self.send_leaders(cx, id);
-    }
-
-    /// Answers a successful registration with the new incarnation and the roster.
-    pub(crate) fn send_admission(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-        id: SessionId,
-        member: MemberId,
-    ) {
-        // The removal of the previous member at this address must arrive before the admission. `routes::log` does not
-        // guarantee that order within a batch of entries, so push the pending changes first.
-        self.push_to(cx, registry, presence, &[id]);
-        let session = self.session(id);
-        assert!(
-            session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
-            "an admission must not overtake the removal of the previous member"
-        );
-        let is_peer_list = session.is_basic();
-        let roster = self.rosters.get(cx, registry, presence, is_peer_list);
-        self.bind(id, member);
-        self.session(id).sent_epoch = Some(roster.epoch);
-        let admission = Registration::Admitted { incarnation: member.incarnation, roster };
-        self.send_whole_catalog(cx, registry, id);
-        self.send(cx, id, SessionMessage::Registered(admission));
-        self.send_voters(cx, registry, id);
-        self.send_leaders(cx, id);
+        self.send_leaders(cx, [id]);
     }
 
     /// Returns whether `member` may bind this session. If not, closes the session with the reason.
@@ -354,7 +340,7 @@ impl Sessions {
     }
 
     /// Sends the voters to a peer if they have changed since this session last got them.
-    fn send_voters(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
+    pub(super) fn send_voters(&mut self, cx: &mut Context, registry: &Registry, id: SessionId) {
         let since = registry.voters_changed_at();
         let session = self.session(id);
         if session.is_basic() || session.voters_sent_at >= since {

@@ -3,10 +3,11 @@
 //! Without it a seed sends the whole view, which is always correct but may be large. Old changes can therefore be
 //! evicted at any time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use coterie_common::limits::{CHANGES_BYTES_MAX, CHANGES_KEPT, SUCCESSOR_INDEX_GAP, TOMBSTONES_KEPT};
+use coterie_common::message::CompactChange;
 use coterie_common::{
     Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, tag_bytes,
 };
@@ -19,8 +20,9 @@ pub(super) struct RecentChanges {
     /// A session at an older epoch needs the whole view.
     floor: Epoch,
     changes: VecDeque<Change>,
-    /// The epoch of the last change that removed a member or made an instance unavailable. Such changes are pushed
-    /// without delay.
+    /// The epochs of the kept updates that changed no tags.
+    same_tags: BTreeSet<Epoch>,
+    /// The epoch of the last change that removed a member.
     urgent: Epoch,
     /// The estimated encoded size of all changes, which must fit in one frame.
     bytes: usize,
@@ -29,7 +31,13 @@ pub(super) struct RecentChanges {
 impl RecentChanges {
     /// Creates an empty cache that starts at `epoch`.
     fn new(epoch: Epoch) -> Self {
-        RecentChanges { floor: epoch, changes: VecDeque::new(), urgent: epoch, bytes: 0 }
+        RecentChanges {
+            floor: epoch,
+            changes: VecDeque::new(),
+            same_tags: BTreeSet::new(),
+            urgent: epoch,
+            bytes: 0,
+        }
     }
 
     /// Reconstructs the recent changes from a registry. After a start or a snapshot, a session that lags slightly then
@@ -77,18 +85,38 @@ impl RecentChanges {
                 panic!("no changes are left, but {} bytes are counted", self.bytes)
             };
             self.bytes -= size(&oldest);
+            self.same_tags.remove(&oldest.epoch);
             self.floor = oldest.epoch;
         }
     }
 
-    /// Treats the change at `epoch` like a removal.
-    pub(super) fn mark_urgent(&mut self, epoch: Epoch) {
-        self.urgent = self.urgent.max(epoch);
+    /// Records that the updates among `changes` keep their members' tags. Call it before `extend`.
+    pub(super) fn mark_same_tags(&mut self, changes: &[Change]) {
+        let has_tags = |change: &&Change| matches!(&change.event, Event::Updated(it) if !it.tags.is_empty());
+        self.same_tags.extend(changes.iter().filter(has_tags).map(|change| change.epoch));
     }
 
-    /// Returns the epoch of the last removal. A session at an older epoch must be pushed to without delay.
+    /// Returns the epoch below which a session needs an urgent push. It lacks a removal, or it is so far behind that it
+    /// would soon need the whole view.
     pub(super) fn urgent(&self) -> Epoch {
-        self.urgent
+        let is_filling = self.bytes > CHANGES_BYTES_MAX / 2 || self.changes.len() > CHANGES_KEPT.get() / 2;
+        let middle = self.changes.get(self.changes.len() / 2).filter(|_| is_filling);
+        middle.map_or(self.urgent, |change| change.epoch.max(self.urgent))
+    }
+
+    /// Returns `changes` without the tags that they repeat, or `None` if they repeat none.
+    pub(super) fn compact(&self, changes: &[Change]) -> Option<Vec<CompactChange>> {
+        self.same_tags.range(changes.first()?.epoch..).next()?;
+        let compact = |change: &Change| {
+            if let Event::Updated(member) = &change.event
+                && self.same_tags.contains(&change.epoch)
+            {
+                CompactChange::SameTags { epoch: change.epoch, member: member.id }
+            } else {
+                CompactChange::Full(change.clone())
+            }
+        };
+        Some(changes.iter().map(compact).collect())
     }
 
     /// Checks that the cache ends at the view's `epoch` and that its size is correct.

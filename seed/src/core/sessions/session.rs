@@ -38,6 +38,8 @@ pub(super) struct Session {
     pub(super) voters_sent_at: u64,
     /// Whether a push is being written. Changes made meanwhile go into the next push.
     pub(super) in_flight: bool,
+    /// Whether the withdrawal of an instance is urgent for the other end.
+    pub(super) reads_services: bool,
     /// The time of the last frame of any kind.
     pub(super) last_frame_at: Instant,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
@@ -92,6 +94,7 @@ impl Session {
             sent_epoch: None,
             voters_sent_at: 0,
             in_flight: false,
+            reads_services: true,
             last_frame_at: now,
             ping_every: Duration::ZERO,
             ungranted_ping: None,
@@ -110,6 +113,11 @@ impl Session {
     /// member lists and deaths.
     pub(super) fn is_basic(&self) -> bool {
         self.wire == Wire::Json && self.version < JSON_EXTENSION
+    }
+
+    /// Returns whether the other end is a member that accepts `CompactChanges`.
+    pub(super) fn accepts_compact_changes(&self) -> bool {
+        self.wire == Wire::Native && self.member.is_some() && self.version >= Version::FIFTH
     }
 
     /// Returns whether a member at the other end pings when it is idle, so that silence ends the session.

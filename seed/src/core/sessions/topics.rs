@@ -66,7 +66,7 @@ impl Sessions {
             if epoch != *sent
                 && let Some(message) = push(cx, registry, topic, Some(std::mem::replace(sent, epoch)))
             {
-                sessions.iter().for_each(|to| cx.emit(Effect::Send { to: *to, message: message.clone() }));
+                cx.emit(Effect::SendShared { to: sessions.iter().copied().collect(), message });
             }
         }
     }

@@ -168,10 +168,12 @@ impl Access<'_> {
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
             | SessionMessage::Unsubscribe(_)
+            | SessionMessage::ReadsServices(_)
             // Only a seed sends these. The core counts and drops them.
             | SessionMessage::Registered(_)
             | SessionMessage::List(_)
             | SessionMessage::Changes { .. }
+            | SessionMessage::CompactChanges { .. }
             | SessionMessage::Whole { .. }
             | SessionMessage::Rejected { .. }
             | SessionMessage::TagsRejected { .. }

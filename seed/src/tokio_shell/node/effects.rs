@@ -58,11 +58,16 @@ impl Node {
         // The core states its versions on a JSON session only if it accepts the extension.
         connection.is_extended |= wire == Wire::Json && matches!(message, Message::Versions(_));
         let me = self.options.address;
+        let queued = connection.outbox.unwritten();
         let sent = if connection.is_extended {
             connection.outbox.send(codec::encode_extended(message, me), message.is_urgent())
         } else {
             connection.outbox.send_message(message, wire, me)
         };
+        if let ConnectionKind::Session(_) = connection.kind {
+            self.core
+                .count_many(Counter::SessionBytesSent, connection.outbox.unwritten().saturating_sub(queued));
+        }
         if sent.is_err() {
             self.cut_off(id);
         }
@@ -72,6 +77,7 @@ impl Node {
     /// has written the message.
     fn send_shared(&mut self, to: Vec<SessionId>, message: &Message, is_push: bool) {
         let mut encoded: BTreeMap<(Wire, bool), bytes::Bytes> = BTreeMap::new();
+        let mut bytes = 0;
         for SessionId(id) in to {
             let Some(connection) = self.connections.get(id) else { continue };
             let ConnectionKind::Session(wire) = connection.kind else { continue };
@@ -85,12 +91,14 @@ impl Node {
                 }
             };
             let frames = encoded.entry((wire, is_extended)).or_insert_with(encode).clone();
+            bytes += frames.len();
             match connection.outbox.send(frames, message.is_urgent()) {
                 Ok(()) if is_push => connection.outbox.mark(),
                 Ok(()) => {}
                 Err(_) => self.cut_off(id),
             }
         }
+        self.core.count_many(Counter::SessionBytesSent, bytes);
     }
 
     /// Closes a connection with a reason and removes it. Its queued messages are then ignored.

@@ -59,6 +59,10 @@ impl Simulation {
         self.observe(&Observed::Started { host });
         let start = self.peers[index].start;
         self.step_peer(index, start, Input::Start);
+        // The statement has no effect in a small cluster, where the seeds batch nothing.
+        if (index >= 20 || self.plan.swarm.is_crowded && index % 2 == 1) && self.has_process(host) {
+            self.step_peer(index, start, Input::ReadsServices(false));
+        }
         self.start_campaigns(index);
         self.start_shard_groups(index);
     }

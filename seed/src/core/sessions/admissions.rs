@@ -1,0 +1,84 @@
+//! Answers successful registrations.
+//!
+//! Each answer carries the whole view and catalog. In a large cluster, encoding them takes milliseconds, so answers that
+//! follow each other closely wait and share one encoding.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::message::{Registration, SessionMessage};
+use coterie_common::{Instant, MemberId};
+
+use super::Sessions;
+use crate::core::coalesce::Coalescer;
+use crate::core::context::Context;
+use crate::core::effect::SessionId;
+use crate::core::presence::Presence;
+use crate::core::registry::Registry;
+
+/// The longest wait of an answer: per session, and in total. The total is a quarter of the time after which the leader
+/// finds a member without a session absent.
+const WAIT: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(500));
+
+/// The maximum number of answers that wait. Each takes a copy of the view until it is written.
+const BATCH_MAX: usize = 32;
+
+/// The admissions that are committed and not answered yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Admissions {
+    waiting: BTreeMap<SessionId, MemberId>,
+    pub(super) coalescer: Coalescer,
+}
+
+impl Sessions {
+    /// Queues the answer that admits `member`. Returns the earlier answer of this session that it displaces, if any.
+    #[must_use]
+    pub(crate) fn queue_admission(&mut self, id: SessionId, member: MemberId) -> Option<MemberId> {
+        self.admissions.waiting.insert(id, member)
+    }
+
+    /// Removes and returns the queued admissions if they are due.
+    #[must_use]
+    pub(crate) fn poll_admissions(&mut self, now: Instant) -> Option<BTreeMap<SessionId, MemberId>> {
+        if self.admissions.waiting.is_empty() {
+            return None;
+        }
+        let size = if self.is_large() { self.all.len() } else { 0 };
+        let Admissions { waiting, coalescer } = &mut self.admissions;
+        if waiting.len() >= BATCH_MAX {
+            coalescer.clear_pending();
+            return Some(std::mem::take(waiting));
+        }
+        coalescer.try_send(now, WAIT.0, WAIT.1, size).then(|| std::mem::take(waiting))
+    }
+
+    /// Sends each session its new incarnation, the catalog and the roster.
+    pub(crate) fn send_admissions(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        presence: &Presence,
+        admitted: &BTreeMap<SessionId, MemberId>,
+    ) {
+        let sessions: Vec<SessionId> = admitted.keys().copied().collect();
+        // The removal of the previous member at an address must arrive before the admission. `routes::log` does not
+        // guarantee that order within a batch of entries, so push the pending changes first.
+        self.push_to(cx, registry, presence, &sessions);
+        self.send_whole_catalog(cx, registry, &sessions);
+        for (&id, &member) in admitted {
+            let session = self.session(id);
+            assert!(
+                session.sent_epoch.is_none_or(|sent| sent >= registry.epoch()),
+                "an admission must not overtake the removal of the previous member"
+            );
+            let is_peer_list = session.is_basic();
+            let roster = self.rosters.get(cx, registry, presence, is_peer_list);
+            self.bind(id, member);
+            self.session(id).sent_epoch = Some(roster.epoch);
+            let admission = Registration::Admitted { incarnation: member.incarnation, roster };
+            self.send(cx, id, SessionMessage::Registered(admission));
+            self.send_voters(cx, registry, id);
+        }
+        self.send_leaders(cx, sessions);
+    }
+}

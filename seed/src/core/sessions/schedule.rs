@@ -1,0 +1,117 @@
+//! Decides when each session gets its pending changes.
+//!
+//! A push costs one write per session, whatever it holds. The schedule bounds the rate of these writes, so that a steady
+//! stream of changes cannot saturate a seed. It serves sessions in groups, which share an epoch and so an encoding.
+
+use std::time::Duration;
+
+use coterie_common::Instant;
+use coterie_common::knob::Knob;
+
+use crate::core::coalesce::Coalescer;
+use crate::core::effect::SessionId;
+
+/// The time for which a push of joins may wait for more joins: per session, and in total. The values are estimated from
+/// the time that 2,000 peers took to join. The total is half the time for which a neighbour holds the hello of an
+/// unknown newcomer.
+const JOINS_WAIT: Knob<(Duration, Duration)> =
+    Knob::new("JOINS_WAIT", (Duration::from_millis(1), Duration::from_secs(1)));
+
+/// The longest pause after an urgent push: per recipient, and in total. The first value is about ten times the cost of
+/// a write.
+const URGENT_WAIT: (Duration, Duration) = (Duration::from_micros(200), Duration::from_secs(2));
+
+/// The number of recipients below which no pause follows an urgent push.
+const PACED_RECIPIENTS_MIN: usize = 200;
+
+/// The number of groups that take turns in a large cluster. A turn then delays an urgent push by a few milliseconds.
+const GROUPS: u32 = 32;
+
+/// The rule by which a session's pending changes become due. Lanes are served in this order.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Lane {
+    /// The session reads services, and lacks a removal or a withdrawal.
+    UrgentReader,
+    /// The session reads no services, and lacks a removal.
+    Urgent,
+    /// The changes can wait for further ones.
+    Batched,
+    /// The changes can wait, and the cluster is so large that its members take turns.
+    Rotating,
+}
+
+impl Lane {
+    /// All lanes, in the order of their declaration.
+    pub(super) const ALL: [Lane; 4] = [Lane::UrgentReader, Lane::Urgent, Lane::Batched, Lane::Rotating];
+}
+
+/// The timers of all lanes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schedule {
+    urgent_readers: Coalescer,
+    urgent: Coalescer,
+    batched: Coalescer,
+    /// The group that had the last turn.
+    turn: u64,
+    next_turn: Instant,
+    /// Whether a session waits for its group's turn.
+    is_turn_pending: bool,
+}
+
+impl Schedule {
+    /// Returns those of the `waiting` sessions of `lane` that are due, and schedules the others.
+    ///
+    /// `sessions` is the number of all sessions, and each group has one turn per `round`.
+    pub(super) fn take_due(
+        &mut self,
+        now: Instant,
+        lane: Lane,
+        mut waiting: Vec<SessionId>,
+        sessions: usize,
+        round: Duration,
+    ) -> Vec<SessionId> {
+        let paced = if waiting.len() < PACED_RECIPIENTS_MIN { 0 } else { waiting.len() };
+        let (coalescer, (each, max), recipients) = match lane {
+            Lane::UrgentReader => (&mut self.urgent_readers, URGENT_WAIT, paced),
+            Lane::Urgent => (&mut self.urgent, URGENT_WAIT, paced),
+            Lane::Batched => (&mut self.batched, JOINS_WAIT.get(), sessions),
+            Lane::Rotating => return self.take_turn(now, waiting, round),
+        };
+        if waiting.is_empty() {
+            coalescer.clear_pending();
+        } else if !coalescer.try_send(now, each, max, recipients) {
+            waiting.clear();
+        }
+        waiting
+    }
+
+    fn take_turn(&mut self, now: Instant, mut waiting: Vec<SessionId>, round: Duration) -> Vec<SessionId> {
+        self.is_turn_pending = !waiting.is_empty();
+        if !self.is_turn_pending || now < self.next_turn {
+            return Vec::new();
+        }
+        self.next_turn = now + round / GROUPS;
+        self.turn = (self.turn + 1) % u64::from(GROUPS);
+        waiting.retain(|id| id.0 % u64::from(GROUPS) == self.turn);
+        waiting
+    }
+
+    /// Returns whether a single session that enters `lane` is due now. If not, schedules it.
+    pub(super) fn poll_ready(&mut self, now: Instant, lane: Lane) -> bool {
+        match lane {
+            Lane::UrgentReader => self.urgent_readers.poll_ready(now),
+            Lane::Urgent => self.urgent.poll_ready(now),
+            Lane::Batched => self.batched.poll_ready(now),
+            Lane::Rotating => {
+                self.is_turn_pending = true;
+                false
+            }
+        }
+    }
+
+    /// Returns when the next waiting session is due.
+    pub(super) fn deadline(&self) -> Instant {
+        let turn = if self.is_turn_pending { self.next_turn } else { Instant::NEVER };
+        turn.min(self.urgent_readers.deadline()).min(self.urgent.deadline()).min(self.batched.deadline())
+    }
+}
