@@ -6,6 +6,7 @@ The `on_*` methods record what happened. `poll` then sends whatever is due, and 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import secrets
 import time
@@ -75,6 +76,8 @@ class Extension:
         """What each seed supported when it last answered."""
         self._timer: asyncio.TimerHandle | None = None
         self._leave = Resend()
+        self._reads_services = False
+        self._loop: asyncio.AbstractEventLoop | None = None
         self.options = options
         self.signal = Signal()
         self.sync = ViewSync(host, self)
@@ -236,6 +239,7 @@ class Extension:
             basic = Session(seed, connection, self._host.address, credentials)
             basic.register()
             return basic
+        self._loop = asyncio.get_running_loop()
         session = PushSession(
             seed, connection, self._host.address, {**credentials, "life": run_id}, self.tags.for_registration
         )
@@ -245,6 +249,14 @@ class Extension:
     def reconnect_delay(self, usual: float) -> float:
         """The usual delay could outlast a short lease."""
         return min(usual, max(self.lease_time / PINGS_PER_LEASE, RECONNECT_DELAY_MIN)) if self.lease_time else usual
+
+    def start_reading_services(self) -> None:
+        """Asks the seeds to push each withdrawal of an instance at once. Any thread may call it."""
+        was_reading, self._reads_services = self._reads_services, True
+        if not was_reading and self._loop is not None:
+            # The loop of a member that has left may be closed.
+            with contextlib.suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self.poll_soon)
 
     def request_leases(self) -> None:
         if not self.wants_lease:
@@ -367,6 +379,7 @@ class Extension:
             if seed in self._host._sessions:
                 self._host._sessions[seed].connection.close()
         for session in self.sync.sessions():
+            session.state_reading(self._reads_services)
             if time.monotonic() >= session.next_ping_at():
                 session.ping(self.wants_lease and not self.is_leaving)
             deadlines.append(session.next_ping_at())

@@ -170,11 +170,14 @@ class Features:
 
     def catalog(self) -> Catalog:
         """Returns the services of all members. After a restore, it stays as it was until the members have rejoined."""
-        return self._require("`catalog`").hold.catalog
+        extension = self._require("`catalog`")
+        extension.start_reading_services()
+        return extension.hold.catalog
 
     def catalog_changes(self) -> AsyncIterator[Catalog]:
         """Iterates over the current catalog and each later one. A slow reader gets only the latest."""
         extension = self._require("`catalog_changes`")
+        extension.start_reading_services()
 
         def read() -> Catalog:
             self._lifetime.check()

@@ -18,6 +18,9 @@ VERSION = 5
 EXTENSION_VERSION = 4
 """The first version that has the extension."""
 
+READS_SERVICES_VERSION = 5
+"""The first version at which a member can decline urgent pushes of withdrawals."""
+
 RELEASE = "python-0.2.0"
 
 PING_INTERVAL = 1.0
@@ -61,6 +64,7 @@ class PushSession(session.Session):
         self._tags = tags
         self._pings_sent_at: deque[float] = deque()
         self._parts: dict[str, list[object]] = {}
+        self._reads_services = True
         self.opened_at = time.monotonic()
         self.pinged_at = 0.0
         self.is_extended: bool | None = None
@@ -93,6 +97,12 @@ class PushSession(session.Session):
             self.connection.say("COTERIE_SHORT_TIMEOUTS")
         self.connection.say("COTERIE_CLUSTER", {"cluster": cluster})
         self.ping(wants_lease)
+
+    def state_reading(self, reads_services: bool) -> None:
+        """States whether withdrawals of instances are urgent for this member, if the seed supports that."""
+        if self.version >= READS_SERVICES_VERSION and reads_services != self._reads_services:
+            self._reads_services = reads_services
+            self.connection.say("COTERIE_READS_SERVICES", reads=reads_services)
 
     def register(self) -> None:
         self.has_registered = True

@@ -15,7 +15,8 @@ def entry(port, incarnation, **fields):
 class PushingSeed(Server):
     """Admits the client at epoch 3 in two parts, and records what it sends."""
 
-    def __init__(self):
+    def __init__(self, version=4):
+        self.version = version
         self.received = []
 
     async def serve(self, reader, writer):
@@ -23,7 +24,7 @@ class PushingSeed(Server):
         while (message := await self.session.hear()) is not None:
             self.received.append(message)
             if message["type"] == "COTERIE_EXTEND":
-                self.session.say("COTERIE_EXTENDED", version=4)
+                self.session.say("COTERIE_EXTENDED", version=self.version)
                 self.session.say("COTERIE_CLUSTER", cluster="0" * 32)
             elif message["type"] == "PING":
                 self.session.say("PONG", ready=True)
@@ -52,6 +53,23 @@ class PushTest(FaultTest):
             await self.join([seed.address], **options)
             self.assertEqual(any("nonce" in message for message in seed.received), "leases" in options)
             self.assertEqual("COTERIE_SHORT_TIMEOUTS" in seed.kinds(), "fast_detection" in options)
+
+    async def test_first_read_of_the_catalog_requests_urgent_withdrawals(self):
+        for read in ("catalog", "catalog_changes"):
+            seed = await self.start(PushingSeed(version=5))
+            member = await self.join([seed.address])
+
+            def statements(seed=seed):
+                return [it["reads"] for it in seed.received if it["type"] == "COTERIE_READS_SERVICES"]
+
+            self.assertEqual(statements(), [False])
+            await asyncio.to_thread(getattr(member, read))
+            await until(lambda: statements() == [False, True], "the second statement")
+
+    async def test_older_seed_gets_no_statement_about_services(self):
+        seed = await self.start(PushingSeed())
+        await self.join([seed.address])
+        self.assertNotIn("COTERIE_READS_SERVICES", seed.kinds())
 
     async def test_gap_is_filled_and_repeated_changes_count_once(self):
         seed = await self.start(PushingSeed())
