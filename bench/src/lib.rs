@@ -20,12 +20,16 @@ mod election;
 mod failover;
 mod fault;
 mod figures;
+#[cfg(feature = "dns")]
+mod fleet;
 mod floor;
 mod form;
 mod held_process;
 mod idle;
 mod instructions;
 pub mod logs;
+#[cfg(feature = "dns")]
+mod lookup;
 mod memory;
 mod nodes;
 mod operations;
@@ -119,6 +123,19 @@ enum Benchmark {
     /// peer is removed or the killed peer is not.
     #[command(after_help = "Example:\n  coterie bench crowd --peers 150")]
     Crowd(crowd::CrowdArgs),
+    /// Measure what thousands of members with tags and services cost the seeds
+    ///
+    /// Runs 3 seeds and some complete peers as separate processes. The other members have no overlay, and share ten
+    /// processes. The phases are the start, rest, single deaths, 50 changes of health per second, a rolling deployment,
+    /// the loss of a tenth of the members, and the loss of the leading seed. Fails if a live member is removed, a seed's
+    /// queue overflows, or a member does not catch up. Needs Linux.
+    #[cfg(feature = "dns")]
+    #[command(after_help = "Example:\n  coterie bench fleet --members 200,2000 --for 5s")]
+    Fleet(fleet::FleetArgs),
+    /// Run members without an overlay until stdin closes; used by the fleet benchmark
+    #[cfg(feature = "dns")]
+    #[command(hide = true)]
+    LightMembers(fleet::host::HostArgs),
     /// Measure startup, single joins and a mass failure in a large cluster
     ///
     /// Runs the peers in this process, on real sockets, with 3 seeds as separate processes. Fails if a live peer is
@@ -223,6 +240,10 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         #[cfg(feature = "consul")]
         Benchmark::Consul(args) => consul::run(&args),
         Benchmark::Crowd(args) => crowd::run(&args),
+        #[cfg(feature = "dns")]
+        Benchmark::Fleet(args) => fleet::run(&args),
+        #[cfg(feature = "dns")]
+        Benchmark::LightMembers(args) => fleet::host::run(args),
         Benchmark::Form(args) => form::run(&args),
         Benchmark::Hold(args) => held_process::hold(&args),
         Benchmark::Hosts(args) => Tool::LAB_HOSTS.run(&args),

@@ -247,7 +247,8 @@ impl StubMember {
     }
 }
 
-fn address_of(number: u32) -> Ipv4Addr {
+/// Returns the loopback address of member `number`.
+pub(super) fn address_of(number: u32) -> Ipv4Addr {
     let [_, high, middle, low] = (number + 256).to_be_bytes();
     Ipv4Addr::new(127, 64 + high, middle, low)
 }

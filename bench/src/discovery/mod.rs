@@ -5,7 +5,6 @@
 
 mod cost;
 mod load;
-mod lookup;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -23,8 +22,8 @@ use rand::seq::IndexedRandom;
 
 use super::nodes::{failure_with_logs, seed_addresses, with_cluster};
 use super::{Results, ResultsArgs, Series, detect, in_directory, logs};
+use crate::lookup::Lookup;
 use load::{Load, REQUEST_INTERVAL, Seen};
-use lookup::Lookup;
 
 const SEEDS: usize = 3;
 
@@ -114,7 +113,7 @@ fn measure(case: Case, count: usize, directory: &Path) -> Result<Vec<Round>, Fai
     let peer_args = ["--messages", "0", "--dns", "127.0.0.1:0"].map(str::to_owned).to_vec();
     let layout = Layout { peer_args, ..Layout::for_current_exe(SEEDS, 1)? };
     with_cluster(Some(directory), layout, |cluster| {
-        let lookup = Lookup::connect(start_dns(cluster)?)?;
+        let lookup = Lookup::connect(start_dns(cluster)?, SERVICE)?;
         // Dropping the runtime ends the load and the member, before the cluster stops.
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let address = free(Ipv4Addr::LOCALHOST.into(), 1)?.remove(0);

@@ -48,6 +48,20 @@ fn six_hundred_sessions_receive_every_join() {
     assert_eq!(number(&results, "joins", "count"), 3.0);
 }
 
+/// The larger fleet exceeds the tags that cluster version 4 allows, and its members take turns for their pushes.
+#[test]
+fn fleets_lose_no_live_member_and_are_compared() {
+    let results = json_results(&["fleet", "--members", "320,3200", "--deaths", "3", "--for", "3s"]);
+    let ratio = number(&results, "3200 rest", "memory_mib") / number(&results, "320 rest", "memory_mib");
+    assert!(
+        (number(&results, "3200 compared rest_memory", "ratio") / ratio - 1.0).abs() < 1e-3,
+        "{results:?}"
+    );
+    let per_session =
+        number(&results, "3200 change cost", "bytes") / number(&results, "3200 death cost", "sockets");
+    assert!(per_session < 200.0, "a change of health repeats the member's tags: {per_session} bytes");
+}
+
 /// `serf` and `etcd` must be on the `PATH`.
 #[test]
 fn serf_and_etcd_are_measured_in_the_same_run() {

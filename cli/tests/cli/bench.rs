@@ -203,3 +203,29 @@ fn impossible_options_are_rejected_before_anything_starts() {
         assert!(output.status.code() == Some(2) && stderr(&output).contains(reason), "{args}: {output:?}");
     }
 }
+
+#[cfg(feature = "dns")]
+#[test]
+fn fleet_runs_every_phase() {
+    let results =
+        &json_results(&["fleet", "--members", "20", "--peers", "3", "--deaths", "2", "--for", "500ms"]);
+    assert_eq!(number(results, "20 death", "count"), 2.0);
+    for phase in ["start", "health", "deployment", "loss of a tenth", "loss of the leader"] {
+        assert!(number(results, &format!("20 {phase}"), "sent_bytes") > 0.0, "{results:?}");
+        assert!(number(results, &format!("20 {phase} withdrawal"), "count") >= 1.0, "{results:?}");
+    }
+    assert!(
+        number(results, "20 deployment", "entries") >= 20.0,
+        "five members drain, leave, join and advertise"
+    );
+    assert!(number(results, "20 loss of the leader", "terms") >= 1.0, "{results:?}");
+}
+
+#[cfg(feature = "dns")]
+#[test]
+fn fleet_rejects_too_few_members() {
+    let output =
+        Command::new(crate::common::program()).args(["bench", "fleet", "--members", "46"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(stderr(&output).contains("use at least 47"), "{}", stderr(&output));
+}

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::{Observed, program};
 
 /// The benchmarks that no release has, and that therefore have no released keys.
-const UNRELEASED: [&str; 2] = ["consul", "shard-group"];
+const UNRELEASED: [&str; 3] = ["consul", "fleet", "shard-group"];
 
 /// Runs a benchmark, which must succeed, and returns its output.
 pub fn text_results(args: &[&str]) -> String {

@@ -8,8 +8,6 @@ use coterie_common::clock::{sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_integrations::dns::{service_ports, service_query};
 
-use super::SERVICE;
-
 /// The pause between two queries. Without it, they would take a core from the nodes that are detecting the fault.
 const QUERY_INTERVAL: Duration = Duration::from_micros(200);
 
@@ -23,11 +21,11 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    pub(super) fn connect(server: SocketAddr) -> Result<Self, Failure> {
+    pub(super) fn connect(server: SocketAddr, service: &str) -> Result<Self, Failure> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.connect(server)?;
         socket.set_read_timeout(Some(TIME_MAX))?;
-        Ok(Lookup { socket, query: service_query(SERVICE) })
+        Ok(Lookup { socket, query: service_query(service) })
     }
 
     /// Returns the ports of the listed backends, or `None` if the server has no answer yet.

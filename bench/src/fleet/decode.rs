@@ -1,0 +1,160 @@
+//! Decodes a seed's messages for a light member.
+//!
+//! The start of 10,000 members delivers hundreds of millions of tags and service names, and allocating them would take
+//! most of a run. The types here have the encoding of the views and the pushes, but borrow their text.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use coterie_common::codec::{self, CodecError, VERSION, from_borrowed_bytes};
+use coterie_common::{Certainty, Epoch, Incarnation, MemberId, Message, RunId, Service, Wire};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+// The indexes of the variants that are decoded here.
+const SESSION: u8 = 4;
+const REGISTERED: u8 = 1;
+const ADMITTED: u8 = 0;
+const CHANGES: u8 = 6;
+const CATALOG: u8 = 52;
+const COMPACT_CHANGES: u8 = 68;
+
+/// What a message means for one member.
+#[derive(Debug, PartialEq)]
+pub(super) enum Received {
+    Admitted(Incarnation, Epoch),
+    /// The sequence number of the member's own services, if the catalog has them.
+    Catalog(Option<u64>),
+    Changes {
+        previous: Epoch,
+        epoch: Epoch,
+        has_left: bool,
+    },
+    Other(Option<Box<Message>>),
+}
+
+/// Decodes the payload of a message to the member `own`.
+pub(super) fn decode(payload: &[u8], own: MemberId) -> Result<Received, CodecError> {
+    let is_own_leave = |(_, event): &Change<'_>| *event == Event::Left(own);
+    Ok(match payload {
+        [VERSION, SESSION, REGISTERED, ADMITTED, body @ ..] => {
+            let (incarnation, roster): (_, &[u8]) = from_borrowed_bytes(body)?;
+            let (epoch, _): (_, Discarded<(Member<'_>, u32)>) = from_borrowed_bytes(roster)?;
+            Received::Admitted(incarnation, epoch)
+        }
+        [VERSION, SESSION, CATALOG, body @ ..] => {
+            let (_, updates): (Epoch, Vec<ServiceUpdate<'_>>) = from_borrowed_bytes(body)?;
+            Received::Catalog(
+                updates.iter().find_map(|(member, sequence, ..)| (*member == own).then_some(*sequence)),
+            )
+        }
+        [VERSION, SESSION, CHANGES, body @ ..] => {
+            let (previous, epoch, changes): (_, _, Vec<Change<'_>>) = from_borrowed_bytes(body)?;
+            Received::Changes { previous, epoch, has_left: changes.iter().any(is_own_leave) }
+        }
+        [VERSION, SESSION, COMPACT_CHANGES, body @ ..] => {
+            let (previous, epoch, changes): (_, _, Vec<CompactChange<'_>>) = from_borrowed_bytes(body)?;
+            let has_left =
+                changes.iter().any(|it| matches!(it, CompactChange::Full(change) if is_own_leave(change)));
+            Received::Changes { previous, epoch, has_left }
+        }
+        _ => Received::Other(codec::decode(payload)?.message.map(Box::new)),
+    })
+}
+
+type Member<'a> = (MemberId, RunId, Wire, Discarded<(&'a str, &'a str)>, Epoch);
+type ServiceUpdate<'a> = (MemberId, u64, Discarded<(&'a str, Service)>, bool);
+type Change<'a> = (Epoch, Event<'a>);
+
+#[derive(Deserialize, PartialEq)]
+enum Event<'a> {
+    Joined(#[serde(borrow)] Member<'a>),
+    Replaced(MemberId, #[serde(borrow)] Member<'a>),
+    Left(MemberId),
+    Died(MemberId, Certainty),
+    Updated(#[serde(borrow)] Member<'a>),
+}
+
+#[derive(Deserialize, PartialEq)]
+enum CompactChange<'a> {
+    Full(#[serde(borrow)] Change<'a>),
+    SameTags(Epoch, MemberId),
+}
+
+/// A list or a map whose items are decoded and dropped.
+#[derive(PartialEq)]
+struct Discarded<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Discarded<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Discarded(PhantomData))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Discarded<T> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<T>()?.is_some() {}
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coterie_common::message::{CompactChange, Registration, Roster, SessionMessage};
+    use coterie_common::{Advertisement, CatalogUpdate, Change, Event, Member, ServiceUpdate};
+
+    use super::super::workload::tags;
+    use super::*;
+
+    #[test]
+    fn borrowed_types_match_the_protocol() {
+        let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(3) };
+        let (previous, epoch) = (Epoch(4), Epoch(900));
+        let member =
+            Arc::new(Member { id, life: RunId(7), wire: Wire::Native, tags: tags(1), updated: epoch });
+        let events = [
+            Event::Joined(member.clone()),
+            Event::Replaced { old: id, new: member.clone() },
+            Event::Updated(member.clone()),
+            Event::Died(id, Certainty::Forgotten),
+            Event::Left(id),
+        ];
+        let changes = events.map(|event| Change { epoch, event }).to_vec();
+        let compact =
+            vec![CompactChange::SameTags { epoch, member: id }, CompactChange::Full(changes[0].clone())];
+        let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
+        let advertisement = Advertisement { services, is_draining: false };
+        let updates = vec![Arc::new(ServiceUpdate { member: id, sequence: 8, advertisement })];
+        let roster = Roster { epoch, members: vec![(member, 2)] }.into();
+        for (message, expected) in [
+            (
+                SessionMessage::Registered(Registration::Admitted { incarnation: id.incarnation, roster }),
+                Received::Admitted(id.incarnation, epoch),
+            ),
+            (
+                SessionMessage::Catalog(Arc::new(CatalogUpdate::new(epoch, updates))),
+                Received::Catalog(Some(8)),
+            ),
+            (
+                SessionMessage::Changes { previous, epoch, changes },
+                Received::Changes { previous, epoch, has_left: true },
+            ),
+            (
+                SessionMessage::CompactChanges { previous, epoch, changes: compact },
+                Received::Changes { previous, epoch, has_left: false },
+            ),
+        ] {
+            let frame = codec::encode(&Message::Session(message), Wire::Native, id.address);
+            assert_eq!(decode(&frame[4..], id).unwrap(), expected);
+            assert!(decode(&frame[4..frame.len() - 1], id).is_err(), "{expected:?}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `coterie bench fleet`: measures what thousands of members with tags and services cost the seeds.
+//!
+//! The seeds and a few complete peers are real processes. The other members are light ones (`member`), which share ten
+//! processes (`host`). Those stand in for other machines, so they run at a low priority.
+
+mod canary;
+mod decode;
+pub(crate) mod host;
+mod member;
+mod nodes;
+mod phases;
+mod plain_loop;
+mod socket;
+mod usage;
+mod workload;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use coterie_common::limits::MEMBERS_MAX;
+use coterie_common::net::Failure;
+use coterie_common::net::listener::connections_max;
+use coterie_common::net::options::parse_duration;
+use coterie_local_cluster::Layout;
+
+use crate::nodes::{failure_with_logs, with_cluster};
+use crate::{Results, ResultsArgs, in_directory};
+
+const SEEDS: usize = 3;
+
+/// The connections that a seed needs beside its members' sessions.
+const OTHER_CONNECTIONS: usize = 16;
+
+/// Command-line options of `coterie bench fleet`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct FleetArgs {
+    /// Sizes of the fleets, which run one after another; each later one is compared with the first
+    #[arg(long, value_name = "N,...", default_value = "1000,10000", value_delimiter = ',')]
+    #[arg(value_parser = value_parser!(u32).range(..=MEMBERS_MAX as i64))]
+    members: Vec<u32>,
+    /// Number of members that are complete peers with DNS, an election and a shard group; one of them is killed
+    #[arg(long, default_value_t = 21, value_parser = value_parser!(u32).range(3..=1_000))]
+    peers: u32,
+    /// Number of single deaths
+    #[arg(long, default_value_t = 15, value_parser = value_parser!(u32).range(1..=1_000))]
+    deaths: u32,
+    /// Length of the rest, of the changes of health, and of the deployment
+    #[arg(long = "for", value_name = "TIME", default_value = "20s", value_parser = parse_duration)]
+    time: Duration,
+    /// Let the light members request each withdrawal at once, as if every member served DNS
+    #[arg(long)]
+    all_read_services: bool,
+    /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Storage")]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    results: ResultsArgs,
+}
+
+impl FleetArgs {
+    fn check(&self) -> Result<(), Failure> {
+        let least = self.peers + self.deaths + nodes::HOSTS + 1;
+        // After the loss of a seed, each other seed has a session with every member.
+        let most = connections_max().saturating_sub(OTHER_CONNECTIONS);
+        if self.time.is_zero() {
+            Err(Failure::usage("--for must be greater than zero"))
+        } else if let Some(size) = self.members.iter().find(|size| **size < least) {
+            Err(Failure::usage(format!(
+                "--members: {size} is too few for these --peers and --deaths; use at least {least}"
+            )))
+        } else if let Some(size) = self.members.iter().find(|size| **size as usize > most) {
+            Err(Failure::usage(format!(
+                "--members: the open file limit allows {most} members, not {size}; raise it (ulimit -n)"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+pub(super) fn run(args: &FleetArgs) -> Result<(), Failure> {
+    args.check()?;
+    let title = format!(
+        "{SEEDS} seeds, {} complete peers, {} bytes of tags and two services per member; costs are the busiest seed's",
+        args.peers,
+        workload::TAG_BYTES
+    );
+    let mut results = Results::new(title, args.results);
+    let mut summaries = Vec::new();
+    in_directory(args.dir.as_deref(), |directory| {
+        for size in &args.members {
+            results.print_line(format_args!("\n{size} members"));
+            let layout = Layout::for_current_exe(SEEDS, args.peers as usize)?;
+            summaries.push(with_cluster(Some(&directory.join(size.to_string())), layout, |cluster| {
+                phases::measure(cluster, *size, args, &mut results)
+                    .map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
+            })?);
+        }
+        Ok(())
+    })?;
+    for (size, summary) in args.members.iter().zip(&summaries).skip(1) {
+        results.print_line(format_args!("\n{size} members compared with {}", args.members[0]));
+        for ((key, description, value), (.., base)) in summary.iter().zip(summaries[0]) {
+            let ratio = value / base;
+            let line = format_args!("  {description}: {ratio:.2} times");
+            results.add(&format!("{size} compared {key}"), line, &[("ratio", ratio)]);
+        }
+    }
+    results.finish();
+    Ok(())
+}

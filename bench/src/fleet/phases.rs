@@ -1,0 +1,285 @@
+//! The phases of one fleet, and their results.
+
+use std::net::TcpStream;
+use std::time::Duration;
+
+use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::net::Failure;
+use coterie_common::{MemberId, Role, Timestamp};
+use coterie_local_cluster::Cluster;
+
+use super::canary::Canary;
+use super::host::Order;
+use super::member::Action;
+use super::nodes::{Fleet, HOSTS};
+use super::usage::{Meter, Usage, highest};
+use super::workload::CANARY;
+use super::{FleetArgs, plain_loop};
+use crate::stub_members::address_of;
+use crate::{Results, Series};
+
+const HEALTH_CHANGES_PER_SECOND: u32 = 50;
+
+const REDEPLOYMENTS_PER_SECOND: u32 = 10;
+
+/// The time from one single death to the next. The seeds finish their pushes within it.
+const DEATH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The figures that are compared between fleets: the JSON key, the description and the value of each.
+pub(super) type Summary = [(&'static str, &'static str, f64); 5];
+
+/// Starts a fleet of `size` members in `cluster`, and runs all phases.
+pub(super) fn measure(
+    cluster: &mut Cluster,
+    size: u32,
+    args: &FleetArgs,
+    results: &mut Results,
+) -> Result<Summary, Failure> {
+    let (fleet, canary) = Fleet::start(cluster, args.all_read_services)?;
+    let light = (CANARY + 1..size - args.peers).collect();
+    let mut run = Run { fleet, canary, size, light, results };
+    run.start()?;
+    let rest = run.rest(args.time)?;
+    let death = run.single_deaths(&rest, args.deaths)?;
+    run.takeover()?;
+    let (change, withdrawal) = run.health(&rest, args.time)?;
+    run.deployment(args.time)?;
+    run.lose_a_tenth()?;
+    run.lose_the_leader()?;
+    Ok([
+        ("rest_cpu", "a seed's CPU at rest", highest(&rest.cores)),
+        ("rest_memory", "a seed's memory at rest", highest(&rest.memory)),
+        ("death_cpu", "a seed's CPU per death", death),
+        ("change_cpu", "a seed's CPU per change of health", change),
+        ("withdrawal", "the delay of a withdrawal during the changes of health", withdrawal.as_secs_f64()),
+    ])
+}
+
+struct Run<'a> {
+    fleet: Fleet<'a>,
+    canary: Canary,
+    size: u32,
+    /// The numbers of the live light members, without the canary.
+    light: Vec<u32>,
+    results: &'a mut Results,
+}
+
+impl Run<'_> {
+    fn start(&mut self) -> Result<(), Failure> {
+        self.under_load("start", |fleet, light| {
+            light.iter().try_for_each(|number| fleet.send(*number, &Order::Start(*number)))?;
+            fleet.wait_until_served()
+        })
+        .map(drop)
+    }
+
+    fn rest(&mut self, time: Duration) -> Result<Usage, Failure> {
+        let meter = Meter::start(&self.fleet)?;
+        sleep_thread(time);
+        self.report_usage("rest", meter)
+    }
+
+    /// Kills light members one at a time. Returns a seed's CPU time per death, in milliseconds.
+    fn single_deaths(&mut self, rest: &Usage, count: u32) -> Result<f64, Failure> {
+        let meter = Meter::start(&self.fleet)?;
+        let mut delays = Vec::new();
+        for number in self.light.split_off(self.light.len() - count as usize) {
+            let dead = member_id(&self.fleet, number)?;
+            self.fleet.killed.insert(dead.address);
+            self.fleet.send(number, &Order::Kill(number))?;
+            self.fleet.wait("a member's port to close", |_| {
+                Ok(TcpStream::connect(dead.address.socket()).is_err())
+            })?;
+            let reported = wall();
+            self.canary.host.send(&Order::Act(CANARY, Action::Report(dead)))?;
+            sleep_thread(DEATH_INTERVAL);
+            self.fleet.wait_for_deaths()?;
+            delays.push(self.last_confirmation_after(reported));
+        }
+        let seed = self.report_usage("single deaths", meter)?.cpu_ms_each(rest, count.into());
+        self.report_delays("death", "from the report to every complete peer", &Series::new(delays));
+        let sockets = self.fleet.status(0)?.sessions as u32;
+        let example = member_id(&self.fleet, self.light[self.light.len() - 1])?;
+        let plain = plain_loop::measure(&mut self.fleet, sockets, example, count, DEATH_INTERVAL)?
+            .as_secs_f64()
+            * 1e3;
+        let ratio = seed / plain;
+        self.results.add(
+            &format!("{} death cost", self.size),
+            format_args!("  CPU per death: {seed:.1} ms, {ratio:.2} times a plain loop over {sockets} sockets ({plain:.1} ms)"),
+            &[("seed_ms", seed), ("plain_loop_ms", plain), ("sockets", sockets.into()), ("ratio", ratio)],
+        );
+        self.catch_up().map(|_| seed)
+    }
+
+    /// Kills the complete peer that leads the election. Its neighbours detect that.
+    fn takeover(&mut self) -> Result<(), Failure> {
+        let (leader, _) =
+            self.fleet.elected.take().ok_or_else(|| Failure::running("the election has no leader"))?;
+        self.canary.lookups.remove(&leader);
+        let node = &mut self.fleet.cluster.nodes[leader];
+        self.fleet.killed.insert(node.record.address);
+        let killed = wall();
+        drop(node.process.take());
+        self.fleet.wait("a new leader of the election", |fleet| Ok(fleet.elected.is_some()))?;
+        let delay = self.fleet.elected.as_ref().map(|(_, event)| event.after(killed)).unwrap_or_default();
+        self.report_time(
+            "takeover",
+            "from kill -9 of a complete peer until another leads its election",
+            delay,
+        );
+        self.catch_up().map(drop)
+    }
+
+    /// Returns a seed's CPU time per change in milliseconds, and the median delay of a withdrawal.
+    fn health(&mut self, rest: &Usage, time: Duration) -> Result<(f64, Duration), Failure> {
+        let (usage, delays) = self.under_load("health", |fleet, light| {
+            // Each member fails and then recovers, so half of the changes are withdrawals.
+            let members = light.iter().cycle().flat_map(|number| [*number; 2]);
+            act_steadily(fleet, members, Action::ToggleHealth, HEALTH_CHANGES_PER_SECOND, time)
+        })?;
+        let cpu = usage.cpu_ms_each(rest, usage.entries as f64);
+        let bytes = highest(&usage.sent) / usage.entries as f64;
+        self.results.add(
+            &format!("{} change cost", self.size),
+            format_args!("  per change: {cpu:.2} ms of CPU and {:.0} kB", bytes / 1e3),
+            &[("seed_ms", cpu), ("bytes", bytes)],
+        );
+        Ok((cpu, delays.quantile(0.5)))
+    }
+
+    fn deployment(&mut self, time: Duration) -> Result<(), Failure> {
+        self.under_load("deployment", |fleet, light| {
+            act_steadily(fleet, light.iter().copied(), Action::Redeploy, REDEPLOYMENTS_PER_SECOND, time)
+        })
+        .map(drop)
+    }
+
+    /// Kills one process of light members. No neighbour reports them, so the seeds find them absent.
+    fn lose_a_tenth(&mut self) -> Result<(), Failure> {
+        for number in self.light.extract_if(.., |number| *number % HOSTS == 1) {
+            self.fleet.killed.insert(member_id(&self.fleet, number)?.address);
+        }
+        let killed = wall();
+        self.under_load("loss of a tenth", |fleet, _| {
+            fleet.hosts.remove(&1);
+            fleet.wait_for_deaths()
+        })?;
+        let delay = self.last_confirmation_after(killed);
+        self.report_time("mass death", "from the kill until every complete peer has all deaths", delay);
+        Ok(())
+    }
+
+    fn lose_the_leader(&mut self) -> Result<(), Failure> {
+        let mut leader = None;
+        self.fleet.wait("a leading seed", |fleet| {
+            leader = fleet.status(0)?.leader.and_then(|address| fleet.cluster.find(&address));
+            Ok(leader.is_some())
+        })?;
+        self.under_load("loss of the leader", |fleet, _| {
+            drop(leader.and_then(|leader| fleet.cluster.nodes[leader].process.take()));
+            // The new leader removes no absent member before its grace period ends.
+            sleep_thread(
+                coterie_common::limits::ABSENCE_GRACE.get() + coterie_common::limits::ABSENCE_TIME.get(),
+            );
+            fleet.wait_until_served()
+        })
+        .map(drop)
+    }
+
+    /// Runs `load` while the canary times withdrawals, waits until all members have caught up, and reports the phase.
+    fn under_load(
+        &mut self,
+        name: &str,
+        load: impl FnOnce(&mut Fleet<'_>, &[u32]) -> Result<(), Failure>,
+    ) -> Result<(Usage, Series), Failure> {
+        let meter = Meter::start(&self.fleet)?;
+        let delays = Series::new(self.canary.during(|| load(&mut self.fleet, &self.light))?);
+        let backlog = self.catch_up()?;
+        let usage = self.report_usage(name, meter)?;
+        self.report_delays(&format!("{name} withdrawal"), "from a withdrawal to every DNS server", &delays);
+        self.report_time(
+            &format!("{name} catch-up"),
+            "from the end of the load until every member has the view",
+            backlog,
+        );
+        Ok((usage, delays))
+    }
+
+    fn catch_up(&mut self) -> Result<Duration, Failure> {
+        self.fleet.wait("the canary's last commit", |_| Ok(self.canary.host.progress()?.is_some()))?;
+        self.fleet.catch_up(self.size as usize - self.fleet.killed.len())
+    }
+
+    fn last_confirmation_after(&self, moment: Timestamp) -> Duration {
+        let last = self.fleet.running(Role::Peer).into_iter().filter_map(|peer| self.fleet.deaths.get(&peer));
+        last.map(|(_, event)| event.after(moment)).max().unwrap_or_default()
+    }
+
+    fn report_usage(&mut self, name: &str, meter: Meter) -> Result<Usage, Failure> {
+        let usage = meter.finish(&self.fleet)?;
+        let Usage { entries, terms, .. } = usage;
+        let seconds = usage.time.as_secs_f64();
+        let (percent, mib, sent) =
+            (highest(&usage.cores) * 1e2, highest(&usage.memory), highest(&usage.sent));
+        self.results.add(
+            &format!("{} {name}", self.size),
+            format_args!(
+                "{name}: {seconds:.1} s, {entries} log entries, {terms} new terms; {percent:.1} % of a core, {mib:.0} MiB, \
+                 {:.2} MB/s sent",
+                sent / seconds / 1e6
+            ),
+            &[
+                ("seconds", seconds),
+                ("entries", entries as f64),
+                ("terms", terms as f64),
+                ("core_percent", percent),
+                ("memory_mib", mib),
+                ("sent_bytes", sent),
+            ],
+        );
+        Ok(usage)
+    }
+
+    fn report_delays(&mut self, name: &str, description: &str, delays: &Series) {
+        let values @ [(_, count), _, (_, median), _, (_, max)] = delays.values();
+        let line =
+            format_args!("  {description}: median {median:.1} ms, maximum {max:.1} ms, {count} samples");
+        self.results.add(&format!("{} {name}", self.size), line, &values);
+    }
+
+    fn report_time(&mut self, name: &str, description: &str, time: Duration) {
+        let ms = time.as_secs_f64() * 1e3;
+        self.results.add(
+            &format!("{} {name}", self.size),
+            format_args!("  {description}: {ms:.0} ms"),
+            &[("ms", ms)],
+        );
+    }
+}
+
+fn member_id(fleet: &Fleet<'_>, number: u32) -> Result<MemberId, Failure> {
+    let ip = address_of(number);
+    fleet
+        .admitted
+        .get(&ip.into())
+        .copied()
+        .ok_or_else(|| Failure::running(format!("no seed logged the join of {ip}")))
+}
+
+/// Gives `action` to one of `members` after another, at `rate` per second for `time`. It does not wait for the seeds.
+fn act_steadily(
+    fleet: &mut Fleet<'_>,
+    members: impl Iterator<Item = u32>,
+    action: Action,
+    rate: u32,
+    time: Duration,
+) -> Result<(), Failure> {
+    let began = wall();
+    let offsets = (0..).map(|count| Duration::from_secs(count) / rate).take_while(|offset| *offset < time);
+    for (offset, number) in offsets.zip(members) {
+        sleep_thread(began.after(offset).since(wall()));
+        fleet.send(number, &Order::Act(number, action))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! Measures what the seeds use during one phase.
+
+use std::time::Duration;
+
+use coterie_common::clock::wall;
+use coterie_common::message::SeedStatus;
+use coterie_common::net::Failure;
+use coterie_common::{Role, Timestamp};
+use coterie_seed::core::Counter;
+
+use super::nodes::Fleet;
+use crate::processes::{CpuTracker, private_memory};
+
+/// The counters that rise when one of a seed's queues is full.
+const OVERFLOWS: [Counter; 2] = [Counter::ConnectionsCutOff, Counter::RequestsDropped];
+
+/// What the seeds used. Each list has one value per running seed.
+#[derive(Debug)]
+pub(super) struct Usage {
+    pub(super) time: Duration,
+    /// The mean share of a core.
+    pub(super) cores: Vec<f64>,
+    /// The private memory at the end, in MiB.
+    pub(super) memory: Vec<f64>,
+    /// The bytes sent on sessions.
+    pub(super) sent: Vec<f64>,
+    /// The number of committed log entries.
+    pub(super) entries: u64,
+    /// The number of Raft terms that began.
+    pub(super) terms: u64,
+}
+
+impl Usage {
+    /// Returns the busiest seed's CPU time for each of `count` events, in milliseconds, without its use at `rest`.
+    pub(super) fn cpu_ms_each(&self, rest: &Usage, count: f64) -> f64 {
+        let extra: Vec<f64> = self.cores.iter().zip(&rest.cores).map(|(busy, idle)| busy - idle).collect();
+        highest(&extra) * self.time.as_secs_f64() * 1e3 / count
+    }
+}
+
+pub(super) fn highest(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
+}
+
+/// A running measurement.
+pub(super) struct Meter {
+    /// The index, the process ID and the first status of each seed.
+    seeds: Vec<(usize, u32, SeedStatus)>,
+    cpu: CpuTracker,
+    began: Timestamp,
+}
+
+impl Meter {
+    pub(super) fn start(fleet: &Fleet<'_>) -> Result<Self, Failure> {
+        let read = |seed: usize| {
+            Ok((seed, fleet.cluster.nodes[seed].record.pid.unwrap_or_default(), fleet.status(seed)?))
+        };
+        let seeds: Vec<_> =
+            fleet.running(Role::Seed).into_iter().map(read).collect::<Result<_, Failure>>()?;
+        Ok(Meter { cpu: CpuTracker::new(seeds.iter().map(|(_, process, _)| *process)), seeds, began: wall() })
+    }
+
+    /// Returns the usage of the seeds that still run. Fails if a queue of one has overflowed.
+    pub(super) fn finish(mut self, fleet: &Fleet<'_>) -> Result<Usage, Failure> {
+        let time = wall().since(self.began);
+        let mut usage =
+            Usage { time, cores: Vec::new(), memory: Vec::new(), sent: Vec::new(), entries: 0, terms: 0 };
+        for ((seed, process, before), cpu) in self.seeds.iter().zip(self.cpu.sample()) {
+            if !fleet.running(Role::Seed).contains(seed) {
+                continue;
+            }
+            let after = fleet.status(*seed)?;
+            let rise = |counter| value(&after, counter) - value(before, counter);
+            if let Some(counter) = OVERFLOWS.into_iter().find(|counter| rise(*counter) > 0) {
+                return Err(Failure::running(format!(
+                    "a queue of {} overflowed: {} rose",
+                    after.seed,
+                    counter.name()
+                )));
+            }
+            usage.cores.push(cpu.total.div_duration_f64(time));
+            usage.memory.push(private_memory(*process) as f64 / f64::from(1 << 20));
+            usage.sent.push(rise(Counter::SessionBytesSent) as f64);
+            (usage.entries, usage.terms) = (after.applied - before.applied, after.term - before.term);
+        }
+        Ok(usage)
+    }
+}
+
+fn value(status: &SeedStatus, counter: Counter) -> u64 {
+    status.metrics.counters.iter().find(|(name, _)| name == counter.name()).map_or(0, |(_, count)| *count)
+}
