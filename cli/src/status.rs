@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use coterie_common::message::{ClusterId, SeedStatus};
+use coterie_common::message::{Capacity, ClusterId, SeedStatus};
 use coterie_common::net::Failure;
 use coterie_common::shard_group::GroupSummary;
 use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
@@ -45,6 +45,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let StatusArgs { seed, explain, format, require_leader } = args;
     let (status, mut session) = seed.status_with_session().await?;
     let outages = session.outages().clone();
+    let capacity = session.capacity().await.ok().flatten();
     // A seed that serves no view still has a status.
     let snapshot = observe_with_groups(&mut session).await.ok();
     drop(session);
@@ -56,6 +57,9 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             for line in work.iter().flat_map(|work| work.describe("this seed")) {
                 print(&format!("{}{}", line.text, if line.is_outage { " (OUTAGE)" } else { "" }))?;
             }
+            if let Some(capacity) = &capacity {
+                print(&describe_capacity(capacity))?;
+            }
             print_counters(&status, explain)?;
             print_status_lines(&survey_seeds(&seed, &status).await?)?;
         }
@@ -64,6 +68,8 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             json["services"] = work.as_ref().map(services_json).into();
             json["elections"] = work.as_ref().map(|work| elections_json(&work.elections)).into();
             json["shard_groups"] = work.as_ref().map(|work| groups_json(&work.groups)).into();
+            json["capacity"] = capacity.as_ref().map(capacity_json).into();
+            json["large_views"] = capacity.map(|capacity| capacity.has_large_views).into();
             print(&json.to_string())?;
         }
     }
@@ -131,6 +137,20 @@ fn print_counters(status: &SeedStatus, explains: bool) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn describe_capacity(capacity: &Capacity) -> String {
+    let amounts: Vec<String> =
+        capacity.resources.iter().map(|it| format!("{}={}/{}", it.name, it.used, it.limit)).collect();
+    format!("capacity: {}{}", amounts.join(" "), if capacity.has_large_views { " (large views)" } else { "" })
+}
+
+fn capacity_json(capacity: &Capacity) -> Value {
+    capacity
+        .resources
+        .iter()
+        .map(|it| json!({ "resource": it.name, "used": it.used, "limit": it.limit }))
+        .collect()
 }
 
 fn services_json(work: &Workload) -> Value {

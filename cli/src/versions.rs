@@ -6,10 +6,12 @@ use clap::Args;
 use coterie_common::message::{ClusterId, SeedStatus, SessionMessage};
 use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Member, RejectReason, Version};
+use coterie_common::record::cluster_too_old;
+use coterie_common::{Build, Member, RejectReason, Version};
 use coterie_integrations::{NodeBuild, SurveyScope, VersionSurvey};
 
 use crate::seed_client::{AnySeed, Attempts, no_seed, print, wait_for_change};
+use crate::snapshot::fetch;
 
 /// How long `coterie status` waits for the seeds' versions. It is short, because operators run the command when seeds
 /// hang.
@@ -30,6 +32,12 @@ pub struct UpgradeArgs {
         help_heading = "Upgrades"
     )]
     to: u8,
+    /// Raise the limits of the view and the catalog instead of the version; permanent
+    ///
+    /// Needs cluster version 5. The seeds then reject Rust members and commands older than release 0.2.0. The command is
+    /// refused while such a member exists.
+    #[arg(long, conflicts_with = "to", help_heading = "Upgrades")]
+    large_views: bool,
     /// Check the seeds and list the older members, but change nothing
     #[arg(long, help_heading = "Upgrades")]
     dry_run: bool,
@@ -39,11 +47,14 @@ pub struct UpgradeArgs {
 
 /// Raises the cluster version, and lists the members that do not support it.
 pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
-    let UpgradeArgs { to, dry_run, seed } = args;
+    let UpgradeArgs { to, large_views, dry_run, seed } = args;
     let target = Version(to);
     let status = seed.status().await?;
     if status.seeds.is_empty() {
         return Err(Failure::running(format!("{}: has not joined a cluster yet", status.seed)));
+    }
+    if large_views {
+        return enable_large_views(&seed, &status, dry_run).await;
     }
     let survey = survey_all(&seed, &status).await?;
     match survey.cluster_version {
@@ -64,7 +75,7 @@ pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
                      after the upgrade, {releases} can no longer be put back"
                 )
             } else {
-                let version = request_upgrade(&seed, status.cluster, target).await?;
+                let version = request_upgrade(&seed, status.cluster, SessionMessage::Upgrade(target)).await?;
                 format!(
                     "upgraded the cluster from version {current} to version {version}\n\
                      {releases} can no longer be put back"
@@ -76,12 +87,47 @@ pub async fn upgrade(args: UpgradeArgs) -> Result<(), Failure> {
     match seed.members().await {
         Ok((roster, _)) => {
             let members = roster.members.iter().map(|(member, _)| (&**member, survey.member(member)));
-            for line in describe_older_members(&members.collect::<Vec<_>>(), target) {
+            for line in describe_older_members(&members.collect::<Vec<_>>(), target, "they keep working") {
                 print(&line)?;
             }
         }
         Err(failure) => diagnostics::print_line(&format!("cannot list the members: {failure}")),
     }
+    Ok(())
+}
+
+/// Enables large views, unless a member may be unable to receive them.
+async fn enable_large_views(seed: &AnySeed, status: &SeedStatus, dry_run: bool) -> Result<(), Failure> {
+    const CONSEQUENCE: &str = "the seeds reject Rust members and commands older than release 0.2.0";
+    let request = SessionMessage::EnableLargeViews;
+    let needed = request.version();
+    let (_, mut session) = seed.status_with_session().await?;
+    if session.capacity().await?.is_some_and(|capacity| capacity.has_large_views) {
+        return print("the cluster already has large views").map(drop);
+    }
+    // A stale view could lack an older member.
+    let roster = fetch(seed, true).await?.roster;
+    let survey = survey_all(seed, status).await?;
+    check_seeds(&survey, needed)?;
+    let current = survey.cluster_version.unwrap_or_default();
+    if current < needed {
+        return Err(Failure::running(cluster_too_old("large views", needed, current).detail));
+    }
+    let members: Vec<_> =
+        roster.members.iter().map(|(member, _)| (&**member, survey.member(member))).collect();
+    let obstacles = describe_older_members(&members, needed, "they cannot receive large views");
+    if !obstacles.is_empty() {
+        print(&obstacles.join("\n"))?;
+        return Err(Failure::running(format!(
+            "large views need every Rust member to support version {needed}; upgrade or stop the listed members, and retry"
+        )));
+    }
+    print(&if dry_run {
+        format!("dry run: every member can receive large views\nonce they are enabled, {CONSEQUENCE}")
+    } else {
+        request_upgrade(seed, status.cluster, request).await?;
+        format!("enabled large views\nfrom now on, {CONSEQUENCE}")
+    })?;
     Ok(())
 }
 
@@ -109,9 +155,8 @@ fn check_seeds(survey: &VersionSurvey, target: Version) -> Result<(), Failure> {
 async fn request_upgrade(
     seed: &AnySeed,
     cluster: Option<ClusterId>,
-    target: Version,
+    request: SessionMessage,
 ) -> Result<Version, Failure> {
-    let request = SessionMessage::Upgrade(target);
     let mut attempts = Attempts::default();
     for name in seed.addresses()? {
         let Some(mut session) = attempts.connect(seed, &name).await? else { continue };
@@ -119,7 +164,9 @@ async fn request_upgrade(
         let failure = match session.status().await {
             Err(failure) => failure,
             Ok(status) if status.cluster != cluster => session.failure("not in this cluster"),
-            Ok(_) if !session.supports(request.version()) => session.failure("supports only version 1"),
+            Ok(_) if !session.supports(request.version()) => {
+                session.failure(&format!("supports only version {}", Build::versions_of(session.build())))
+            }
             Ok(_) => {
                 session.send(request.clone());
                 let is_answer = |message| match message {
@@ -140,7 +187,7 @@ async fn request_upgrade(
 }
 
 /// Returns the lines that list the native members that do not support `target`, and those whose versions are unknown.
-fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version) -> Vec<String> {
+fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version, outcome: &str) -> Vec<String> {
     let list = |title: String, is_listed: &dyn Fn(&NodeBuild) -> bool| {
         let listed: Vec<_> = members.iter().filter(|(_, build)| is_listed(build)).collect();
         let count = listed.len();
@@ -152,7 +199,7 @@ fn describe_older_members(members: &[(&Member, &NodeBuild)], target: Version) ->
         head.into_iter().chain(listed.into_iter().take(LISTED_MAX).map(line)).chain(rest).collect::<Vec<_>>()
     };
     let is_older = |build: &NodeBuild| build.versions().is_some_and(|versions| versions.max < target);
-    let older = list(format!("members that do not support version {target} (they keep working)"), &is_older);
+    let older = list(format!("members that do not support version {target} ({outcome})"), &is_older);
     let unknown = list("members on which no seed reports".to_owned(), &|build| *build == NodeBuild::Unknown);
     [older, unknown].concat()
 }
@@ -205,7 +252,11 @@ mod tests {
             updated: Epoch(1),
         };
         let members: Vec<Member> = (1..).take(builds.len()).map(member).collect();
-        describe_older_members(&members.iter().zip(builds).collect::<Vec<_>>(), Version::SECOND)
+        describe_older_members(
+            &members.iter().zip(builds).collect::<Vec<_>>(),
+            Version::SECOND,
+            "they keep working",
+        )
     }
 
     #[test]

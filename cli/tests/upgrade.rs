@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
 
 use coterie_common::codec::{decode, encode};
 use coterie_common::message::{Candidate, SessionMessage, ViewDigest};
@@ -12,6 +13,7 @@ use coterie_common::net::observer::Observer;
 use coterie_common::{Address, Epoch, Message, RunId, Wire};
 use serde_json::{Value, json};
 
+use crate::common::backup::save;
 use crate::common::http::{get, http_address, json};
 use crate::common::{
     ClusterLogs, LONG_TIMEOUTS, POLL_INTERVAL, TestCluster, became_true, command, wait_until,
@@ -149,6 +151,8 @@ fn upgrade_needs_every_seed_and_is_permanent() {
     expect(directory, &["upgrade", "--to", "0"], 2, &["--to"]);
     expect(directory, &["upgrade", "--dry-run"], 0, &["every seed supports version 5", "be put back"]);
     expect(directory, &["status"], 0, &["cluster version 1"]);
+    expect(directory, &["upgrade", "--large-views"], 1, &["large views need cluster version 5"]);
+    expect(directory, &["upgrade", "--large-views", "--to", "5"], 2, &["--to"]);
     expect(directory, &["upgrade"], 0, &["from version 1 to version 5", "can no longer be put back"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
     expect(directory, &["upgrade"], 0, &["already at version 5"]);
@@ -194,6 +198,45 @@ fn upgrade_of_secure_cluster_needs_the_seeds_key() {
     std::fs::copy(cluster.path().join(&key), client.join(&key)).unwrap();
     expect(client, &["upgrade"], 0, &["from version 1 to version 5"]);
     cluster.wait_for_all("UPGRADED", &cluster.seeds());
+
+    std::fs::remove_file(client.join(&key)).unwrap();
+    let with_token = ["upgrade", "--large-views", "--token-file", "join.token"];
+    expect(client, &with_token, 1, &["needs the key of the seed that receives"]);
+    std::fs::copy(cluster.path().join(&key), client.join(&key)).unwrap();
+    expect(client, &["upgrade", "--large-views"], 0, &["enabled large views"]);
+    cluster.wait_for_all("LARGE_VIEWS", &cluster.seeds());
+}
+
+#[test]
+fn large_views_deliver_a_catalog_above_the_released_size() {
+    let mut cluster = prepare(1, 0, &[]);
+    cluster.start_all();
+    let directory = &cluster.path().to_owned();
+    expect(directory, &["upgrade", "--large-views", "--dry-run"], 0, &["every member can receive"]);
+    expect(directory, &["status"], 0, &[" instance_bytes=0/2000000\n"]);
+    expect(directory, &["upgrade", "--large-views"], 0, &["enabled large views"]);
+    restart(&mut cluster, 0, &[]);
+    expect(directory, &["upgrade", "--large-views"], 0, &["already has large views"]);
+    let _older = OlderMember::register(&cluster, 0);
+    cluster.wait_for_all("REGISTER_REJECTED", &cluster.seeds());
+
+    // Each member registers 64,000 bytes, so the last one receives more than 3 MiB when it joins.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let join = async || {
+        let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.address(0).to_string()]);
+        let member = join.failure_timeout(Duration::from_secs(4)).await.unwrap();
+        for number in 0..8 {
+            let instance = coterie::ServiceInstance::new("web", 80).with_id(number.to_string());
+            member.register(instance.with_tag("x".repeat(7_984))).await.unwrap();
+        }
+        member
+    };
+    let _members: Vec<_> = (0..51).map(|_| runtime.block_on(join())).collect();
+    expect(directory, &["status"], 0, &[" instance_bytes=3264000/8000000 (large views)\n"]);
+    expect(directory, &["status", "--format", "json"], 0, &[r#""large_views":true"#, r#""available":408"#]);
+    wait_for_metric(http_address(&cluster, 0), r#"coterie_capacity_used{resource="instances"} 408"#);
+    let file = save(&cluster);
+    expect(directory, &["backup", "verify", file.to_str().unwrap()], 0, &["51 members"]);
 }
 
 #[test]
@@ -222,6 +265,9 @@ fn upgrade_lists_older_members_and_every_output_tells_members_apart() {
         let listed = format!("(they keep working): 1\n  {unstated} versions=1 release=unstated\n");
         let printed = expect(directory, &["upgrade"], 0, &["to version 5", &listed]);
         assert!(!printed.contains(&native) && !printed.contains(&json_member), "{printed}");
+        let listed = format!("(they cannot receive large views): 1\n  {unstated} versions=1");
+        expect(directory, &["upgrade", "--large-views", "--dry-run"], 1, &[&listed]);
+        expect(directory, &["upgrade", "--large-views"], 1, &[&listed, "upgrade or stop"]);
 
         for format in ["table", "json", "csv"] {
             let printed = expect(directory, &["members", "--format", format], 0, &[&native]);

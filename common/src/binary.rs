@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::{BACKUP_BYTES_MAX, MESSAGE_BYTES_MAX};
 
 /// An error in deserializing a value from its binary form.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +16,9 @@ pub struct MalformedError(String);
 /// bincode counts integers at their size in memory, up to eight bytes per encoded byte. With a limit of
 /// `MESSAGE_BYTES_MAX`, a view of 20,000 members could be sent but not decoded.
 const COUNTED_MAX: usize = 8 * MESSAGE_BYTES_MAX;
+
+/// The same limit for the largest input, which is a backup.
+const LARGE_COUNTED_MAX: usize = 8 * BACKUP_BYTES_MAX;
 
 const CONFIG: bincode::config::Configuration<
     bincode::config::LittleEndian,
@@ -47,6 +50,16 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError
 /// Like [`from_bytes`], for a value that borrows from `bytes`.
 pub fn from_borrowed_bytes<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MalformedError> {
     finish(bytes, bincode::serde::borrow_decode_from_slice(bytes, CONFIG))
+}
+
+/// Like [`from_bytes`], for a value that may exceed `MESSAGE_BYTES_MAX`: a large view, a large catalog or a backup.
+///
+/// Only such input gets the higher limit, so a short message cannot make a node reserve more memory.
+pub fn from_large_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
+    if bytes.len() <= MESSAGE_BYTES_MAX {
+        return from_bytes(bytes);
+    }
+    finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG.with_limit::<LARGE_COUNTED_MAX>()))
 }
 
 /// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.

@@ -8,7 +8,9 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use crate::binary::{MalformedError, from_borrowed_bytes, from_bytes, from_trusted_bytes, to_bytes};
+pub use crate::binary::{
+    MalformedError, from_borrowed_bytes, from_bytes, from_large_bytes, from_trusted_bytes, to_bytes,
+};
 use crate::json::{self, JsonError};
 use crate::{Address, Message, Wire, binary};
 
@@ -46,7 +48,7 @@ pub fn decode(payload: &[u8]) -> Result<Decoded, CodecError> {
     match payload.first() {
         None => Err(CodecError::Empty),
         Some(b'{') => Ok(json::decode(payload).map(|(wire, message)| Decoded { wire, message })?),
-        Some(&VERSION) => Ok(Decoded { wire: Wire::Native, message: Some(from_bytes(&payload[1..])?) }),
+        Some(&VERSION) => Ok(Decoded { wire: Wire::Native, message: Some(from_large_bytes(&payload[1..])?) }),
         Some(&other) => Err(CodecError::Version(other)),
     }
 }

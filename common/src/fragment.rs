@@ -58,17 +58,31 @@ pub fn split(frame: &Bytes) -> Option<Vec<Fragment>> {
 
 /// The error for a fragmented message that exceeds the size limit.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("fragmented message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")]
-pub struct TooLong;
+#[error("fragmented message exceeds the limit of {0} bytes")]
+pub struct TooLong(usize);
 
 /// Reassembles fragmented messages.
-#[derive(Debug, Default)]
-pub struct Reassembler(BytesMut);
+#[derive(Debug)]
+pub struct Reassembler {
+    partial: BytesMut,
+    bytes_max: usize,
+}
+
+impl Default for Reassembler {
+    fn default() -> Self {
+        Reassembler::new(MESSAGE_BYTES_MAX)
+    }
+}
 
 impl Reassembler {
+    /// Creates a reassembler for messages of up to `bytes_max` bytes.
+    pub fn new(bytes_max: usize) -> Self {
+        Reassembler { partial: BytesMut::new(), bytes_max }
+    }
+
     /// Returns whether a message is partly reassembled.
     pub fn is_inside_message(&self) -> bool {
-        !self.0.is_empty()
+        !self.partial.is_empty()
     }
 
     /// Adds a frame's payload, and returns the message if it is complete. An unfragmented payload is returned as it is.
@@ -78,11 +92,11 @@ impl Reassembler {
             Some(&LAST) => true,
             Some(_) | None => return Ok(Some(payload)),
         };
-        if self.0.len() + payload.len() > MESSAGE_BYTES_MAX + 1 {
-            return Err(TooLong);
+        if self.partial.len() + payload.len() > self.bytes_max + 1 {
+            return Err(TooLong(self.bytes_max));
         }
-        self.0.extend_from_slice(&payload[1..]);
-        Ok(is_last.then(|| std::mem::take(&mut self.0).freeze()))
+        self.partial.extend_from_slice(&payload[1..]);
+        Ok(is_last.then(|| std::mem::take(&mut self.partial).freeze()))
     }
 }
 
@@ -127,6 +141,6 @@ mod tests {
         let part = Bytes::from(vec![MORE; MESSAGE_BYTES_MAX / 2 + 1]);
         assert_eq!(reassembler.push(part.clone()), Ok(None));
         assert_eq!(reassembler.push(part.clone()), Ok(None));
-        assert_eq!(reassembler.push(part), Err(TooLong));
+        assert_eq!(reassembler.push(part), Err(TooLong(MESSAGE_BYTES_MAX)));
     }
 }

@@ -13,7 +13,7 @@ use crate::knob::Knob;
 /// connection distinguishes a length (0x00) from TLS (0x16).
 pub const FRAME_BYTES_MAX: usize = 2 << 20;
 
-/// The maximum size of a binary message, in bytes. It fits the largest view. Long messages are sent in fragments.
+/// The maximum size of a binary message, in bytes. Every release accepts it. Long messages are sent in fragments.
 pub const MESSAGE_BYTES_MAX: usize = 3 << 20;
 
 /// The maximum content of one gossip message, in bytes.
@@ -186,8 +186,8 @@ pub const SUCCESSOR_INDEX_GAP: u64 = 1_000_000;
 /// JSON readers lose precision.
 pub const FIRST_EPOCH_MAX: u64 = 9_000_000_000_000_000;
 
-/// The maximum size of a backup file, in bytes. It fits the largest registry, and is below `OUTBOX_BYTES_MAX`.
-pub const BACKUP_BYTES_MAX: usize = 24 << 20;
+/// The maximum size of a backup file, in bytes. The largest view and catalog take less than half of it.
+pub const BACKUP_BYTES_MAX: usize = 64 << 20;
 
 /// The number of addresses for which the registry keeps the admitting token: twice the member limit. Beyond it, the
 /// registry drops the addresses of the token that expires first.
@@ -352,6 +352,27 @@ pub const APPEND_BYTES_MAX: usize = 256 << 10;
 
 /// The bytes of a snapshot that are sent in one frame.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
+
+// ---- large views ----
+
+/// The maximum size of a view or a catalog that a client accepts from a seed, in bytes. Only a cluster with large views
+/// exceeds [`MESSAGE_BYTES_MAX`].
+pub const LARGE_MESSAGE_BYTES_MAX: usize = 10 << 20;
+
+// A joiner receives the instances, the catalog and the view at once.
+const _: () = assert!(3 * LARGE_MESSAGE_BYTES_MAX < OUTBOX_BYTES_MAX);
+
+/// Replaces [`VIEW_BYTES_MAX`] with large views. It fits [`MEMBERS_MAX`] members with full allowances and a full pool.
+pub const LARGE_VIEW_BYTES_MAX: usize = 10_000_000;
+
+/// Replaces [`INSTANCES_MAX`] with large views: four for each member.
+pub const LARGE_INSTANCES_MAX: usize = 4 * INSTANCES_MAX;
+
+/// Replaces [`ALL_INSTANCE_BYTES_MAX`] with large views. It grows with the number of instances.
+pub const LARGE_ALL_INSTANCE_BYTES_MAX: usize = 4 * ALL_INSTANCE_BYTES_MAX;
+
+/// The use of a limit of the view or the catalog at which a seed has a health warning, in percent (an estimate).
+pub const CAPACITY_WARNING_PERCENT: usize = 90;
 
 // ---- shards ----
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
-    DeathReport, DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse, LapseProposal, Lease,
-    LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange, MemberProgress, MemberReport,
-    MeshMessage, Outages, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal, Registration, Revocation,
-    Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord,
-    SeedStatus, SessionMessage, SharedRoster, SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote,
-    VoteReply,
+    Answer, BallotId, Candidate, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials,
+    DeathProposal, DeathReport, DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse,
+    LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
+    MemberProgress, MemberReport, MeshMessage, Outages, OwnAction, OwnRequest, ProbeCapacity,
+    RegisterProposal, Registration, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange,
+    SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster,
+    SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -521,6 +521,7 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         .chain(others)
         .chain(records())
         .chain(instances())
+        .chain(large_views())
         .chain(tokens())
         .chain(pushes())
         .collect()
@@ -582,6 +583,22 @@ fn tokens() -> [(Message, &'static str); 5] {
         ),
     ]
     .map(|(message, bytes)| (Message::Session(message), bytes))
+}
+
+fn large_views() -> [(Message, &'static str); 4] {
+    let resources = vec![ResourceUse { name: "m".to_owned(), used: 2, limit: 3 }];
+    [
+        (Message::Session(SessionMessage::EnableLargeViews), "050445"),
+        (Message::Session(SessionMessage::CapacityRequest), "050446"),
+        (
+            Message::Session(SessionMessage::Capacity(Capacity { has_large_views: true, resources })),
+            "0504470101016d0203",
+        ),
+        (
+            Message::Mesh(MeshMessage::Request { number: 3, forwarded: ForwardedRequest::LargeViews }),
+            "0505010306",
+        ),
+    ]
 }
 
 fn instances() -> [(Message, &'static str); 2] {

@@ -28,7 +28,7 @@ pub enum Error {
         /// The limit in bytes.
         most: usize,
     },
-    /// The seeds rejected the request, for example because the tags of all members together would exceed 512 KiB.
+    /// The seeds rejected the request, for example because the tags of all members together would exceed a limit.
     #[error("rejected by the seeds: {0}")]
     Refused(String),
     /// No seed answered in time, so the outcome is unknown. The call is safe to retry.

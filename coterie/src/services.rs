@@ -49,7 +49,8 @@ impl LocalMember {
     /// # Errors
     ///
     /// - [`Error::Usage`] if the name is invalid or is the ID of a [registered](Self::register) instance, or the port is 0.
-    /// - [`Error::Limit`] if this member would have more than 32 services, or the cluster more than 25,000 instances.
+    /// - [`Error::Limit`] if this member would have more than 32 services, or the cluster more than 25,000 instances
+    ///   (100,000 with large views).
     ///   The quota of the member's token has the same effect.
     /// - [`Error::NotAllowed`] if the member's token does not allow the service.
     /// - [`Error::NeedsUpgrade`] if the cluster version is below 4.

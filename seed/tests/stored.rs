@@ -149,7 +149,11 @@ fn fourth_version_entries() -> Vec<Entry> {
 fn fifth_version_entries() -> Vec<Entry> {
     let (ballot, lapse) = (BallotId { term: 2, number: 5 }, Lapse { member: id(6001), sequence: 4 });
     let votes = vec![Vote::new(SeedId(1), ballot, Subject::Lapse(lapse), Finding::CannotProbe)];
-    vec![Entry::new(Body::Upgrade(Version::FIFTH)), Entry::new(Body::Lapse { ballot, lapse, votes })]
+    vec![
+        Entry::new(Body::Upgrade(Version::FIFTH)),
+        Entry::new(Body::Lapse { ballot, lapse, votes }),
+        Entry::new(Body::LargeViews),
+    ]
 }
 
 fn read_stored(name: &str) -> String {

@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::codec::{from_large_bytes, to_bytes};
 use coterie_common::limits::BACKUP_BYTES_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::check_not_a_key;
@@ -149,9 +149,9 @@ fn decode(bytes: &[u8]) -> Result<Backup, String> {
     }
     let invalid = |reason: String| format!("the backup is invalid: {reason}");
     let (origin, snapshot): (Origin, Vec<u8>) =
-        from_bytes(body).map_err(|error| invalid(error.to_string()))?;
+        from_large_bytes(body).map_err(|error| invalid(error.to_string()))?;
     check_version(origin.version)?;
-    let registry: Registry = from_bytes(&snapshot).map_err(|error| invalid(error.to_string()))?;
+    let registry: Registry = from_large_bytes(&snapshot).map_err(|error| invalid(error.to_string()))?;
     // An upgrade may have been committed between the seed's status and its snapshot.
     check_version(registry.version())?;
     registry.check().map_err(invalid)?;

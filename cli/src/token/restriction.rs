@@ -124,7 +124,7 @@ fn parse_quota(text: &str) -> Result<(Quota, usize), String> {
     let quota = Quota::ALL.into_iter().find(|quota| quota.name() == kind);
     let quota = quota
         .ok_or_else(|| format!("unknown quota; use one of {}", Quota::ALL.map(Quota::name).join(", ")))?;
-    let most = quota.cluster_limit();
+    let most = quota.highest_limit();
     let limit = limit.parse::<usize>().ok().filter(|limit| *limit <= most);
     let limit = limit
         .ok_or_else(|| format!("expected a whole number up to {most}, the limit of the whole cluster"))?;

@@ -167,6 +167,9 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::CampaignsRefused { .. }
         | SessionMessage::ServicesRefused { .. }
         | SessionMessage::Tokens(_)
+        | SessionMessage::EnableLargeViews
+        | SessionMessage::CapacityRequest
+        | SessionMessage::Capacity(_)
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)

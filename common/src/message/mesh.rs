@@ -347,6 +347,8 @@ pub enum ForwardedRequest {
     Revoke(Revocation),
     /// An operator's request to raise the cluster version to this one.
     Upgrade(Version),
+    /// An operator's request to enable large views.
+    LargeViews,
 }
 
 impl ForwardedRequest {
@@ -354,6 +356,7 @@ impl ForwardedRequest {
     pub fn version(&self) -> Version {
         match self {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
+            ForwardedRequest::LargeViews => Version::FIFTH,
             ForwardedRequest::Own(request) => request.version(),
             ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
             ForwardedRequest::Register(candidate) => candidate.version(),

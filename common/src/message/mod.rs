@@ -16,6 +16,7 @@
 //! so a released type never changes, and new variants go last ([`crate::version`]). Clients in other languages use a subset in JSON ([`crate::json`]).
 
 mod ballot;
+mod capacity;
 mod compact_change;
 mod evidence;
 mod lease;
@@ -33,6 +34,7 @@ mod soft_state;
 use serde::{Deserialize, Serialize};
 
 pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal, Subject, Vote, VoteReply};
+pub use capacity::{Capacity, ResourceUse};
 pub use compact_change::CompactChange;
 pub use evidence::{Evidence, SeedFinding, Stages};
 pub use lease::Lease;
@@ -53,6 +55,7 @@ pub use session::{
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 
+use crate::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
 
 /// Any message that a frame can carry.
@@ -115,6 +118,16 @@ impl Message {
             | Message::ConfirmedAt { .. }
             | Message::Versions(_) => Version::FIRST,
         }
+    }
+
+    /// Returns the maximum size of this message in binary form. Only a seed's views and catalogs may be large.
+    pub fn bytes_max(&self) -> usize {
+        use SessionMessage::{Catalog, Instances, List, Registered, Whole};
+        let may_be_large = matches!(
+            self,
+            Message::Session(Registered(_) | List(_) | Whole { .. } | Catalog(_) | Instances(_))
+        );
+        if may_be_large { LARGE_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX }
     }
 
     /// Returns whether a delay of this message could cause a false death or hold up a decision.

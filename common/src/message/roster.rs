@@ -90,7 +90,7 @@ impl Serialize for SharedRoster {
 impl<'de> Deserialize<'de> for SharedRoster {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Bytes::deserialize(deserializer)?;
-        binary::from_bytes::<Roster>(&bytes).map(SharedRoster::from).map_err(D::Error::custom)
+        binary::from_large_bytes::<Roster>(&bytes).map(SharedRoster::from).map_err(D::Error::custom)
     }
 }
 

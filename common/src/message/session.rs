@@ -29,8 +29,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cause, ClusterId, CompactChange, Evidence, Lease, LogPosition, MemberReport, OwnRequest, Revoked,
-    SeedChange, SharedRoster, ViewDigest,
+    Capacity, Cause, ClusterId, CompactChange, Evidence, Lease, LogPosition, MemberReport, OwnRequest,
+    Revoked, SeedChange, SharedRoster, ViewDigest,
 };
 use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
@@ -302,6 +302,12 @@ pub enum SessionMessage {
         /// The changes, in log order.
         changes: Vec<CompactChange>,
     },
+    /// Operator: requests large views. The seed answers with `Upgraded`.
+    EnableLargeViews,
+    /// Observer: requests the use of the limits of the view and the catalog.
+    CapacityRequest,
+    /// Seed: answers `CapacityRequest`.
+    Capacity(Capacity),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -377,6 +383,9 @@ impl SessionMessage {
             | SessionMessage::ReadsServices(_)
             | SessionMessage::CompactChanges { .. }
             | SessionMessage::Tokens(_)
+            | SessionMessage::EnableLargeViews
+            | SessionMessage::CapacityRequest
+            | SessionMessage::Capacity(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),

@@ -5,8 +5,9 @@ use std::ops::{Index, IndexMut};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{
-    ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, ALL_INSTANCE_BYTES_MAX, ALL_TAGS_BYTES_MAX, ELECTIONS_MAX,
-    INSTANCES_MAX, MEMBERS_MAX, SHARD_GROUPS_MAX,
+    ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, ALL_INSTANCE_BYTES_MAX, ELECTIONS_MAX, INSTANCES_MAX,
+    LARGE_ALL_INSTANCE_BYTES_MAX, LARGE_INSTANCES_MAX, MEMBERS_MAX, SHARD_GROUPS_MAX, TAG_ALLOWANCE_BYTES,
+    TAG_POOL_BYTES,
 };
 use crate::{RejectReason, Rejection};
 
@@ -58,17 +59,29 @@ impl Quota {
         }
     }
 
-    /// Returns the limit of the whole cluster.
+    /// Returns the limit that all members share without large views. For tags, that is the pool.
     pub fn cluster_limit(self) -> usize {
         match self {
             Quota::Members => MEMBERS_MAX,
-            Quota::TagBytes => ALL_TAGS_BYTES_MAX,
+            Quota::TagBytes => TAG_POOL_BYTES,
             Quota::Instances => INSTANCES_MAX,
             Quota::InstanceBytes => ALL_INSTANCE_BYTES_MAX,
             Quota::Elections => ELECTIONS_MAX,
             Quota::ShardGroups => SHARD_GROUPS_MAX,
             Quota::Shards => ALL_GROUP_SHARDS_MAX as usize,
             Quota::Candidacies => ALL_CANDIDACIES_MAX,
+        }
+    }
+
+    /// Returns the highest useful quota: what a cluster with large views can hold.
+    pub fn highest_limit(self) -> usize {
+        match self {
+            Quota::TagBytes => MEMBERS_MAX * TAG_ALLOWANCE_BYTES + TAG_POOL_BYTES,
+            Quota::Instances => LARGE_INSTANCES_MAX,
+            Quota::InstanceBytes => LARGE_ALL_INSTANCE_BYTES_MAX,
+            Quota::Members | Quota::Elections | Quota::ShardGroups | Quota::Shards | Quota::Candidacies => {
+                self.cluster_limit()
+            }
         }
     }
 

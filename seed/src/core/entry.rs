@@ -104,6 +104,9 @@ pub enum Body {
         /// The yes votes.
         votes: Vec<Vote>,
     },
+    /// Raises the limits of the view and the catalog beyond what a native client below version 5 can receive. It is
+    /// permanent.
+    LargeViews,
 }
 
 impl Body {
@@ -118,7 +121,7 @@ impl Body {
             | Body::SeedKey { .. }
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
-            Body::Lapse { .. } => Version::FIFTH,
+            Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
             Body::Join { candidate, .. } => candidate.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
@@ -175,7 +178,7 @@ pub enum Applied {
     RevocationRecorded,
     /// The longest lease is recorded, now or by an earlier entry.
     LeaseRecorded,
-    /// The cluster has at least the requested version, now or from an earlier entry.
+    /// The cluster has at least the requested version, or large views, now or from an earlier entry.
     Upgraded,
     /// The joiner was admitted with this incarnation.
     Joined(Incarnation),
@@ -237,6 +240,7 @@ impl fmt::Display for Entry {
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
+            Body::LargeViews => write!(f, "LargeViews"),
             Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }
     }

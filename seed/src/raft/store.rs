@@ -337,6 +337,7 @@ fn size(entry: &LogEntry) -> usize {
             | Body::SeedKey { .. }
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::LargeViews
             | Body::Upgrade(_)
             | Body::Own(OwnRequest { action: OwnAction::Leave(_), .. }) => 256,
             Body::Secure(keys) => 64 * keys.len(),

@@ -13,7 +13,7 @@ use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTop
 use tokio::sync::watch;
 
 use super::metrics::{
-    election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
+    capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
 };
 use super::node::Handle;
 use super::token_use::{request_tokens, token_gauges};
@@ -70,6 +70,9 @@ impl coterie_integrations::NodeApi for SeedApi {
             metrics.push(leader_active_gauge(&leaders, &session.outages().leaders_without_grant));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
+            if let Ok(Some(capacity)) = session.capacity().await {
+                metrics.extend(capacity_gauges(&capacity));
+            }
             if let Ok(groups) = session.shard_groups().await {
                 metrics.extend(shard_group_gauges(&groups));
             }

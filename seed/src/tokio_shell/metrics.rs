@@ -1,6 +1,6 @@
 //! The metrics that a seed exports.
 
-use coterie_common::message::SeedStatus;
+use coterie_common::message::{Capacity, ResourceUse, SeedStatus};
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
@@ -114,6 +114,22 @@ fn service_readers_gauge(count: usize) -> Metric {
     Metric::gauge("service_readers", help, count as u64)
 }
 
+/// Returns the gauges that show how full the view and the catalog are.
+pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 3] {
+    let series = |read: fn(&ResourceUse) -> u64| {
+        capacity.resources.iter().map(move |it| (vec![("resource", it.name.clone())], read(it)))
+    };
+    let used = "Use of a limit that all members share; the label `resource` is `members`, `view_bytes`, \
+                `tag_pool_bytes`, `instances` or `instance_bytes`";
+    let limit = "Amount of each `resource` beyond which the seeds reject requests";
+    let large = "1 if an operator has enabled large views, otherwise 0";
+    [
+        Metric::gauge_family("capacity_used", used, series(|it| it.used)),
+        Metric::gauge_family("capacity_limit", limit, series(|it| it.limit)),
+        Metric::gauge("large_views", large, capacity.has_large_views.into()),
+    ]
+}
+
 fn cluster_version_gauge(version: Version) -> Metric {
     let help = "Cluster version in this seed's log; absent until the seed is in a cluster";
     Metric::gauge("cluster_version", help, version.0.into())
@@ -166,6 +182,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     metrics(&status, core.registry().version())
         .into_iter()
         .chain(others)
+        .chain(capacity_gauges(&core.registry().capacity()))
         .chain(services)
         .chain(groups)
         .chain(tokens)
@@ -195,6 +212,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(gauges)
         .chain(histograms)
         .chain(others)
+        .chain(capacity_gauges(&Capacity::default()))
         .chain(service_gauges(&Catalog::default(), &[]))
         .chain(shard_group_gauges(&[]))
         .chain(token_gauges(&[], Timestamp::default()))

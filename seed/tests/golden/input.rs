@@ -58,6 +58,7 @@ impl Player {
                 return Input::Session { session: id, wire, message: Message::Versions(build(rest.at(0))) };
             }
             "upgrade" => SessionMessage::Upgrade(version(rest.at(0))),
+            "large-views" => SessionMessage::EnableLargeViews,
             "cluster" => SessionMessage::Cluster(cluster(rest.at(0))),
             "register" => {
                 let wire_words: Vec<&str> =
@@ -278,6 +279,7 @@ impl Player {
                 })
             }
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
+            "large-views" => Entry::new(Body::LargeViews),
             "lease" => Entry::new(Body::Lease(duration(rest.at(0)))),
             "lapse" => {
                 let lapse = lapse(rest);

@@ -27,6 +27,7 @@
 //! probed 6001/7 alive | stop            the result of a probe; a shutdown
 //! 1 versions 1-2 | s1 versions 1-2      the versions that a client or a seed states
 //! 1 upgrade 2 | s1 request 4 upgrade 2  a request to raise the cluster version
+//! 1 large-views                         a request to enable large views; also after `request` and `commit`
 //! s1 request 4 revoke-keeping-token 6001#3                       the revocation of a member without its token
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
 //!                                       a member's campaigns; also after `request` and `commit`
@@ -405,6 +406,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
             let (key, revoked) = (SecretKey::from_bytes([1; 32]), Revoked::MemberOnly(id(words.at(1))));
             ForwardedRequest::Revoke(Revocation::new(ClusterId([0xab; 16]), &key, SeedId(1), revoked))
         }
+        "large-views" => ForwardedRequest::LargeViews,
         "upgrade" => ForwardedRequest::Upgrade(version(words.at(1))),
         "seeds" => ForwardedRequest::Seeds {
             change: seed_change(words.from(1)),

@@ -131,6 +131,7 @@ fn show_candidate(candidate: &Candidate) -> String {
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
         ForwardedRequest::Register(candidate) => format!("register {}", show_candidate(candidate)),
+        ForwardedRequest::LargeViews => "large-views".to_owned(),
         ForwardedRequest::Upgrade(version) => format!("upgrade {version}"),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
         ForwardedRequest::Own(request) => show_own_request(&request.action),
@@ -254,9 +255,12 @@ pub(super) fn show_entry(entry: &Entry) -> String {
             )
         }
         Body::Own(request) => show_own_request(&request.action),
-        Body::SeedKey { .. } | Body::Secure(_) | Body::Revoke(_) | Body::Lease(_) | Body::Upgrade(_) => {
-            entry.to_string()
-        }
+        Body::SeedKey { .. }
+        | Body::Secure(_)
+        | Body::Revoke(_)
+        | Body::Lease(_)
+        | Body::LargeViews
+        | Body::Upgrade(_) => entry.to_string(),
         Body::Deaths(verdicts) => {
             let one = |v: &DeathRecord| {
                 let jurors =

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use coterie_common::limits::{
     ABSENCE_GRACE, ALL_TAGS_BYTES_MAX, BALLOTS_MAX, DEATHS_PER_ENTRY_MAX, FORWARDED_MAX, HINTS_PER_SECOND,
-    JOINERS_PROBED_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, REQUESTS_PER_SECOND, SEEDS_MAX, TAG_BYTES_MAX,
-    VIA_BYTES_MAX,
+    JOINERS_PROBED_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, REQUESTS_PER_SECOND, SEEDS_MAX, TAG_ALLOWANCE_BYTES,
+    TAG_BYTES_MAX, TAG_POOL_BYTES, VIA_BYTES_MAX,
 };
 use coterie_common::message::{
     Answer, BallotId, Candidate, Cause, ClusterId, DeathReport, OwnAction, OwnRequest, SeedChange, SeedId,
@@ -411,4 +411,23 @@ fn concurrent_joiners_respect_total_tag_limit() {
     }
     assert_limit(register(&mut seed, 9_999, candidate(max, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
     assert_eq!(register(&mut seed, 10_000, candidate(max, 0)), None, "a joiner without tags is accepted");
+}
+
+#[test]
+fn voter_checks_the_pool_and_warns_that_it_is_full() {
+    let mut registry = registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX);
+    registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::FIFTH)));
+    let mut seed = leader(registry);
+    assert_limit(register(&mut seed, 1, candidate(5_000, TAG_BYTES_MAX)), TAG_POOL_BYTES);
+    for number in 5_001..5_050 {
+        assert_eq!(register(&mut seed, number as u64, candidate(number, TAG_ALLOWANCE_BYTES)), None);
+    }
+    for second in 1..8 {
+        seed.step(Instant::START + Duration::from_secs(second), Input::Wake);
+    }
+    let warnings = seed.status().warnings;
+    assert!(
+        warnings.iter().any(|(text, _)| text.contains("90% of its limit of tag_pool_bytes;")),
+        "{warnings:?}"
+    );
 }

@@ -183,6 +183,7 @@ pub(crate) fn target(bytes: &[u8]) {
         }
         let entry = match kind {
             12 | 13 => Some(update(&mut stream, &registry)),
+            14 if stream.below(4) == 3 => Some(Entry::new(Body::LargeViews)),
             14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
             _ => entry(&mut stream, index),
         };
@@ -203,6 +204,8 @@ pub(crate) fn target(bytes: &[u8]) {
         check_shard_groups(&before, &registry);
         check_services(&before, &registry, &outcome.changes, &mut catalog);
         assert!(registry.epoch() >= before.epoch() && registry.applied() == index);
+        let enables = entry.body == Body::LargeViews && before.version() >= entry.body.version();
+        assert_eq!(registry.has_large_views(), before.has_large_views() || enables);
         if before.cluster().is_some() {
             let requested = if let Body::Upgrade(version) = entry.body { version } else { before.version() };
             assert_eq!(registry.version(), before.version().max(requested));

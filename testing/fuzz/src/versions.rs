@@ -1,7 +1,9 @@
 //! Generates the messages that negotiate and raise versions. Random bytes rarely decode as one of them.
 
 use bytes::Bytes;
-use coterie_common::message::{ForwardedRequest, MemberReport, MeshMessage, SessionMessage, ViewDigest};
+use coterie_common::message::{
+    Capacity, ForwardedRequest, MemberReport, MeshMessage, SessionMessage, ViewDigest,
+};
 use coterie_common::{Address, Build, Epoch, Incarnation, MemberId, Message, Version, VersionRange};
 
 use crate::elections;
@@ -24,7 +26,7 @@ fn digest(stream: &mut Stream<'_>) -> ViewDigest {
 
 /// Generates a statement of versions, or a message that the first version does not have.
 pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
-    Message::Session(match stream.below(18) {
+    Message::Session(match stream.below(22) {
         0..=2 => return Message::Versions(build(stream)),
         3 => {
             let forwarded = ForwardedRequest::Upgrade(version(stream));
@@ -43,6 +45,13 @@ pub(crate) fn message(stream: &mut Stream<'_>) -> Message {
         }
         10 => SessionMessage::BackupRequest { linearizable: stream.below(2) == 1 },
         11 => SessionMessage::Backup(Ok(Bytes::copy_from_slice(stream.slice()))),
+        18 => SessionMessage::EnableLargeViews,
+        19 => SessionMessage::CapacityRequest,
+        20 => SessionMessage::Capacity(Capacity::default()),
+        21 => {
+            let forwarded = ForwardedRequest::LargeViews;
+            return Message::Mesh(MeshMessage::Request { number: stream.below(4), forwarded });
+        }
         _ => elections::message(stream),
     })
 }

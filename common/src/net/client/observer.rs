@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::message::{CloseReason, Credentials, Outages, SeedStatus, SessionMessage};
+use crate::message::{Capacity, CloseReason, Credentials, Outages, SeedStatus, SessionMessage};
 use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
@@ -48,7 +48,7 @@ impl Observer {
         let stream = auth.dial_named(&name, Identity::Seed(&name), ANSWER_TIME_MAX).await.map_err(problem)?;
         let me = Address::from(stream.local_addr()?);
         let (events, inbox) = mpsc::channel(64);
-        let outbox = connection::spawn((), auth, stream, events);
+        let outbox = connection::spawn_to_seed((), auth, stream, events);
         // The outbox is empty, so it cannot overflow.
         let _ = outbox.send_message(&Message::Versions(Build::own(Version::LATEST)), Wire::Native, me);
         let cluster_version = Version::FIRST;
@@ -215,6 +215,18 @@ impl Observer {
         };
         self.outages = Outages::default();
         self.request(SessionMessage::StatusRequest, is_status).await
+    }
+
+    /// Requests the use of the cluster's limits. Call it after [`status`](Self::status). Seeds before version 5 report none.
+    pub async fn capacity(&mut self) -> Result<Option<Capacity>, Failure> {
+        if !self.supports(Version::FIFTH) {
+            return Ok(None);
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Capacity(capacity) => Some(capacity),
+            _ => None,
+        };
+        self.request(SessionMessage::CapacityRequest, is_answer).await.map(Some)
     }
 
     /// Requests the summary of each shard group. Call it after [`status`](Self::status).

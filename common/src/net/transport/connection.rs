@@ -23,7 +23,7 @@ use super::stream::{Detached, ReadHalf, Stream};
 use crate::codec::{self, Decoded};
 use crate::fragment::Reassembler;
 use crate::frame::Frames;
-use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX};
+use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::message::{LogHello, LogMessage};
 use crate::{Address, Message, PublicKey, Wire};
 
@@ -88,7 +88,20 @@ pub fn spawn<K>(key: K, auth: &Authenticator, stream: impl Into<Stream>, inbox: 
 where
     K: Copy + Send + 'static,
 {
-    start(key, auth.clone(), stream.into(), None, inbox.into())
+    start(key, auth.clone(), stream.into(), None, inbox.into(), MESSAGE_BYTES_MAX)
+}
+
+/// Like [`spawn`], for a session that this node has opened with a seed. Only such a connection accepts large views.
+pub fn spawn_to_seed<K>(
+    key: K,
+    auth: &Authenticator,
+    stream: impl Into<Stream>,
+    inbox: impl Into<Inbox<K>>,
+) -> Outbox
+where
+    K: Copy + Send + 'static,
+{
+    start(key, auth.clone(), stream.into(), None, inbox.into(), LARGE_MESSAGE_BYTES_MAX)
 }
 
 /// Resumes a handed-over connection on the current runtime. The remote end is already authenticated.
@@ -96,10 +109,24 @@ pub fn resume<K>(key: K, handover: Handover, inbox: impl Into<Inbox<K>>) -> io::
 where
     K: Copy + Send + 'static,
 {
-    Ok(start(key, Authenticator::default(), handover.stream.attach()?, Some(handover.frames), inbox.into()))
+    Ok(start(
+        key,
+        Authenticator::default(),
+        handover.stream.attach()?,
+        Some(handover.frames),
+        inbox.into(),
+        MESSAGE_BYTES_MAX,
+    ))
 }
 
-fn start<K>(key: K, auth: Authenticator, stream: Stream, buffered: Option<Frames>, inbox: Inbox<K>) -> Outbox
+fn start<K>(
+    key: K,
+    auth: Authenticator,
+    stream: Stream,
+    buffered: Option<Frames>,
+    inbox: Inbox<K>,
+    message_bytes_max: usize,
+) -> Outbox
 where
     K: Copy + Send + 'static,
 {
@@ -115,7 +142,7 @@ where
     let (read, writer) = stream.into_split();
     let is_new = buffered.is_none();
     let frames = buffered.unwrap_or_default();
-    let reader = Reader { key, read, is_new, frames, auth, remote_key, inbox };
+    let reader = Reader { key, read, is_new, frames, auth, remote_key, inbox, message_bytes_max };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
         write(key, writer, lanes, drained).await;
@@ -135,6 +162,7 @@ struct Reader<K> {
     /// The key that the remote end proved in the TLS handshake.
     remote_key: Option<PublicKey>,
     inbox: Inbox<K>,
+    message_bytes_max: usize,
 }
 
 impl<K: Copy> Reader<K> {
@@ -160,7 +188,7 @@ impl<K: Copy> Reader<K> {
 
     /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
-        let mut reassembler = Reassembler::default();
+        let mut reassembler = Reassembler::new(self.message_bytes_max);
         // One timer limits the wait for the first byte, and then for the end of each message that has begun.
         let mut timeout_reason = NO_MESSAGE;
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
@@ -239,8 +267,10 @@ mod tests {
     use super::super::tcp::{TcpListener, TcpStream};
     use super::*;
     use crate::Wire;
-    use crate::limits::{INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
-    use crate::message::{DirectoryState, MeshMessage, SeedId};
+    use crate::limits::{
+        BACKUP_BYTES_MAX, INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX,
+    };
+    use crate::message::{DirectoryState, MeshMessage, SeedId, SessionMessage};
     use bytes::Bytes;
     use std::net::Ipv4Addr;
     use tokio::io::AsyncWriteExt;
@@ -253,6 +283,43 @@ mod tests {
         let dialled = TcpStream::connect(listener.local_addr().unwrap());
         let (dialled, accepted) = tokio::join!(dialled, listener.accept());
         (dialled.unwrap(), accepted.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn only_a_session_to_a_seed_accepts_a_large_message() {
+        for (is_to_seed, bytes, is_accepted) in [
+            (false, MESSAGE_BYTES_MAX, false),
+            (true, LARGE_MESSAGE_BYTES_MAX - 100, true),
+            (true, LARGE_MESSAGE_BYTES_MAX, false),
+        ] {
+            let (local, remote) = pair().await;
+            let auth = Authenticator::default();
+            let (inbox, mut events) = mpsc::channel(1);
+            let _receiver = if is_to_seed {
+                spawn_to_seed((), &auth, local, inbox)
+            } else {
+                spawn((), &auth, local, inbox)
+            };
+            let (inbox, _events) = mpsc::channel(1);
+            let sender = spawn((), &auth, remote, inbox);
+            let message = Message::Session(SessionMessage::Backup(Ok(vec![0; bytes].into())));
+            sender.send(codec::encode(&message, Wire::Native, ME.parse().unwrap()), false).unwrap();
+            match events.recv().await.unwrap().1 {
+                ConnectionEvent::Message { .. } => assert!(is_accepted),
+                ConnectionEvent::Ended(reason) => {
+                    assert!(!is_accepted && reason.unwrap().contains(&bytes.to_string()))
+                }
+                ConnectionEvent::Drained => panic!("nothing was marked"),
+            }
+        }
+    }
+
+    #[test]
+    fn outbox_of_an_operator_holds_a_whole_backup() {
+        let (outbox, _lanes) = Outbox::new(None, true, Arc::default());
+        outbox.allow_backup();
+        assert_eq!(outbox.send(vec![0; BACKUP_BYTES_MAX].into(), false), Ok(()));
+        assert_eq!(outbox.send(vec![0; OUTBOX_BYTES_MAX + 1].into(), false), Err(Overflow));
     }
 
     fn ping(nonce: u64) -> Bytes {

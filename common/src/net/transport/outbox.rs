@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::stream::WriteHalf;
 use crate::fragment::{Fragment, split};
-use crate::limits::{MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
+use crate::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
 use crate::{Address, Message, Wire, codec};
 
 /// The batch size of one write, and the backlog at which urgent frames overtake others.
@@ -64,13 +64,16 @@ enum Finish {
 struct Unwritten {
     bytes: AtomicUsize,
     frames: AtomicUsize,
+    /// The bytes that may be queued beyond `OUTBOX_BYTES_MAX`.
+    extra_bytes: AtomicUsize,
 }
 
 impl Unwritten {
     fn add(&self, frames: usize, bytes: usize) -> Result<(), Overflow> {
         let bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let frames = self.frames.fetch_add(frames, Ordering::Relaxed) + frames;
-        if bytes > OUTBOX_BYTES_MAX || frames > OUTBOX_FRAMES_MAX { Err(Overflow) } else { Ok(()) }
+        let bytes_max = OUTBOX_BYTES_MAX + self.extra_bytes.load(Ordering::Relaxed);
+        if bytes > bytes_max || frames > OUTBOX_FRAMES_MAX { Err(Overflow) } else { Ok(()) }
     }
 
     fn remove(&self, frames: usize, bytes: usize) {
@@ -157,10 +160,11 @@ impl Outbox {
     /// Encodes `message` from the sender `me` for `wire`, and queues it.
     pub fn send_message(&self, message: &Message, wire: Wire, me: Address) -> Result<(), Overflow> {
         let frames = codec::encode(message, wire, me);
-        if wire == Wire::Native && frames.len() > MESSAGE_BYTES_MAX {
+        let limit = message.bytes_max();
+        if wire == Wire::Native && frames.len() > limit {
             // The receiver would close the connection. The limits on views and content should prevent this.
             tracing::error!(
-                "dropped an outgoing message of {} bytes; the limit is {MESSAGE_BYTES_MAX} bytes",
+                "dropped an outgoing message of {} bytes; the limit is {limit} bytes",
                 frames.len()
             );
             return Ok(());
@@ -182,6 +186,11 @@ impl Outbox {
     /// Returns a handle by which the reader task can reclaim the write half. It does not keep the connection open.
     pub(super) fn recall(&self) -> Recall {
         Recall(self.queue.downgrade())
+    }
+
+    /// Lets the queue hold a whole backup beside its usual limit. Call it only for an operator's connection.
+    pub fn allow_backup(&self) {
+        self.unwritten.extra_bytes.store(BACKUP_BYTES_MAX, Ordering::Relaxed);
     }
 
     /// Closes the connection at once, and discards the queued frames.

@@ -208,6 +208,9 @@ impl Peer {
             | SessionMessage::ShardGroups(_)
             | SessionMessage::TokensRequest
             | SessionMessage::Tokens(_)
+            | SessionMessage::EnableLargeViews
+            | SessionMessage::CapacityRequest
+            | SessionMessage::Capacity(_)
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_)
             | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),

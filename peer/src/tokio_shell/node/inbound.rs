@@ -87,7 +87,7 @@ impl Node {
             Ok(stream) => {
                 let key = ConnectionKey::Session(seed, number);
                 session.outbox =
-                    Some(connection::spawn(key, &self.options.auth, stream, self.inbox.0.clone()));
+                    Some(connection::spawn_to_seed(key, &self.options.auth, stream, self.inbox.0.clone()));
                 self.step(Input::SessionUp { seed });
             }
             Err(error) => {

@@ -1,14 +1,20 @@
-//! The limits on the size of the view.
+//! The limits on the size of the view and the catalog.
 //!
 //! Below version 5, all tags share one limit. From version 5 on, each member has an allowance, and only the tags above it
 //! draw on a shared pool. The allowances of all possible members exceed one message, so the view has a limit of its own.
+//!
+//! The view and the catalog fit the messages of every release, until an operator enables large views.
 
 use coterie_common::limits::{
-    ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES, VIEW_BYTES_MAX,
+    ALL_INSTANCE_BYTES_MAX, ALL_TAGS_BYTES_MAX, INSTANCES_MAX, LARGE_ALL_INSTANCE_BYTES_MAX,
+    LARGE_INSTANCES_MAX, LARGE_VIEW_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES,
+    VIEW_BYTES_MAX,
 };
+use coterie_common::message::{Capacity, ResourceUse};
 use coterie_common::{Address, Member, RejectReason, Rejection, Tags, Version, tag_bytes};
 
 use super::Registry;
+use super::instances::Usage;
 
 /// The longest encoding of a member with an IPv4 address and of its degree, without tags.
 const IPV4_MEMBER_BYTES: usize = 42;
@@ -18,6 +24,48 @@ const IPV6_MEMBER_BYTES: usize = 54;
 
 /// The shortest length whose encoding takes three bytes instead of one.
 const LONG_LENGTH: usize = 251;
+
+/// The limits that large views raise.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    view_bytes: usize,
+    pub(super) instances: usize,
+    pub(super) instance_bytes: usize,
+    /// Whether an operator can enable large views now.
+    can_be_raised: bool,
+}
+
+impl Limits {
+    pub(super) const STANDARD: Limits = Limits {
+        view_bytes: VIEW_BYTES_MAX,
+        instances: INSTANCES_MAX,
+        instance_bytes: ALL_INSTANCE_BYTES_MAX,
+        can_be_raised: true,
+    };
+
+    const LARGE: Limits = Limits {
+        view_bytes: LARGE_VIEW_BYTES_MAX,
+        instances: LARGE_INSTANCES_MAX,
+        instance_bytes: LARGE_ALL_INSTANCE_BYTES_MAX,
+        can_be_raised: false,
+    };
+
+    pub(super) fn too_many_instances(self) -> Rejection {
+        self.exceeded(self.instances, "service instances")
+    }
+
+    pub(super) fn too_many_instance_bytes(self) -> Rejection {
+        self.exceeded(self.instance_bytes, "bytes for all instances")
+    }
+
+    fn exceeded(self, limit: usize, unit: &str) -> Rejection {
+        let remedy = if self.can_be_raised { "; `coterie upgrade --large-views` raises it" } else { "" };
+        Rejection::new(
+            RejectReason::Limit,
+            format!("the cluster would exceed the limit of {limit} {unit}{remedy}"),
+        )
+    }
+}
 
 /// The bytes that one member, or all of them, count against the limits of version 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -60,6 +108,48 @@ impl ViewSize {
 }
 
 impl Registry {
+    /// Returns whether an operator has enabled large views. They stay enabled, also after a recovery or a restore.
+    pub fn has_large_views(&self) -> bool {
+        self.has_large_views
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        if self.has_large_views {
+            Limits::LARGE
+        } else {
+            Limits { can_be_raised: self.version >= Version::FIFTH, ..Limits::STANDARD }
+        }
+    }
+
+    /// Returns what all registered instances together may take, beside the advertised services.
+    pub(super) fn instance_budget(&self) -> Usage {
+        let limits = self.limits();
+        Usage { count: limits.instances.saturating_sub(self.services.count()), bytes: limits.instance_bytes }
+    }
+
+    /// Returns the name, the use and the limit of each resource. Below version 5, all tags count as the pool.
+    pub(crate) fn resources(&self) -> [(&'static str, usize, usize); 5] {
+        let (limits, registered) = (self.limits(), self.records.instances());
+        let pooled = if self.version < Version::FIFTH { self.tag_bytes } else { self.view_size.pooled };
+        [
+            ("members", self.members.len(), MEMBERS_MAX),
+            ("view_bytes", self.view_size.encoded, limits.view_bytes),
+            ("tag_pool_bytes", pooled, TAG_POOL_BYTES),
+            ("instances", self.services.count() + registered.count(), limits.instances),
+            ("instance_bytes", registered.bytes(), limits.instance_bytes),
+        ]
+    }
+
+    /// Returns how full the view and the catalog are.
+    pub fn capacity(&self) -> Capacity {
+        let resources = self.resources().map(|(name, used, limit)| ResourceUse {
+            name: name.to_owned(),
+            used: used as u64,
+            limit: limit as u64,
+        });
+        Capacity { has_large_views: self.has_large_views, resources: resources.into() }
+    }
+
     /// Checks that additional bytes of tags fit within the limit of the versions below 5. Later versions always pass.
     pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
         if self.version < Version::FIFTH && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
@@ -79,20 +169,19 @@ impl Registry {
         }
         let old = ViewSize::total(self.at(address).into_iter());
         let new = ViewSize::of(address, tags);
+        let limits = self.limits();
         // Below version 5, concurrent joins can overfill the pool. A member that takes no more of it still fits.
-        let detail = if new.pooled > old.pooled
-            && self.view_size.pooled + new.pooled - old.pooled > TAG_POOL_BYTES
-        {
-            format!(
+        if new.pooled > old.pooled && self.view_size.pooled + new.pooled - old.pooled > TAG_POOL_BYTES {
+            let detail = format!(
                 "the tags of all members would exceed the limit of {TAG_POOL_BYTES} bytes above their allowances; \
                  use at most {TAG_ALLOWANCE_BYTES} bytes of tags"
-            )
-        } else if self.view_size.encoded + new.encoded - old.encoded > VIEW_BYTES_MAX {
-            format!("the members and their tags would exceed the limit of {VIEW_BYTES_MAX} bytes")
+            );
+            Err(Rejection::new(RejectReason::Limit, detail))
+        } else if self.view_size.encoded + new.encoded - old.encoded > limits.view_bytes {
+            Err(limits.exceeded(limits.view_bytes, "bytes for the members and their tags"))
         } else {
-            return Ok(());
-        };
-        Err(Rejection::new(RejectReason::Limit, detail))
+            Ok(())
+        }
     }
 
     /// Returns the cost of a whole view with its catalog, as the number of members without tags that have the same size.

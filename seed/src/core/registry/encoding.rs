@@ -26,6 +26,9 @@ use super::tombstones::Tombstones;
 use super::voters::Voters;
 use super::{Death, Registry};
 
+/// The name of an empty section that exists only if large views are enabled.
+const LARGE_VIEWS: &str = "large views";
+
 /// A registry as it is stored. It borrows while it is written, so that a snapshot copies nothing.
 #[derive(Serialize, Deserialize)]
 struct Snapshot<'a> {
@@ -71,6 +74,7 @@ impl Serialize for Registry {
         let Registry {
             cluster,
             version,
+            has_large_views,
             elections,
             reusable_tokens,
             bars,
@@ -116,6 +120,7 @@ impl Serialize for Registry {
                     .sections(|kind| kind.version() <= version)
                     .into_iter()
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
+                    .chain(has_large_views.then(|| (LARGE_VIEWS.to_owned(), Vec::new())))
                     .collect(),
             ),
         };
@@ -178,6 +183,7 @@ impl<'de> Deserialize<'de> for Registry {
             Header::Fifth(cluster, version, elections, reusable_tokens, bars, services, mut sections) => {
                 let known_tokens =
                     sections.remove(KnownTokens::SECTION).map(|bytes| from_trusted_bytes(&bytes));
+                let has_large_views = sections.remove(LARGE_VIEWS).is_some();
                 Registry {
                     cluster: Some(cluster),
                     version,
@@ -185,6 +191,7 @@ impl<'de> Deserialize<'de> for Registry {
                     reusable_tokens: reusable_tokens.into_owned(),
                     bars: bars.into_owned(),
                     services: services.into_owned(),
+                    has_large_views,
                     known_tokens: known_tokens.transpose().map_err(D::Error::custom)?.unwrap_or_default(),
                     records: Records::from_sections(&sections).map_err(D::Error::custom)?,
                     ..base

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, INSTANCES_PER_MEMBER_MAX};
+use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
 use coterie_common::record::Refusals;
-use coterie_common::{
-    Epoch, Health, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope, ServiceInstance,
-};
+use coterie_common::{Epoch, Health, MemberId, MemberInstances, Quota, Rejection, Scope, ServiceInstance};
 use serde::{Deserialize, Serialize};
 
+use super::capacity::Limits;
 use super::known_tokens::Bounds;
 use super::records::RecordStore;
-use super::services::too_many_instances;
 
 /// The replicated state of the registered instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,15 +51,11 @@ impl Refusal {
         member: MemberId,
         instance: &ServiceInstance,
         scope: Option<&Scope>,
+        limits: Limits,
     ) -> Option<Rejection> {
         match self {
-            Refusal::Count => Some(too_many_instances()),
-            Refusal::Bytes => Some(Rejection::new(
-                RejectReason::Limit,
-                format!(
-                    "the cluster would exceed the limit of {ALL_INSTANCE_BYTES_MAX} bytes for all instances"
-                ),
-            )),
+            Refusal::Count => Some(limits.too_many_instances()),
+            Refusal::Bytes => Some(limits.too_many_instance_bytes()),
             Refusal::Scope => scope?.check_instance(member.address.ip(), instance).err(),
             Refusal::Quota(quota) => Some(
                 quota.exceeded(&format!("an instance of service {}", instance.service), scope?.quotas[quota]),
@@ -70,10 +64,11 @@ impl Refusal {
     }
 }
 
+/// The number and the size of some instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Usage {
-    count: usize,
-    bytes: usize,
+pub(super) struct Usage {
+    pub(super) count: usize,
+    pub(super) bytes: usize,
 }
 
 impl Usage {
@@ -87,11 +82,11 @@ impl Usage {
         self.bytes -= instance.size();
     }
 
-    /// Checks the cluster's limits. `advertised` is the number of services in all advertisements.
-    fn check(self, advertised: usize) -> Result<(), Refusal> {
-        if self.count + advertised > INSTANCES_MAX {
+    /// Checks that this total is within what the cluster's limits leave for registered instances.
+    fn check(self, budget: Usage) -> Result<(), Refusal> {
+        if self.count > budget.count {
             Err(Refusal::Count)
-        } else if self.bytes > ALL_INSTANCE_BYTES_MAX {
+        } else if self.bytes > budget.bytes {
             Err(Refusal::Bytes)
         } else {
             Ok(())
@@ -121,7 +116,7 @@ impl Instances {
         member: MemberId,
         sequence: u64,
         wanted: &[ServiceInstance],
-        advertised: usize,
+        budget: Usage,
         bounds: Option<Bounds<'_>>,
     ) {
         let (start, (_, bytes_before)) = (self.usage, self.usage_of(member));
@@ -148,7 +143,7 @@ impl Instances {
                 bounds.scope.check_instance(member.address.ip(), new).map_err(|_| Refusal::Scope)?;
                 usage.check_quotas(start, bounds)
             });
-            match within_bounds.and_then(|()| usage.check(advertised)) {
+            match within_bounds.and_then(|()| usage.check(budget)) {
                 Ok(()) => {
                     self.usage = usage;
                     instances.push(Arc::new(new.clone()));
@@ -170,14 +165,15 @@ impl Instances {
         member: MemberId,
         wanted: &[ServiceInstance],
         scope: Option<&Scope>,
+        limits: Limits,
     ) -> Refusals {
         let mut refusals = Refusals::new();
         for (refusal, positions) in self.records.get(&member).iter().flat_map(|stored| &stored.refused) {
             let refused =
                 (0..u64::from(u128::BITS)).zip(wanted).filter(|(position, _)| positions >> position & 1 == 1);
-            refusals.extend(
-                refused.filter_map(|(position, it)| Some((position, refusal.rejection(member, it, scope)?))),
-            );
+            refusals.extend(refused.filter_map(|(position, it)| {
+                Some((position, refusal.rejection(member, it, scope, limits)?))
+            }));
         }
         refusals
     }
@@ -244,7 +240,7 @@ impl RecordStore for Instances {
         if actual != self.usage {
             return Err(format!("wrong total of the instances: stored {:?}, actual {actual:?}", self.usage));
         }
-        actual.check(0).map_err(|refusal| format!("the instances exceed a limit of the cluster: {refusal:?}"))
+        Ok(())
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -72,6 +72,7 @@ pub struct Registry {
     /// `None` before the bootstrap.
     cluster: Option<ClusterId>,
     version: Version,
+    has_large_views: bool,
     /// The clusters that this one was recovered from, oldest first.
     predecessors: Vec<ClusterId>,
     applied: u64,
@@ -145,6 +146,10 @@ impl Registry {
             }
             Body::Own(request) => self.apply_own_request(index, request, &mut changes),
             Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
+            Body::LargeViews => {
+                self.has_large_views = true;
+                Applied::Upgraded
+            }
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
         };
@@ -298,7 +303,7 @@ impl Registry {
 
     fn update_record(&mut self, index: u64, member: &Member, update: &RecordUpdate) -> Result<(), Rejection> {
         let bounds = self.known_tokens.bounds(member.id.address);
-        self.records.update(index, member, update, self.services.count(), bounds)
+        self.records.update(index, member, update, self.instance_budget(), bounds)
     }
 
     fn update_tags(

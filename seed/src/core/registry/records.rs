@@ -8,7 +8,7 @@ use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
 use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
 
-use super::instances::Instances;
+use super::instances::{Instances, Usage};
 use super::known_tokens::Bounds;
 use super::shard_groups::ShardGroups;
 
@@ -95,14 +95,14 @@ impl Records {
         &self.instances
     }
 
-    /// Applies an update of `member`. An invalid or outdated update changes nothing. `advertised` is the number of
-    /// services in all advertisements. `bounds` are those of a member with a scope.
+    /// Applies an update of `member`. An invalid or outdated update changes nothing. `budget` is what all
+    /// registered instances may take. `bounds` are those of a member with a scope.
     pub(super) fn update(
         &mut self,
         index: u64,
         member: &Member,
         update: &RecordUpdate,
-        advertised: usize,
+        budget: Usage,
         bounds: Option<Bounds<'_>>,
     ) -> Result<(), Rejection> {
         update.record.check()?;
@@ -114,7 +114,7 @@ impl Records {
                     self.shard_groups.update(index, member, candidacies, bounds);
                 }
                 Record::Instances(instances) => {
-                    self.instances.update(index, member.id, update.sequence, instances, advertised, bounds);
+                    self.instances.update(index, member.id, update.sequence, instances, budget, bounds);
                 }
             }
         }

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::limits::INSTANCES_MAX;
 use coterie_common::message::Candidate;
 use coterie_common::record::{Record, RecordUpdate, Refusals, cluster_too_old};
 use coterie_common::{
@@ -19,7 +18,6 @@ use coterie_common::{
 
 use super::Registry;
 use super::known_tokens::Bounds;
-use super::services::too_many_instances;
 
 impl Registry {
     /// Returns the scope of a current member, if it has one.
@@ -212,7 +210,7 @@ impl Registry {
     }
 
     fn remaining_instances(&self) -> usize {
-        INSTANCES_MAX.saturating_sub(self.services.count() + self.records.instances().count())
+        self.limits().instances.saturating_sub(self.services.count() + self.records.instances().count())
     }
 
     // ---- refusals ----
@@ -241,7 +239,7 @@ impl Registry {
         };
         let reason = |name: &String| match scope.check_service(name) {
             Err(rejection) => rejection,
-            Ok(()) if self.remaining_instances() == 0 => too_many_instances(),
+            Ok(()) if self.remaining_instances() == 0 => self.limits().too_many_instances(),
             Ok(()) => Quota::Instances.exceeded(&format!("service {name}"), scope.quotas[Quota::Instances]),
         };
         let names = update.advertisement.services.keys();
@@ -257,7 +255,7 @@ impl Registry {
                 self.records.shard_groups().refusals(update.member, candidacies, scope)
             }
             Record::Instances(instances) => {
-                self.records.instances().refusals(update.member, instances, scope)
+                self.records.instances().refusals(update.member, instances, scope, self.limits())
             }
         }
     }

@@ -43,6 +43,7 @@ impl SeedSet<'_> {
             | Body::Deaths(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::LargeViews
             | Body::Lapse { .. }
             | Body::Upgrade(_) => None,
         }

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::INSTANCES_MAX;
 use coterie_common::record::RecordUpdate;
 use coterie_common::{
     CatalogUpdate, Change, Epoch, Event, Member, MemberId, MemberInstances, RejectReason, Rejection,
@@ -14,6 +13,7 @@ use coterie_common::{
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
+use super::capacity::Limits;
 use super::instances::{Instances, is_same_target};
 use crate::core::entry::Applied;
 
@@ -44,13 +44,14 @@ impl Services {
         index: u64,
         update: ServiceUpdate,
         registered: &Instances,
+        limits: Limits,
     ) -> Result<(), Rejection> {
         let new = &update.advertisement;
         new.check().map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()))?;
         let old = self.records.get(&update.member).map(|record| &record.update.advertisement);
         let instances = self.instances - old.map_or(0, |old| old.services.len()) + new.services.len();
-        if instances + registered.count() > INSTANCES_MAX {
-            return Err(too_many_instances());
+        if instances + registered.count() > limits.instances {
+            return Err(limits.too_many_instances());
         }
         let starts_drain = new.is_draining && !old.is_some_and(|old| old.is_draining);
         if (starts_drain && registered.of(update.member).is_some())
@@ -101,7 +102,8 @@ impl Registry {
         }
         let mut allowed = update.clone();
         self.drop_refused_services(&mut allowed);
-        if let Err(rejection) = self.services.replace(index, allowed, self.records.instances()) {
+        if let Err(rejection) = self.services.replace(index, allowed, self.records.instances(), self.limits())
+        {
             return Applied::Rejected(rejection);
         }
         self.mark_updated(index, member, changes);
@@ -237,20 +239,16 @@ impl Registry {
             }
         }
         let actual: usize = records.values().map(|record| record.update.advertisement.services.len()).sum();
-        if actual != *instances || actual + self.records.instances().count() > INSTANCES_MAX {
+        if actual != *instances || actual + self.records.instances().count() > self.limits().instances {
             Err(format!("wrong number of service instances: stored {instances}, actual {actual}"))
+        } else if self.records.instances().bytes() > self.limits().instance_bytes {
+            Err(format!("the instances exceed the limit of {} bytes", self.limits().instance_bytes))
         } else if withdrawn > epoch || *epoch > self.epoch {
             Err(format!("the services are newer than the view at epoch {}", self.epoch))
         } else {
             Ok(())
         }
     }
-}
-
-/// Returns the rejection of an instance beyond the limit of the cluster.
-pub(super) fn too_many_instances() -> Rejection {
-    let detail = format!("the cluster would exceed the limit of {INSTANCES_MAX} service instances");
-    Rejection::new(RejectReason::Limit, detail)
 }
 
 fn changed_since<'a, T: 'a>(

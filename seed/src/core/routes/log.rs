@@ -47,6 +47,7 @@ impl Seed {
 
     fn apply(&mut self, index: u64, entry: &Entry) {
         let version_before = self.registry.version();
+        let had_large_views = self.registry.has_large_views();
         self.record_lost_instances(index, &entry.body);
         let outcome = self.registry.apply(index, entry);
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
@@ -80,6 +81,7 @@ impl Seed {
             Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
+            Body::LargeViews => self.handle_large_views_applied(index, had_large_views),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
             Body::Bootstrap { cluster, .. } => {
                 self.handle_cluster_known(*cluster);
@@ -213,7 +215,9 @@ impl Seed {
         if self.registry.voter_sets() != registry.voter_sets() {
             self.voter.handle_voters_changed(self.cx.now);
         }
+        let had_large_views = self.registry.has_large_views();
         self.registry = registry;
+        self.announce_large_views(had_large_views);
         if let Some(cluster) = self.registry.cluster() {
             self.handle_cluster_known(cluster);
         }
@@ -328,6 +332,11 @@ impl Seed {
             | Body::Secure(_)
             | Body::Lease(_)
             | Body::Lapse { .. } => {}
+            Body::LargeViews => {
+                for request in self.leader.seed_changes.close(&Body::LargeViews) {
+                    self.open_large_views(request);
+                }
+            }
             // A seed may have been rolled back since the first check.
             Body::Upgrade(target) => {
                 for request in self.leader.seed_changes.close(&Body::Upgrade(target)) {

@@ -7,6 +7,7 @@
 
 mod backup;
 mod ballot;
+mod capacity;
 mod elections;
 mod lapse;
 mod lease;
@@ -89,7 +90,8 @@ impl Seed {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
-                | ForwardedRequest::Upgrade(_) => {
+                | ForwardedRequest::Upgrade(_)
+                | ForwardedRequest::LargeViews => {
                     let max = coterie_common::limits::FORWARDED_MAX.get();
                     let rejection = Rejection::new(
                         RejectReason::Limit,

@@ -108,6 +108,16 @@ impl Seed {
             let reason = format!("sent a message of version {}, which was not negotiated", message.version());
             return self.sessions.close(&mut self.cx, id, CloseReason::Protocol(reason));
         }
+        let leads_to_view = matches!(
+            message,
+            SessionMessage::Open { .. }
+                | SessionMessage::Observe { .. }
+                | SessionMessage::ListRequest { .. }
+                | SessionMessage::ChangesSince(_)
+        );
+        if leads_to_view && let Err(rejection) = self.check_receives_views(id) {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(rejection.detail));
+        }
         if let Some(reason) = self.check_view_rate_limit(id, &message) {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
         }
@@ -153,6 +163,10 @@ impl Seed {
             SessionMessage::Unsubscribe(topic) => self.sessions.unsubscribe(id, &topic),
             SessionMessage::ShardGroupsRequest => self.handle_shard_groups_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
+            SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
+            SessionMessage::CapacityRequest => {
+                self.sessions.send(&mut self.cx, id, SessionMessage::Capacity(self.registry.capacity()));
+            }
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
             SessionMessage::Registered(_)
@@ -186,6 +200,7 @@ impl Seed {
             | SessionMessage::CampaignsRefused { .. }
             | SessionMessage::ServicesRefused { .. }
             | SessionMessage::Tokens(_)
+            | SessionMessage::Capacity(_)
             | SessionMessage::Backup(_)
             | SessionMessage::SilenceMax(_)
             | SessionMessage::PingEvery(_)
@@ -206,7 +221,9 @@ impl Seed {
     fn handle_register(&mut self, id: SessionId, joiner: Candidate) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
         let checked = if self.sessions.allow_registration(self.cx.now, id) {
-            self.check_restriction(&joiner).and_then(|()| check_tags(&joiner))
+            self.check_receives_views(id)
+                .and_then(|()| self.check_restriction(&joiner))
+                .and_then(|()| check_tags(&joiner))
         } else {
             let max = REGISTRATIONS_PER_SECOND.get();
             let detail =
@@ -335,7 +352,7 @@ impl Seed {
             (ForwardedRequest::Own(request), answer) => {
                 self.answer_own_request(session, request.action, answer);
             }
-            (ForwardedRequest::Upgrade(_), answer) => {
+            (ForwardedRequest::Upgrade(_) | ForwardedRequest::LargeViews, answer) => {
                 let answer = match answer {
                     Answer::Rejected(rejection) => Err(rejection),
                     Answer::Recorded { .. } | Answer::Admitted { .. } => Ok(self.registry.version()),

@@ -50,6 +50,7 @@ impl Seed {
                 "it is out of file descriptors or ports, has no route, or keeps stalling".to_owned()
             }),
         );
+        self.poll_capacity();
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
@@ -105,7 +106,8 @@ impl Seed {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
-                | ForwardedRequest::Upgrade(_) => {
+                | ForwardedRequest::Upgrade(_)
+                | ForwardedRequest::LargeViews => {
                     let detail = "the request was committed, but this seed did not receive the result \
                                   within 10 s; ask another seed";
                     self.answer(request, Answer::Rejected(Rejection::new(RejectReason::NoQuorum, detail)));
@@ -131,7 +133,8 @@ impl Seed {
                 }
                 ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
-                | ForwardedRequest::Upgrade(_) => {
+                | ForwardedRequest::Upgrade(_)
+                | ForwardedRequest::LargeViews => {
                     "no leader with a quorum answered within 10 s; the request may still be committed"
                 }
             };

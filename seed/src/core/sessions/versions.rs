@@ -14,6 +14,18 @@ impl Sessions {
         self.all.get(&id).map_or(Version::FIRST, |session| session.version)
     }
 
+    /// Returns whether the client on a session can receive large views. A JSON client gets parts or a sample.
+    pub(crate) fn supports_large_views(&self, id: SessionId) -> bool {
+        self.all
+            .get(&id)
+            .is_some_and(|session| session.wire == Wire::Json || session.version >= Version::FIFTH)
+    }
+
+    /// Returns the sessions whose clients cannot receive large views.
+    pub(crate) fn without_large_views(&self) -> impl Iterator<Item = SessionId> {
+        self.all.keys().copied().filter(|id| !self.supports_large_views(*id))
+    }
+
     /// Records the negotiated `version` and the client's `build`, and states this seed's versions in return. Only the
     /// first statement on a session counts.
     pub(crate) fn set_version(&mut self, cx: &mut Context, id: SessionId, version: Version, build: Build) {

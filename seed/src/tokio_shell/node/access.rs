@@ -143,6 +143,7 @@ impl Access<'_> {
             | SessionMessage::Subscribe(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::TokensRequest
+            | SessionMessage::CapacityRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
                     connection.was_authorized = true;
@@ -152,11 +153,16 @@ impl Access<'_> {
                     Verdict::Close(CloseReason::Rejected(format!("{NEEDS_CREDENTIAL} ({rejection})")))
                 }
             },
+            // `change_rejection` has checked that the client is an operator.
+            SessionMessage::BackupRequest { .. } => {
+                connection.outbox.allow_backup();
+                Verdict::Allow
+            }
             // `change_rejection` has checked these. No token allows them.
             SessionMessage::ChangeSeeds(_)
             | SessionMessage::Revoke(_)
             | SessionMessage::Upgrade(_)
-            | SessionMessage::BackupRequest { .. }
+            | SessionMessage::EnableLargeViews
             // The core accepts these only after `Open` or an admission.
             | SessionMessage::Hint { .. }
             | SessionMessage::Report(_)
@@ -200,6 +206,7 @@ impl Access<'_> {
             | SessionMessage::Catalog(_)
             | SessionMessage::ServicesRejected { .. }
             | SessionMessage::Outages(_)
+            | SessionMessage::Capacity(_)
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)
@@ -224,7 +231,7 @@ impl Access<'_> {
             Message::Session(SessionMessage::Revoke(_)) => {
                 |rejection| SessionMessage::Revocation(Err(rejection))
             }
-            Message::Session(SessionMessage::Upgrade(_)) => {
+            Message::Session(SessionMessage::Upgrade(_) | SessionMessage::EnableLargeViews) => {
                 |rejection| SessionMessage::Upgraded(Err(rejection))
             }
             Message::Session(SessionMessage::BackupRequest { .. }) => {

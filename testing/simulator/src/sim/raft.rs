@@ -424,6 +424,7 @@ impl Simulation {
             | Body::Secure(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::LargeViews
             | Body::Deaths(_) => {}
         }
     }

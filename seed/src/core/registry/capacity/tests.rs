@@ -1,21 +1,29 @@
-//! Tests of the limits on the size of the view.
+//! Tests of the limits on the size of the view and the catalog.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use coterie_common::codec::{decode, encode, from_trusted_bytes, to_bytes};
-use coterie_common::limits::{MESSAGE_BYTES_MAX, TAG_BYTES_MAX, TOMBSTONES_KEPT};
-use coterie_common::message::{
-    Candidate, OwnAction, OwnRequest, Roster, SeedId, SessionMessage, Subject, TagUpdate, Vote,
+use coterie_common::codec::{
+    decode, encode, encode_extended, from_large_bytes, from_trusted_bytes, to_bytes,
 };
+use coterie_common::limits::{
+    BACKUP_BYTES_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX,
+    TAG_BYTES_MAX, TOMBSTONES_KEPT,
+};
+use coterie_common::message::{
+    Candidate, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,
+};
+use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
-    Certainty, Ended, Ending, Epoch, Finding, Incarnation, MemberId, Message, RunId, SecretKey, Wire,
+    Advertisement, Certainty, Ended, Ending, Epoch, Finding, Incarnation, MemberId, MemberInstances, Message,
+    RunId, SecretKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Wire,
 };
 
 use super::*;
 use crate::core::entry::{Applied, Body, Entry};
 use crate::core::registry::test_cluster::BALLOT;
 use crate::core::registry::tests::bootstrapped;
+use crate::core::registry::{restored_from, successor_of};
 
 fn ipv4(number: usize) -> Address {
     Address::new(IpAddr::from([10, 0, 0, 1]), 1_000 + number as u16)
@@ -168,6 +176,9 @@ fn full_view_fits_a_released_message() {
         assert_limit(set_tags(registry, address(100), TAG_ALLOWANCE_BYTES), VIEW_BYTES_MAX);
         join(registry, address(100), 200).expect("a restarted member keeps its share");
         assert!(wire_bytes(whole(registry)) <= MESSAGE_BYTES_MAX);
+        assert_limit(join(registry, address(MEMBERS_MAX), 200), "`coterie upgrade --large-views`");
+        apply(registry, Body::LargeViews).unwrap();
+        join(registry, address(MEMBERS_MAX), 200).unwrap();
     }
 }
 
@@ -176,4 +187,93 @@ fn cost_of_a_view_counts_tags() {
     let registry = &mut cluster(Version::FIFTH);
     join(registry, ipv4(0), 550).unwrap();
     assert_eq!(registry.whole_view_cost(), 11);
+}
+
+fn large_cluster() -> Registry {
+    let mut registry = cluster(Version::FIFTH);
+    apply(&mut registry, Body::LargeViews).unwrap();
+    registry
+}
+
+#[test]
+fn large_views_need_the_fifth_version_and_survive_every_recovery() {
+    let mut older = cluster(Version::FOURTH);
+    assert!(apply(&mut older, Body::LargeViews).is_err() && !older.has_large_views());
+    assert!(!older.limits().too_many_instances().detail.contains("--large-views"));
+    let registry: Registry = from_trusted_bytes(&to_bytes(&large_cluster())).unwrap();
+    let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
+    assert!(successor_of(registry.clone(), seed.clone(), 1 << 41).has_large_views());
+    assert!(restored_from(registry, seed, 1 << 41, Timestamp::default()).has_large_views());
+}
+
+/// Advertises `count` services with the longest names. It skips the signature, which would dominate the run time.
+fn advertise(registry: &mut Registry, member: &Member, count: usize) -> Applied {
+    let service = |n| (format!("{n:0SERVICE_NAME_BYTES_MAX$}"), Service { port: u16::MAX, is_healthy: true });
+    let advertisement = Advertisement { services: (0..count).map(service).collect(), is_draining: false };
+    let update = ServiceUpdate { member: member.id, sequence: (1 << 40) + count as u64, advertisement };
+    registry.update_services(registry.applied(), member, &update, &mut Vec::new())
+}
+
+#[test]
+fn largest_cluster_fits_messages_outbox_and_backup() {
+    let registry = &mut large_cluster();
+    fill_pool(registry, ipv6);
+    fill(registry, ipv6, TAG_ALLOWANCE_BYTES);
+    let members: Vec<_> = registry.members().cloned().collect();
+    assert_eq!(members.len(), MEMBERS_MAX);
+    for member in &members {
+        assert_eq!(advertise(registry, member, 4), Applied::Updated);
+    }
+    let full =
+        Rejection::new(RejectReason::Limit, "the cluster would exceed the limit of 100000 service instances");
+    assert_eq!(advertise(registry, &members[0], 5), Applied::Rejected(full));
+
+    let mut json_bytes = 0;
+    for message in [whole(registry), SessionMessage::Catalog(Arc::new(registry.whole_catalog().unwrap()))] {
+        json_bytes += encode_extended(&Message::Session(message.clone()), ipv4(0)).len();
+        assert!((MESSAGE_BYTES_MAX..LARGE_MESSAGE_BYTES_MAX).contains(&wire_bytes(message)));
+    }
+    assert!(json_bytes < OUTBOX_BYTES_MAX, "{json_bytes}");
+    let snapshot = to_bytes(registry);
+    assert!(snapshot.len() + LARGE_MESSAGE_BYTES_MAX < BACKUP_BYTES_MAX / 2, "{}", snapshot.len());
+    assert_eq!(from_large_bytes::<Registry>(&snapshot).unwrap().check(), Ok(()));
+}
+
+#[test]
+fn large_views_raise_the_limit_of_instance_bytes() {
+    let registry = &mut large_cluster();
+    let instance = |n: u8| ServiceInstance::new("web", 80).with_id(n.to_string()).with_tag("x".repeat(7_984));
+    let record = Record::Instances((0..8).map(instance).collect());
+    for number in 0..=125 {
+        join(registry, ipv4(number), 0).unwrap();
+        let update = RecordUpdate {
+            member: registry.at(ipv4(number)).unwrap().id,
+            sequence: 1,
+            record: record.clone(),
+        };
+        request(registry, OwnAction::Record(update.clone())).unwrap();
+        assert_eq!(registry.refusals(&update).len(), if number < 125 { 0 } else { 8 });
+    }
+    assert_eq!(registry.records.instances().bytes(), LARGE_ALL_INSTANCE_BYTES_MAX);
+    registry.verify();
+    registry.has_large_views = false;
+    assert!(registry.check().is_err_and(|error| error.contains("exceed the limit")));
+}
+
+/// bincode counts eight bytes for the length of each short tag, which exceeds the limit for ordinary messages.
+#[test]
+fn largest_instances_with_short_tags_can_be_decoded() {
+    let mut instance = ServiceInstance::new("web", 80);
+    while instance.size() < LARGE_ALL_INSTANCE_BYTES_MAX / MEMBERS_MAX {
+        instance.tags.push("t".to_owned());
+    }
+    let member = MemberId { address: ipv6(0), incarnation: Incarnation(u64::MAX) };
+    let record =
+        Arc::new(MemberInstances { member, sequence: u64::MAX, instances: vec![Arc::new(instance)] });
+    let frame = encode(
+        &Message::Session(SessionMessage::Instances(vec![record; MEMBERS_MAX].into())),
+        Wire::Native,
+        ipv4(0),
+    );
+    assert!(frame.len() < LARGE_MESSAGE_BYTES_MAX && decode(&frame[4..]).is_ok());
 }

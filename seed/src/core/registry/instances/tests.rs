@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 use coterie_common::codec::from_bytes;
-use coterie_common::limits::{MEMBERS_MAX, MESSAGE_BYTES_MAX};
+use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX};
 use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
 use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
@@ -14,6 +14,8 @@ use super::*;
 use crate::core::entry::{Applied, Body, Entry};
 use crate::core::registry::tests::{bootstrapped, id, join};
 use crate::core::registry::{Registry, restored_from, successor_of};
+
+const BUDGET: Usage = Usage { count: INSTANCES_MAX, bytes: ALL_INSTANCE_BYTES_MAX };
 
 fn web(id: &str, port: u16) -> ServiceInstance {
     ServiceInstance::new("web", port).with_id(id)
@@ -114,21 +116,27 @@ fn full_cluster_refuses_growth_and_accepts_health() {
     let large = |name: &str| web(name, 80).with_tag("x".repeat(7_984));
     assert_eq!(large("a").size() * 250, ALL_INSTANCE_BYTES_MAX);
     for port in 1..=125 {
-        store.update(1, id(port, 1), 1, &[large("a"), large("b")], 0, None);
+        store.update(1, id(port, 1), 1, &[large("a"), large("b")], BUDGET, None);
     }
     let member = id(1, 1);
     let moved = ServiceInstance::new("web", 81).with_id("b").with_tag("x".repeat(7_985));
     let wanted = [large("a").with_tag("more").with_health(Health::Degraded), moved, web("c", 80)];
-    store.update(2, member, 2, &wanted, 0, None);
-    let refusals = store.refusals(member, &wanted, None);
+    store.update(2, member, 2, &wanted, BUDGET, None);
+    let refusals = store.refusals(member, &wanted, None, Limits::STANDARD);
     assert_eq!(refusals.iter().map(|(position, _)| *position).collect::<Vec<_>>(), [0, 1, 2]);
-    assert_eq!(refusals[0].1.detail, "the cluster would exceed the limit of 2000000 bytes for all instances");
+    assert_eq!(
+        refusals[0].1.detail,
+        "the cluster would exceed the limit of 2000000 bytes for all instances; `coterie upgrade --large-views` raises it"
+    );
     let kept = [large("a").with_health(Health::Degraded), large("b").with_health(Health::Unhealthy)];
     assert_eq!(store.of(member).unwrap().1.instances, kept.map(Arc::new));
 
     store.remove_member(3, id(2, 1), false);
-    store.update(4, member, 3, &wanted, 0, None);
-    assert_eq!((store.refusals(member, &wanted, None), store.check(&|_| true)), (Vec::new(), Ok(())));
+    store.update(4, member, 3, &wanted, BUDGET, None);
+    assert_eq!(
+        (store.refusals(member, &wanted, None, Limits::STANDARD), store.check(&|_| true)),
+        (Vec::new(), Ok(()))
+    );
 }
 
 #[test]
@@ -146,7 +154,7 @@ fn advertised_and_registered_instances_share_one_limit() {
         registry.update_instances(last.incarnation.0, &member, &update, &mut Vec::new()).unwrap();
     }
     assert_eq!(registry.records.instances().count(), INSTANCES_MAX - 1);
-    let refusals = registry.records.instances().refusals(last, &many, None);
+    let refusals = registry.records.instances().refusals(last, &many, None, Limits::STANDARD);
     assert_eq!(refusals.last().map(|(position, _)| *position), Some(127));
     assert!(matches!(advertise(&mut registry, last, api()), Applied::Rejected(_)));
 }

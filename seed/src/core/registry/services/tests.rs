@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::limits::{
-    MEMBERS_MAX, MESSAGE_BYTES_MAX, SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX,
+    INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX, SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX,
 };
 use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
 use coterie_common::{Address, Advertisement, Incarnation, Message, SecretKey, Service, Timestamp, Version};
@@ -62,7 +62,10 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
             advertisement: advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
         };
         // This skips the signature, which would dominate the test's run time.
-        registry.services.replace(last.incarnation.0, update, &Instances::default()).unwrap();
+        registry
+            .services
+            .replace(last.incarnation.0, update, &Instances::default(), Limits::STANDARD)
+            .unwrap();
     }
     let applied = advertise(&mut registry, member, 2, advertisement(2, true));
     assert!(
