@@ -225,10 +225,14 @@ fn large_views_deliver_a_catalog_above_the_released_size() {
     let join = async || {
         let join = coterie::join(format!("{}:0", cluster.ip)).seeds([cluster.address(0).to_string()]);
         let member = join.failure_timeout(Duration::from_secs(4)).await.unwrap();
-        for number in 0..8 {
-            let instance = coterie::ServiceInstance::new("web", 80).with_id(number.to_string());
+        let register = async |id: &str| {
+            let instance = coterie::ServiceInstance::new("web", 80).with_id(id);
             member.register(instance.with_tag("x".repeat(7_984))).await.unwrap();
-        }
+        };
+        // Concurrent registrations share updates, each of which goes to every member.
+        let register_four =
+            async |[a, b, c, d]: [&str; 4]| tokio::join!(register(a), register(b), register(c), register(d));
+        tokio::join!(register_four(["a", "b", "c", "d"]), register_four(["e", "f", "g", "h"]));
         member
     };
     let _members: Vec<_> = (0..51).map(|_| runtime.block_on(join())).collect();
