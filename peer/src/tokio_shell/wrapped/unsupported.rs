@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_host_port;
+use coterie_integrations::Registrations;
 use tokio::task::JoinHandle;
 
 use super::WrapArgs;
@@ -44,6 +45,7 @@ impl Wrapper {
         self,
         _: &Handle,
         _: JoinHandle<Result<(), Failure>>,
+        _: &Registrations,
         _: impl FnOnce(),
     ) -> Result<u8, Failure> {
         match self {}
