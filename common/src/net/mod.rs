@@ -15,9 +15,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::{check, departures, failover, observer, request, seed_source};
 #[cfg(feature = "cli")]
-pub use program::{arguments, options, process, token_file};
+pub use program::{arguments, options, process};
 pub use program::{
-    diagnostics, event_log, key_file, notify, own_address, resources, startup, terminal, variables,
+    diagnostics, event_log, key_file, notify, own_address, resources, startup, terminal, token_file,
+    variables,
 };
 pub use transport::{auth, connection, dial, icmp, limiter, listener, ports, probe, resolve, stream, tcp};
 

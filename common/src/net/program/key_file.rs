@@ -110,7 +110,6 @@ pub fn rotate_key(file: &Path) -> Result<PublicKey, Failure> {
 }
 
 /// Replaces `file` with a file that contains `text` and that other users may not read. Never overwrites a seed's key.
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(super) fn replace_private(file: &Path, text: &str) -> Result<(), Failure> {
     check_not_a_key(file)?;
     replace_file(file, text.as_bytes(), Readers::Owner)

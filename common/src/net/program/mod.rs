@@ -17,6 +17,5 @@ pub mod startup;
 #[cfg(feature = "cli")]
 mod subscriber;
 pub mod terminal;
-#[cfg(feature = "cli")]
 pub mod token_file;
 pub mod variables;
