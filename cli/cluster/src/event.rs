@@ -58,8 +58,10 @@ impl LogEvent {
     pub fn micros_of_day(&self) -> Option<u64> {
         let clock = self.time.split_once('T')?.1.strip_suffix('Z')?;
         let (hms, micros) = clock.split_once('.')?;
-        let seconds = hms.split(':').try_fold(0, |sum, part| Some(sum * 60 + part.parse::<u64>().ok()?))?;
-        Some(seconds * 1_000_000 + micros.parse::<u64>().ok()?)
+        let seconds = hms
+            .split(':')
+            .try_fold(0_u32, |sum, part| sum.checked_mul(60)?.checked_add(part.parse().ok()?))?;
+        Some(u64::from(seconds) * 1_000_000 + u64::from(micros.parse::<u32>().ok()?))
     }
 }
 
@@ -98,6 +100,12 @@ mod tests {
     proptest! {
         /// The writer and the parser must agree on escapes, including those of control characters.
         #[test]
+    fn overflowing_time_is_rejected() {
+        let event = LogEvent::parse("T99999999999999:00:00.0Z PEER 127.0.0.1:1 JOINED").unwrap();
+        assert_eq!(event.micros_of_day(), None);
+    }
+
+    #[test]
         fn any_field_value_round_trips(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
             let line = EventLine::new("GOSSIP").with("first", text.as_str()).with("number", number);
             let line = line.with("last", text.as_str()).to_text(Timestamp::default(), Role::Peer, "127.0.0.1:6001");

@@ -14,6 +14,7 @@ use coterie_common::View;
 use coterie_common::election::check_name;
 use coterie_common::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
 use coterie_common::log_event::escape_controls;
+use coterie_common::net::options::parse_any_duration;
 use coterie_common::shard_group::check_group;
 use futures_util::stream::unfold;
 use humantime::format_duration;
@@ -209,10 +210,10 @@ fn candidates_of(shared: &HttpState) -> Result<&dyn CandidateApi, Problem> {
     shared.node.candidates().ok_or_else(not_a_peer)
 }
 
-fn parse_ttl(text: Option<&str>) -> Result<Duration, Problem> {
+pub(super) fn parse_ttl(text: Option<&str>) -> Result<Duration, Problem> {
     let Some(text) = text else { return Ok(HTTP_CANDIDATE_TTL) };
     let range = HTTP_CANDIDATE_TTL_RANGE;
-    humantime::parse_duration(text).ok().filter(|ttl| range.contains(ttl)).ok_or_else(|| {
+    parse_any_duration(text).ok().filter(|ttl| range.contains(ttl)).ok_or_else(|| {
         let (least, most) = (format_duration(*range.start()), range.end().as_secs());
         Problem::bad_request(format!("invalid ttl={text}; use a duration from {least} to {most}s"))
     })

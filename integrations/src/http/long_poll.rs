@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::IF_NONE_MATCH;
+use coterie_common::net::options::parse_any_duration;
 
 use crate::cursor::Cursor;
 use crate::http::problem::Problem;
@@ -15,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(55);
 pub(crate) fn parse_wait(wait: &str) -> Result<Duration, Problem> {
     let invalid =
         |error| Problem::bad_request(format!("invalid wait={wait}: {error}; use a duration such as 30s"));
-    Ok(humantime::parse_duration(wait).map_err(invalid)?.min(WAIT_MAX))
+    Ok(parse_any_duration(wait).map_err(invalid)?.min(WAIT_MAX))
 }
 
 /// Returns the cursor in the `If-None-Match` header, if it has one.

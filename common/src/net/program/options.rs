@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, ValueEnum};
+use humantime::DurationError;
 
 use super::arguments;
 use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
@@ -278,10 +279,26 @@ pub fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
+/// Parses a duration that may be zero.
+pub fn parse_any_duration(text: &str) -> Result<Duration, DurationError> {
+    // humantime panics if the terms add up to exactly 2^64 seconds, so they are first added here.
+    let (mut rest, mut total) = (text, Duration::ZERO);
+    while let Some(unit) = rest.find(char::is_alphabetic) {
+        let after = rest[unit..].trim_start_matches(char::is_alphabetic);
+        match humantime::parse_duration(&rest[..rest.len() - after.len()]) {
+            Ok(term) => total = total.checked_add(term).ok_or(DurationError::NumberOverflow)?,
+            Err(DurationError::NumberOverflow) => return Err(DurationError::NumberOverflow),
+            Err(_) => break,
+        }
+        rest = after;
+    }
+    humantime::parse_duration(text)
+}
+
 /// Parses a non-zero duration such as `250ms`, `5s` or `2m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text)
-        .map_err(|_| "expected a duration with a unit, such as 250ms, 5s or 2m")?;
+    let duration =
+        parse_any_duration(text).map_err(|_| "expected a duration with a unit, such as 250ms, 5s or 2m")?;
     if duration.is_zero() { Err("must be greater than zero".to_owned()) } else { Ok(duration) }
 }
 
@@ -335,6 +352,14 @@ mod tests {
     fn place(words: &str) -> Result<(String, u16, usize), String> {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
         parse_host_port(&words).map(|(place, rest)| (place.host, place.port, rest.len()))
+    }
+
+    #[test]
+    fn overflowing_duration_is_rejected() {
+        for rest in ["1000ms", "500ms 0.5s", "1000ms !", "1000.9999999999999999ms", "1s"] {
+            assert!(parse_duration(&format!("{}s {rest}", u64::MAX)).is_err(), "{rest}");
+        }
+        assert_eq!(parse_duration("1m 0.5s500ms"), Ok(Duration::from_secs(61)));
     }
 
     #[test]

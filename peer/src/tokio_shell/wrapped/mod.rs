@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::net::options::parse_duration;
+use coterie_common::net::options::{parse_any_duration, parse_duration};
 use coterie_supervision::child::KillMode;
 
 #[cfg(not(unix))]
@@ -48,5 +48,5 @@ pub(super) struct WrapArgs {
 
 /// Parses a duration that may be zero.
 fn parse_drain_time(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).or_else(|_| parse_duration(text))
+    parse_any_duration(text).or_else(|_| parse_duration(text))
 }
