@@ -1,9 +1,13 @@
 //! Upgrades a running cluster of each release under load, with a snapshot sent in each direction and one rollback.
 //!
+//! The load changes tags. If the release has services and elections, it also changes health and hands a leadership over.
+//!
 //! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877` and `COTERIE_PROGRAM_5F91E979`.
 //! `.ci/full upgrade` builds them and runs the tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
+
+mod features;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,6 +24,7 @@ use tokio::runtime::Runtime;
 
 use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique_ip, wait_until};
+use crate::features::{HEALTH_FILE, Turns};
 
 /// A seed takes a snapshot every 5,000 entries and keeps at most 1,256 entries before it. A seed that misses this many
 /// can therefore catch up only from a snapshot.
@@ -84,12 +89,16 @@ struct Mixed {
     old: PathBuf,
     /// Whether each peer advertises a service and campaigns.
     has_services: bool,
+    has_leases: bool,
     runtime: Runtime,
     writers: Vec<LocalMember>,
     /// The writers change their tags while this is above `written`.
     wanted: Arc<AtomicU64>,
     written: Arc<AtomicU64>,
     views: Views,
+    /// The health that each writer last gave its service `api`, by address.
+    health: Arc<Mutex<BTreeMap<String, bool>>>,
+    turns: Arc<Mutex<Turns>>,
 }
 
 impl Mixed {
@@ -98,8 +107,14 @@ impl Mixed {
             std::env::var_os(release.variable).unwrap_or_else(|| panic!("{} is not set", release.variable));
         let old = PathBuf::from(old);
         let has_services = release.version >= Version::FOURTH;
-        let features: &[&str] =
-            if has_services { &["--service", "web:80", "--campaign", "scheduler"] } else { &[] };
+        let directory = tempfile::tempdir().unwrap();
+        let check =
+            format!("--health-check=db=cmd:test -e '{}'", directory.path().join(HEALTH_FILE).display());
+        let features: &[&str] = if has_services {
+            &["--service=web:80,db:5432", &check, "--health-interval=300ms", "--campaign=scheduler"]
+        } else {
+            &[]
+        };
         let args = |own: &[&str]| {
             [&["--http", "0"], &TIMEOUTS[..], own].concat().into_iter().map(String::from).collect()
         };
@@ -111,13 +126,27 @@ impl Mixed {
             secure,
             ..Layout::for_current_exe(3, 3).unwrap()
         };
-        let mut cluster = TestCluster::from_layout(tempfile::tempdir().unwrap(), layout);
+        let mut cluster = TestCluster::from_layout(directory, layout);
         cluster.start_all();
         let runtime = Runtime::new().unwrap();
-        let (wanted, written, views) = Default::default();
-        let mut mixed =
-            Mixed { cluster, old, has_services, runtime, writers: Vec::new(), wanted, written, views };
+        let (wanted, written, views, health, turns) = Default::default();
+        let mut mixed = Mixed {
+            cluster,
+            old,
+            has_services,
+            has_leases: secure,
+            runtime,
+            writers: Vec::new(),
+            wanted,
+            written,
+            views,
+            health,
+            turns,
+        };
         (0..WRITERS).for_each(|_| mixed.add_writer());
+        if has_services {
+            mixed.start_turns();
+        }
         mixed
     }
 
@@ -134,10 +163,23 @@ impl Mixed {
         let wanted = Arc::clone(&self.wanted);
         let written = Arc::clone(&self.written);
         let views = self.views.clone();
+        let health = self.has_services.then(|| Arc::clone(&self.health));
+        if let Some(health) = &health {
+            self.runtime.block_on(member.advertise("api", 8_080)).unwrap();
+            health.lock().unwrap().insert(member.address().to_string(), true);
+        }
         self.runtime.spawn(async move {
             for round in 0_u64.. {
                 if written.load(Ordering::Relaxed) >= wanted.load(Ordering::Relaxed) {
                     tokio::time::sleep(common::POLL_INTERVAL).await;
+                } else if let Some(health) = health.as_ref().filter(|_| round % 2 == 1) {
+                    let address = member.address().to_string();
+                    let is_healthy =
+                        *health.lock().unwrap().entry(address).and_modify(|it| *it = !*it).or_default();
+                    // After a timeout, the member keeps sending the change.
+                    if member.set_healthy("api", is_healthy).await.is_ok() {
+                        written.fetch_add(1, Ordering::Relaxed);
+                    }
                 } else if member.set_tags([("round", round.to_string())]).await.is_ok() {
                     written.fetch_add(1, Ordering::Relaxed);
                     views.record_view(&member.view());
@@ -157,11 +199,13 @@ impl Mixed {
         }
     }
 
+    fn running(&mut self) -> Vec<usize> {
+        (0..self.cluster.cluster.nodes.len()).filter(|node| self.cluster.cluster.is_alive(*node)).collect()
+    }
+
     /// Records the view of every running node. Returns their epochs, with `None` for a node that serves none yet.
     fn read_views(&mut self) -> Vec<Option<u64>> {
-        let running: Vec<usize> = (0..self.cluster.cluster.nodes.len())
-            .filter(|node| self.cluster.cluster.is_alive(*node))
-            .collect();
+        let running = self.running();
         let epoch = |node| match get(http_address(&self.cluster, node), "/v1/view") {
             (200, _, body) => Some(self.views.record_json(&serde_json::from_str(&body).unwrap())),
             _ => None,
@@ -182,14 +226,18 @@ impl Mixed {
         });
         if self.has_services {
             self.wait_for_services_and_leader();
+            self.check_health();
+            self.check_elections();
+        }
+        if self.has_leases {
+            self.wait_for_leases();
         }
         self.write(1);
     }
 
     /// Waits until every running node lists each running peer as an instance, and names the same one as the leader.
     fn wait_for_services_and_leader(&mut self) -> Value {
-        let mut running: Vec<usize> = (0..self.cluster.cluster.nodes.len()).collect();
-        running.retain(|node| self.cluster.cluster.is_alive(*node));
+        let running = self.running();
         let peers = self.cluster.peers().into_iter().filter(|peer| running.contains(peer));
         let mut peers: Vec<_> = peers.map(|peer| self.cluster.address(peer)).collect();
         peers.sort();
@@ -276,6 +324,8 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.restart_seed(0, program());
     mixed.restart_seed(2, program());
 
+    mixed.check_version_5_is_refused();
+
     let old_peer = mixed.cluster.peers()[0];
     let mut upgraded = None;
     wait_until("the upgrade", || upgraded.insert(mixed.upgrade()).status.success());
@@ -299,6 +349,8 @@ fn upgrade_from(release: Release, secure: bool) {
     }
     mixed.add_peer(old.clone());
     mixed.wait_for_agreement();
+
+    mixed.check_version_5_works();
 
     // The old program now refuses the store, and leaves it usable.
     assert_eq!(mixed.cluster.stop(1), Some(0));
@@ -325,6 +377,17 @@ fn upgrade_from(release: Release, secure: bool) {
         (0..mixed.cluster.cluster.nodes.len()).filter(|node| *node != old_peer).collect();
     mixed.cluster.wait_for_death(mark, dead, &others);
     mixed.wait_for_agreement();
+
+    // A campaign that waited during the upgrade takes over with a higher token.
+    if mixed.has_services {
+        let before = mixed.wait_for_services_and_leader();
+        let is_leader = |peer: &usize| before["address"] == mixed.cluster.address(*peer).to_string();
+        let leader = mixed.cluster.peers().into_iter().find(is_leader).unwrap();
+        mixed.cluster.kill(leader);
+        let after = mixed.wait_for_services_and_leader();
+        assert!(after["token"].as_u64().unwrap() > before["token"].as_u64().unwrap(), "{before} {after}");
+        mixed.check_elections();
+    }
 }
 
 #[test]
