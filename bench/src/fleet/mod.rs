@@ -18,7 +18,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::listener::connections_max;
 use coterie_common::net::options::parse_duration;
@@ -29,15 +28,18 @@ use crate::{Results, ResultsArgs, in_directory};
 
 const SEEDS: usize = 3;
 
+/// The largest fleet. A cluster without large views holds only a few hundred more of these members.
+const MEMBERS_MAX: i64 = 11_000;
+
 /// The connections that a seed needs beside its members' sessions.
 const OTHER_CONNECTIONS: usize = 16;
 
 /// Command-line options of `coterie bench fleet`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct FleetArgs {
-    /// Sizes of the fleets, which run one after another; each later one is compared with the first
+    /// Sizes of the fleets, up to 11000, which run one after another; each later one is compared with the first
     #[arg(long, value_name = "N,...", default_value = "1000,10000", value_delimiter = ',')]
-    #[arg(value_parser = value_parser!(u32).range(..=MEMBERS_MAX as i64))]
+    #[arg(value_parser = value_parser!(u32).range(..=MEMBERS_MAX))]
     members: Vec<u32>,
     /// Number of members that are complete peers with DNS, an election and a shard group; one of them is killed
     #[arg(long, default_value_t = 21, value_parser = value_parser!(u32).range(3..=1_000))]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::clock::sleep_thread;
 use coterie_common::message::SeedStatus;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
@@ -173,10 +173,8 @@ impl<'a> Fleet<'a> {
         Ok(epochs?.into_iter().min().flatten())
     }
 
-    /// Waits until all seeds have `members` members and every light member has their view. Returns how long that took,
-    /// which grows with every queue between a request and its push.
-    pub(super) fn catch_up(&mut self, members: usize) -> Result<Duration, Failure> {
-        let began = wall();
+    /// Waits until all seeds have `members` members and every light member has their view.
+    pub(super) fn catch_up(&mut self, members: usize) -> Result<(), Failure> {
         self.wait("every member to receive the seeds' view", |fleet| {
             let reached = fleet.progress()?;
             let statuses: Result<Vec<_>, _> =
@@ -184,7 +182,6 @@ impl<'a> Fleet<'a> {
             Ok(statuses?
                 .iter()
                 .all(|status| status.members == members as u64 && reached == Some(status.epoch)))
-        })?;
-        Ok(wall().since(began))
+        })
     }
 }

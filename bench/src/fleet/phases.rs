@@ -25,6 +25,10 @@ const REDEPLOYMENTS_PER_SECOND: u32 = 10;
 /// The time from one single death to the next. The seeds finish their pushes within it.
 const DEATH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest time from the end of a load until all members have its changes. It covers the canary's last withdrawal,
+/// and two turns of pushes by a seed that serves every member.
+const CATCH_UP_MAX: Duration = Duration::from_secs(15);
+
 /// The figures that are compared between fleets: the JSON key, the description and the value of each.
 pub(super) type Summary = [(&'static str, &'static str, f64); 5];
 
@@ -109,7 +113,7 @@ impl Run<'_> {
             format_args!("  CPU per death: {seed:.1} ms, {ratio:.2} times a plain loop over {sockets} sockets ({plain:.1} ms)"),
             &[("seed_ms", seed), ("plain_loop_ms", plain), ("sockets", sockets.into()), ("ratio", ratio)],
         );
-        self.catch_up().map(|_| seed)
+        self.catch_up().map(|()| seed)
     }
 
     /// Kills the complete peer that leads the election. Its neighbours detect that.
@@ -128,7 +132,7 @@ impl Run<'_> {
             "from kill -9 of a complete peer until another leads its election",
             delay,
         );
-        self.catch_up().map(drop)
+        self.catch_up()
     }
 
     /// Returns a seed's CPU time per change in milliseconds, and the median delay of a withdrawal.
@@ -194,8 +198,11 @@ impl Run<'_> {
         load: impl FnOnce(&mut Fleet<'_>, &[u32]) -> Result<(), Failure>,
     ) -> Result<(Usage, Series), Failure> {
         let meter = Meter::start(&self.fleet)?;
-        let delays = Series::new(self.canary.during(|| load(&mut self.fleet, &self.light))?);
-        let backlog = self.catch_up()?;
+        let mut ended = wall();
+        let delays =
+            Series::new(self.canary.during(|| load(&mut self.fleet, &self.light).map(|()| ended = wall()))?);
+        self.catch_up()?;
+        let backlog = wall().since(ended);
         let usage = self.report_usage(name, meter)?;
         self.report_delays(&format!("{name} withdrawal"), "from a withdrawal to every DNS server", &delays);
         self.report_time(
@@ -203,10 +210,15 @@ impl Run<'_> {
             "from the end of the load until every member has the view",
             backlog,
         );
+        if backlog > CATCH_UP_MAX {
+            return Err(Failure::running(format!(
+                "the members needed over {CATCH_UP_MAX:?} to catch up, so a queue has grown"
+            )));
+        }
         Ok((usage, delays))
     }
 
-    fn catch_up(&mut self) -> Result<Duration, Failure> {
+    fn catch_up(&mut self) -> Result<(), Failure> {
         self.fleet.wait("the canary's last commit", |_| Ok(self.canary.host.progress()?.is_some()))?;
         self.fleet.catch_up(self.size as usize - self.fleet.killed.len())
     }

@@ -32,9 +32,10 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Returns the busiest seed's CPU time for each of `count` events, in milliseconds, without its use at `rest`.
+    /// The result is NaN if no seed was busier than at rest.
     pub(super) fn cpu_ms_each(&self, rest: &Usage, count: f64) -> f64 {
-        let extra: Vec<f64> = self.cores.iter().zip(&rest.cores).map(|(busy, idle)| busy - idle).collect();
-        highest(&extra) * self.time.as_secs_f64() * 1e3 / count
+        let extra = self.cores.iter().zip(&rest.cores).map(|(busy, idle)| busy - idle);
+        extra.filter(|share| *share > 0.0).fold(f64::NAN, f64::max) * self.time.as_secs_f64() * 1e3 / count
     }
 }
 

@@ -89,6 +89,7 @@ fn renamed_metric_is_exported_under_both_names() {
     assert_eq!(value("coterie_health_score "), value("coterie_unwell "));
 }
 
+#[cfg(all(feature = "dns", feature = "consul"))]
 #[test]
 fn only_peers_that_pass_services_on_are_readers() {
     let mut cluster = cluster(1, 1);

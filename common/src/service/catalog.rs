@@ -392,10 +392,10 @@ mod tests {
             let lists = |catalog: &Catalog| ["web", "api"].map(|name| catalog.listed(name).cloned());
             let mut copies = Vec::new();
             for (port, bits) in steps {
-                let address = crate::Address::new([10, 0, 0, 1].into(), port);
-                let member = MemberId { address, incarnation: crate::Incarnation(9 - u64::from(port / 2)) };
+                let address = Address::new([10, 0, 0, 1].into(), port);
+                let member = MemberId { address, incarnation: Incarnation(9 - u64::from(port / 2)) };
                 let bit = |place: u8| bits >> place & 1 == 1;
-                let services = bit(0).then(|| ("web".to_owned(), crate::Service { port: 80, is_healthy: bit(1) }));
+                let services = bit(0).then(|| ("web".to_owned(), Service { port: 80, is_healthy: bit(1) }));
                 let advertised = Advertisement { services: services.into_iter().collect(), is_draining: bit(2) };
                 // The ID `web` hides the advertised service.
                 let registered = bit(3).then(|| ServiceInstance::new("api", 81).with_id(if bit(4) { "web" } else { "a" }));

@@ -173,9 +173,11 @@ fn steady_removals_are_paced_only_for_many_recipients() {
 #[test]
 fn waiting_sessions_get_their_changes_before_the_seed_drops_them() {
     let mut fleet = Fleet::new(2_000, 0);
+    for round in 0..300 {
+        fleet.set_tag(round.to_string());
+    }
     for round in 0..2 * CHANGES_BYTES_MAX / TAG_BYTES_MAX {
         fleet.set_tag(format!("{round:0width$}", width = TAG_BYTES_MAX - 3));
-        fleet.advance(15 * MS);
     }
     fleet.advance(1_000 * MS);
     let sent = fleet.take();
@@ -240,4 +242,45 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
         answers(&mut fleet),
         ["5003 Ended", "catalog for 3", "5004 admitted", "5005 admitted", "5006 admitted"]
     );
+}
+
+#[test]
+fn json_client_gets_its_pending_changes_with_a_ping() {
+    let mut fleet = Fleet::new(100, 0);
+    let send = |fleet: &mut Fleet, message| {
+        fleet.step(fleet.seed.now(), Input::Session { session: SessionId(500), wire: Wire::Json, message });
+    };
+    send(&mut fleet, Message::Versions(Build::own(Version::FOURTH)));
+    send(&mut fleet, Message::Session(SessionMessage::Observe { linearizable: false }));
+    fleet.commit(admission(100, 0));
+    fleet.commit(admission(101, 0));
+    assert_eq!(fleet.take_pushes(), [101]);
+    send(&mut fleet, Message::Ping { nonce: 0 });
+    assert_eq!(fleet.take_pushes(), [1]);
+}
+
+#[test]
+fn awaited_changes_follow_the_push_in_flight_without_a_pause() {
+    let mut fleet = Fleet::new(100, 0);
+    let now = fleet.seed.now();
+    assert_eq!(super::apply(&mut fleet.seed, now, admission(100, 0)), [1], "these pushes stay in flight");
+    fleet.commit(admission(101, 0));
+    fleet.send(7, Message::Session(SessionMessage::ReadsServices(true)));
+    fleet.step(now, Input::SessionDrained(SessionId(8)));
+    assert!(fleet.take_pushes().is_empty());
+    fleet.step(now, Input::SessionDrained(SessionId(7)));
+    assert_eq!(fleet.take_pushes(), [1]);
+}
+
+#[test]
+fn withdrawal_waits_at_most_half_a_second_for_any_number_of_readers() {
+    let mut fleet = Fleet::new(4_000, 4_000);
+    let mut pushed_at = Vec::new();
+    for step in 0..80 {
+        fleet.set_health(false);
+        fleet.set_health(true);
+        fleet.advance(25 * MS);
+        pushed_at.extend((!std::mem::take(&mut fleet.sent).is_empty()).then_some(step * 25));
+    }
+    assert_eq!(pushed_at.windows(2).map(|pair| pair[1] - pair[0]).max(), Some(500), "{pushed_at:?}");
 }

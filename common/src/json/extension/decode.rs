@@ -135,8 +135,8 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             member: Some(address("ip", &ip, port)?),
             token: token.and_then(|token| token.parse().ok()),
         })),
-        // The seed chooses the timeout, and ignores this value.
         Request::ReadsServices { reads } => SessionMessage::ReadsServices(reads),
+        // The seed chooses the timeout, and ignores this value.
         Request::ShortTimeouts {} => SessionMessage::SilenceMax(Duration::ZERO),
         Request::ChangesSince { epoch } => SessionMessage::ChangesSince(epoch),
         Request::View { linearizable } => {

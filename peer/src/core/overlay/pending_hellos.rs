@@ -17,7 +17,7 @@ use crate::core::Counter;
 use crate::core::effect::ConnectionId;
 
 /// The delay before a held `HELLO` triggers a request for changes, and the interval between such requests. A seed with
-/// few sessions pushes a join within milliseconds. One with thousands sends it with the next `PONG`.
+/// few sessions pushes a join within milliseconds. One with thousands takes up to a ping interval.
 const CHANGES_REQUEST_DELAY: Knob<(Duration, Duration)> =
     Knob::new("CHANGES_REQUEST_DELAY", (Duration::from_millis(100), Duration::from_millis(500)));
 

@@ -31,6 +31,10 @@ impl Seed {
                 self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
                 let leads = self.leadership.leads();
                 self.sessions.handle_ping(&mut self.cx, id, leads);
+                // The JSON extension promises that the pending changes precede a pong.
+                if wire == Wire::Json {
+                    self.sessions.push_now(&mut self.cx, &self.registry, &self.presence, id);
+                }
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, nonce);

@@ -359,8 +359,11 @@ impl Sessions {
 
     /// Sends a message on several sessions, which share its encoding.
     fn send_shared(cx: &mut Context, to: Vec<SessionId>, message: SessionMessage) {
-        if !to.is_empty() {
-            cx.emit(Effect::SendShared { to, message: Message::Session(message) });
+        let message = Message::Session(message);
+        match to[..] {
+            [] => {}
+            [to] => cx.emit(Effect::Send { to, message }),
+            _ => cx.emit(Effect::SendShared { to, message }),
         }
     }
 

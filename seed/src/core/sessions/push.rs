@@ -37,16 +37,18 @@ impl Sessions {
 
     /// Returns the function that finds a session's lane. A session that is up to date or has a push in flight has none.
     fn lanes(&self, registry: &Registry) -> impl Fn(&Session) -> Option<Lane> + use<> {
-        let (epoch, urgent) = (registry.epoch(), self.recent.urgent());
+        let (epoch, urgent, halfway) = (registry.epoch(), self.recent.urgent(), self.recent.halfway());
         let urgent_for_readers = urgent.max(registry.last_withdrawal());
         let is_large = self.is_large();
         move |session| {
             let sent = session.sent_epoch.filter(|sent| *sent < epoch && !session.in_flight)?;
-            Some(if session.reads_services && sent < urgent_for_readers {
+            Some(if sent < halfway.max(session.awaited) {
+                Lane::Immediate
+            } else if session.reads_services && sent < urgent_for_readers {
                 Lane::UrgentReader
             } else if sent < urgent {
                 Lane::Urgent
-            } else if is_large && session.member.is_some() {
+            } else if is_large && !session.reads_services {
                 Lane::Rotating
             } else {
                 Lane::Batched
@@ -96,7 +98,7 @@ impl Sessions {
         }
     }
 
-    /// Pushes the coalesced changes to one session, unless it has a push in flight.
+    /// Pushes the coalesced changes to one session, now or directly after its push in flight.
     pub(crate) fn push_now(
         &mut self,
         cx: &mut Context,
@@ -104,7 +106,9 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
-        if self.all.get(&id).is_some_and(|session| !session.in_flight) {
+        let Some(session) = self.all.get_mut(&id) else { return };
+        session.awaited = registry.epoch();
+        if !session.in_flight {
             self.push_to(cx, registry, presence, &[id]);
         }
     }
@@ -128,7 +132,7 @@ impl Sessions {
         for (previous, to) in by_epoch {
             // The changes have been evicted, or precede a snapshot.
             let Some(changes) = self.recent.since(previous) else {
-                to.into_iter().for_each(|id| self.send_whole(cx, registry, presence, id));
+                self.send_whole_to(cx, registry, presence, &to);
                 continue;
             };
             self.send_catalog_since(cx, registry, &to, previous, &changes);
@@ -247,15 +251,30 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
-        let session = self.session(id);
-        session.sent_epoch = Some(registry.epoch());
-        let is_peer_list = session.is_basic();
-        let ended = registry.ended().copied().collect();
-        let whole =
-            SessionMessage::Whole { roster: self.rosters.get(cx, registry, presence, is_peer_list), ended };
-        self.send_whole_catalog(cx, registry, &[id]);
-        self.send(cx, id, whole);
-        self.send_leaders(cx, [id]);
+        self.send_whole_to(cx, registry, presence, &[id]);
+    }
+
+    fn send_whole_to(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        presence: &Presence,
+        sessions: &[SessionId],
+    ) {
+        for id in sessions {
+            self.session(*id).sent_epoch = Some(registry.epoch());
+        }
+        self.send_whole_catalog(cx, registry, sessions);
+        for is_peer_list in [false, true] {
+            let to: Vec<SessionId> =
+                sessions.iter().copied().filter(|id| self.is_basic(*id) == is_peer_list).collect();
+            if !to.is_empty() {
+                let roster = self.rosters.get(cx, registry, presence, is_peer_list);
+                let ended = registry.ended().copied().collect();
+                Self::send_shared(cx, to, SessionMessage::Whole { roster, ended });
+            }
+        }
+        self.send_leaders(cx, sessions.iter().copied());
     }
 
     // ---- members ----

@@ -26,6 +26,8 @@ pub(super) struct RecentChanges {
     urgent: Epoch,
     /// The estimated encoded size of all changes, which must fit in one frame.
     bytes: usize,
+    /// The number and the size of the newest changes that fit into half of the limits.
+    newer_half: (usize, usize),
 }
 
 impl RecentChanges {
@@ -37,6 +39,7 @@ impl RecentChanges {
             same_tags: BTreeSet::new(),
             urgent: epoch,
             bytes: 0,
+            newer_half: (0, 0),
         }
     }
 
@@ -79,7 +82,14 @@ impl RecentChanges {
         let is_urgent = |change: &&Change| !matches!(change.event, Event::Joined(_) | Event::Updated(_));
         self.urgent = changes.iter().rev().find(is_urgent).map_or(self.urgent, |change| change.epoch);
         self.changes.extend(changes.iter().cloned());
-        self.bytes += changes.iter().map(size).sum::<usize>();
+        let added: usize = changes.iter().map(size).sum();
+        self.bytes += added;
+        let (mut count, mut bytes) = (self.newer_half.0 + changes.len(), self.newer_half.1 + added);
+        while count > CHANGES_KEPT.get() / 2 || bytes > CHANGES_BYTES_MAX / 2 {
+            bytes -= size(&self.changes[self.changes.len() - count]);
+            count -= 1;
+        }
+        self.newer_half = (count, bytes);
         while self.changes.len() > CHANGES_KEPT.get() || self.bytes > CHANGES_BYTES_MAX {
             let Some(oldest) = self.changes.pop_front() else {
                 panic!("no changes are left, but {} bytes are counted", self.bytes)
@@ -96,12 +106,14 @@ impl RecentChanges {
         self.same_tags.extend(changes.iter().filter(has_tags).map(|change| change.epoch));
     }
 
-    /// Returns the epoch below which a session needs an urgent push. It lacks a removal, or it is so far behind that it
-    /// would soon need the whole view.
+    /// Returns the epoch of the last removal. A session at an older epoch needs an urgent push.
     pub(super) fn urgent(&self) -> Epoch {
-        let is_filling = self.bytes > CHANGES_BYTES_MAX / 2 || self.changes.len() > CHANGES_KEPT.get() / 2;
-        let middle = self.changes.get(self.changes.len() / 2).filter(|_| is_filling);
-        middle.map_or(self.urgent, |change| change.epoch.max(self.urgent))
+        self.urgent
+    }
+
+    /// Returns the epoch below which a session lacks more than half of what this cache can hold.
+    pub(super) fn halfway(&self) -> Epoch {
+        self.changes.iter().nth_back(self.newer_half.0).map_or(self.floor, |change| change.epoch)
     }
 
     /// Returns `changes` without the tags that they repeat, or `None` if they repeat none.

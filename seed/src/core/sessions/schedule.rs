@@ -21,6 +21,9 @@ const JOINS_WAIT: Knob<(Duration, Duration)> =
 /// a write.
 const URGENT_WAIT: (Duration, Duration) = (Duration::from_micros(200), Duration::from_secs(2));
 
+/// The same for the readers of services. The total is a quarter of the default time for which a stopping service drains.
+const READERS_WAIT: (Duration, Duration) = (URGENT_WAIT.0, Duration::from_millis(500));
+
 /// The number of recipients below which no pause follows an urgent push.
 const PACED_RECIPIENTS_MIN: usize = 200;
 
@@ -30,19 +33,22 @@ const GROUPS: u32 = 32;
 /// The rule by which a session's pending changes become due. Lanes are served in this order.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lane {
+    /// The session waits for the result of its own request, or would soon need the whole view.
+    Immediate,
     /// The session reads services, and lacks a removal or a withdrawal.
     UrgentReader,
     /// The session reads no services, and lacks a removal.
     Urgent,
     /// The changes can wait for further ones.
     Batched,
-    /// The changes can wait, and the cluster is so large that its members take turns.
+    /// The changes can wait, and the cluster is so large that the members that read no services take turns.
     Rotating,
 }
 
 impl Lane {
     /// All lanes, in the order of their declaration.
-    pub(super) const ALL: [Lane; 4] = [Lane::UrgentReader, Lane::Urgent, Lane::Batched, Lane::Rotating];
+    pub(super) const ALL: [Lane; 5] =
+        [Lane::Immediate, Lane::UrgentReader, Lane::Urgent, Lane::Batched, Lane::Rotating];
 }
 
 /// The timers of all lanes.
@@ -72,7 +78,8 @@ impl Schedule {
     ) -> Vec<SessionId> {
         let paced = if waiting.len() < PACED_RECIPIENTS_MIN { 0 } else { waiting.len() };
         let (coalescer, (each, max), recipients) = match lane {
-            Lane::UrgentReader => (&mut self.urgent_readers, URGENT_WAIT, paced),
+            Lane::Immediate => return waiting,
+            Lane::UrgentReader => (&mut self.urgent_readers, READERS_WAIT, paced),
             Lane::Urgent => (&mut self.urgent, URGENT_WAIT, paced),
             Lane::Batched => (&mut self.batched, JOINS_WAIT.get(), sessions),
             Lane::Rotating => return self.take_turn(now, waiting, round),
@@ -99,6 +106,7 @@ impl Schedule {
     /// Returns whether a single session that enters `lane` is due now. If not, schedules it.
     pub(super) fn poll_ready(&mut self, now: Instant, lane: Lane) -> bool {
         match lane {
+            Lane::Immediate => true,
             Lane::UrgentReader => self.urgent_readers.poll_ready(now),
             Lane::Urgent => self.urgent.poll_ready(now),
             Lane::Batched => self.batched.poll_ready(now),
