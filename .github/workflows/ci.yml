@@ -37,6 +37,8 @@ jobs:
       - name: Run .ci/full as root, because some parts create network namespaces
         env:
           PARTS: ${{ inputs.parts }}
+          # Full-length fuzzing takes 80 minutes, so it runs only on request.
+          COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
         run: |
           read -ra parts <<<"$PARTS"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full "${parts[@]}"

@@ -15,6 +15,8 @@ mod cursor;
 pub mod dns;
 mod files;
 mod follow;
+#[doc(hidden)]
+pub mod fuzz;
 mod hooks;
 mod http;
 mod known;

@@ -9,6 +9,8 @@ mod checks;
 pub mod child;
 pub mod shell_command;
 
+#[doc(hidden)]
+pub use checks::fuzz;
 pub use checks::{
     CheckFailure, CheckTarget, HealthChange, HealthCheck, HealthTracker, HttpRequest, NetworkCheck,
     TlsOptions, parse_check_time, spawn_checks_thread,

@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 
 const MAGIC: &[u8; 16] = b"COTERIE BACKUP\r\n";
 
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 
 /// Returns whether `file` is `-`, which stands for stdin or stdout.
 pub(super) fn is_standard_stream(file: &Path) -> bool {
@@ -118,7 +118,7 @@ fn read_from(source: impl Read) -> io::Result<Backup> {
 }
 
 /// Puts `body` in the frame of a backup file.
-fn seal(format: u32, body: &[u8]) -> Vec<u8> {
+pub(super) fn seal(format: u32, body: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC.as_slice(), &format.to_be_bytes(), body].concat();
     let checksum = Sha256::digest(&bytes);
     bytes.extend_from_slice(&checksum);
@@ -140,7 +140,7 @@ fn unseal(bytes: &[u8]) -> Result<(u32, &[u8]), String> {
     verified.ok_or_else(|| "the backup is truncated or damaged: its checksum does not match".to_owned())
 }
 
-fn decode(bytes: &[u8]) -> Result<Backup, String> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Backup, String> {
     let (format, body) = unseal(bytes)?;
     if format != FORMAT {
         return Err(format!(

@@ -1,6 +1,8 @@
 //! `coterie backup`: saves a seed's registry to a file, verifies such a file, and restores a cluster from it.
 
 mod file;
+#[doc(hidden)]
+pub mod fuzz;
 mod restore;
 
 use std::io::{self, IsTerminal};

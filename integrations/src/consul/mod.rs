@@ -18,6 +18,8 @@ mod error;
 #[cfg(feature = "consul")]
 mod extractors;
 #[cfg(feature = "consul")]
+pub(crate) mod fuzz;
+#[cfg(feature = "consul")]
 mod health;
 #[cfg(feature = "consul")]
 mod json;

@@ -42,7 +42,7 @@ impl Parameters {
     }
 
     /// Takes the parameters that every route accepts.
-    fn take_common(&mut self, datacenter: &str) -> Result<(), ConsulError> {
+    pub(super) fn take_common(&mut self, datacenter: &str) -> Result<(), ConsulError> {
         self.accept(&["token"]);
         self.is_pretty = self.flag("pretty")?.unwrap_or(false);
         if let Some(other) = self.text("dc")?.filter(|name| name != datacenter) {

@@ -71,7 +71,7 @@ impl FromRequestParts<ConsulState> for Read {
 }
 
 /// Returns the age up to which the client accepts a cached result, if `Cache-Control` limits it.
-fn cache_age_max(headers: &HeaderMap) -> Option<Duration> {
+pub(super) fn cache_age_max(headers: &HeaderMap) -> Option<Duration> {
     let directives = headers.get(CACHE_CONTROL)?.to_str().ok()?.to_ascii_lowercase();
     let seconds =
         |name: &str| directives.split(',').find_map(|it| it.trim().strip_prefix(name)?.parse::<u64>().ok());

@@ -100,7 +100,7 @@ async fn admit(State(state): State<ConsulState>, mut request: Request, next: Nex
 }
 
 /// Returns the token in `X-Consul-Token`, or in the parameter `token`, which older clients send.
-fn consul_token(request: &Request) -> Option<HeaderValue> {
+pub(super) fn consul_token(request: &Request) -> Option<HeaderValue> {
     let in_header = request.headers().get("x-consul-token").filter(|token| !token.is_empty()).cloned();
     in_header.or_else(|| Parameters::of(request.uri()).ok()?.text("token").ok()??.try_into().ok())
 }

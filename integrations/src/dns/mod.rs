@@ -11,6 +11,8 @@ mod addresses;
 mod client;
 mod counters;
 #[cfg(feature = "dns")]
+pub(crate) mod fuzz;
+#[cfg(feature = "dns")]
 mod listener;
 #[cfg(feature = "dns")]
 mod names;

@@ -80,7 +80,7 @@ struct Tokens<'a> {
 const FORWARDING_HEADERS: [&str; 4] = ["forwarded", "via", "x-real-ip", "x-envoy-external-address"];
 
 /// Whether the request comes from a program on this host and not through a proxy.
-fn is_local(request: &Parts) -> bool {
+pub(super) fn is_local(request: &Parts) -> bool {
     let is_forwarding = |name: &str| name.starts_with("x-forwarded-") || FORWARDING_HEADERS.contains(&name);
     request
         .extensions
@@ -102,7 +102,7 @@ pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
 }
 
 /// Whether the request carries `token`, as a bearer token or in `Coterie-Token`. The comparison takes constant time.
-fn has_token(request: &Parts, token: &str) -> bool {
+pub(super) fn has_token(request: &Parts, token: &str) -> bool {
     let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
     let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
     let bearer =
@@ -225,7 +225,7 @@ pub(crate) async fn authorize(
 }
 
 /// Whether the request comes from a web page that this server did not serve.
-fn is_cross_origin(headers: &HeaderMap) -> bool {
+pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let origin = origin
         .to_str()

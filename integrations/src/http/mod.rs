@@ -22,6 +22,7 @@ pub(crate) mod deaths;
 pub(crate) mod elections;
 pub(crate) mod epochs;
 pub(crate) mod events;
+pub(crate) mod fuzz;
 pub(crate) mod instances;
 pub(crate) mod long_poll;
 pub(crate) mod members;

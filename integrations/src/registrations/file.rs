@@ -120,7 +120,7 @@ fn read(path: &Path) -> Result<Vec<SavedInstance>, String> {
     }
 }
 
-fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }

@@ -11,6 +11,7 @@ pub(crate) mod definition;
 mod driver;
 pub(crate) mod error;
 mod file;
+pub(crate) mod fuzz;
 mod store;
 pub(crate) mod table;
 #[cfg(test)]

@@ -11,6 +11,9 @@ mod api;
 mod candidate;
 mod console;
 #[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod fuzz;
+#[cfg(feature = "cli")]
 mod http_candidates;
 mod metrics;
 mod node;

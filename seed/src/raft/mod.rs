@@ -8,6 +8,8 @@
 
 mod consensus;
 mod encoding;
+#[doc(hidden)]
+pub mod fuzz;
 mod leader_watchdog;
 pub mod machine;
 pub mod network;

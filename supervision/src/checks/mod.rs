@@ -9,6 +9,7 @@ mod command;
 mod damping;
 mod definition;
 mod excerpt;
+pub mod fuzz;
 mod https;
 mod network;
 mod probe;

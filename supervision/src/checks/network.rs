@@ -206,7 +206,7 @@ async fn exchange(
 }
 
 /// Reads a response's headers up to `Location`, and returns its value.
-async fn read_location(response: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
+pub(super) async fn read_location(response: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
     loop {
         let mut line = Vec::new();
         response.read_until(b'\n', &mut line).await.ok()?;

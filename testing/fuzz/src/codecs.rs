@@ -15,6 +15,7 @@ const PREFIX_BYTES: usize = 4;
 pub(crate) fn target(input: &[u8]) {
     let me = Address::new([127, 0, 0, 1].into(), 6_001);
     check_round_trip(input, me);
+    coterie_seed::raft::fuzz::decode(input);
     // The input also chooses messages about versions, shard groups and scopes, and a byte to corrupt in each.
     let mut stream = Stream::new(input);
     let generators: [fn(&mut Stream<'_>) -> Message; 3] = [

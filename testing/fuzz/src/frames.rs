@@ -1,7 +1,13 @@
 //! Fuzzes the framing. A byte stream must yield the frames that were sent, however it is split into chunks.
 
+use bytes::Bytes;
+use coterie_common::fragment::Reassembler;
 use coterie_common::frame::Frames;
 use coterie_common::limits::FRAME_BYTES_MAX;
+
+/// The first byte of a fragment that others follow, and that of the last one.
+const MORE: u8 = 0xfe;
+const LAST: u8 = 0xff;
 
 /// Feeds `stream` in chunks of `size` bytes. Returns the payloads, and whether the stream ended in an error.
 fn read_frames(stream: &[u8], size: usize) -> (Vec<Vec<u8>>, bool) {
@@ -34,4 +40,20 @@ pub(crate) fn target(input: &[u8]) {
         sent.extend(payload);
     }
     assert!(stream.starts_with(&sent), "the frames differ from the input");
+    check_fragments(&payloads);
+}
+
+/// Fragments yield their concatenation, and the frames between them pass unchanged.
+fn check_fragments(payloads: &[Vec<u8>]) {
+    let (mut reassembler, mut pending) = (Reassembler::default(), Vec::new());
+    for payload in payloads {
+        let expected = match &payload[..] {
+            [marker @ (MORE | LAST), part @ ..] => {
+                pending.extend_from_slice(part);
+                (*marker == LAST).then(|| std::mem::take(&mut pending))
+            }
+            whole => Some(whole.to_vec()),
+        };
+        assert_eq!(reassembler.push(payload.clone().into()), Ok(expected.map(Bytes::from)));
+    }
 }

@@ -3,11 +3,19 @@
 //! `tests/corpus.rs` runs each target on its corpus and on a few thousand generated inputs. `testing/fuzz/run` runs
 //! libFuzzer for longer searches. Its findings are kept in `testing/fuzz/crashes`, where the tests replay them.
 
+mod backups;
 mod ballots;
+mod checks;
 mod codecs;
+mod dns;
 mod elections;
+mod files;
 mod frames;
+mod http;
+mod json;
+mod options;
 mod peer;
+mod registrations;
 mod registry;
 mod scopes;
 mod seed_lists;
@@ -21,12 +29,20 @@ mod versions;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 16] = [
     ("frames", frames::target),
     ("codecs", codecs::target),
     ("seed_lists", seed_lists::target),
     ("tokens", tokens::target),
     ("scopes", scopes::target),
+    ("backups", backups::target),
+    ("checks", checks::target),
+    ("dns", dns::target),
+    ("files", files::target),
+    ("http", http::target),
+    ("options", options::target),
+    ("registrations", registrations::target),
+    ("json", json::target),
     ("peer", peer::target),
     ("registry", registry::target),
     ("ballots", ballots::target),

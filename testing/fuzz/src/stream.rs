@@ -1,5 +1,7 @@
 //! Reads fuzz input as a stream of choices. Every byte string is valid, because missing bytes read as zero.
 
+use std::borrow::Cow;
+
 /// The unread rest of an input.
 pub(crate) struct Stream<'a>(&'a [u8]);
 
@@ -31,4 +33,10 @@ impl<'a> Stream<'a> {
         self.0 = rest;
         slice
     }
+}
+
+/// Splits `input` at its first zero byte into a text and the remaining bytes.
+pub(crate) fn text_and_rest(input: &[u8]) -> (Cow<'_, str>, &[u8]) {
+    let mut parts = input.splitn(2, |byte| *byte == 0);
+    (String::from_utf8_lossy(parts.next().unwrap_or_default()), parts.next().unwrap_or_default())
 }

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use coterie_fuzz::find;
+use coterie_fuzz::{TARGETS, find};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -114,4 +114,52 @@ fn registry_survives_arbitrary_log() {
 #[test]
 fn ballot_survives_arbitrary_votes() {
     run_target("ballots");
+}
+
+#[test]
+fn verified_backups_round_trip() {
+    run_target("backups");
+}
+
+#[test]
+fn check_urls_and_responses_stay_on_one_line() {
+    run_target("checks");
+}
+
+#[test]
+fn dns_responses_fit_their_transport() {
+    run_target("dns");
+}
+
+#[test]
+fn text_files_and_log_lines_never_panic() {
+    run_target("files");
+}
+
+#[test]
+fn http_requests_never_panic() {
+    run_target("http");
+}
+
+#[test]
+fn option_values_never_panic() {
+    run_target("options");
+}
+
+#[test]
+fn valid_registrations_survive_the_file() {
+    run_target("registrations");
+}
+
+#[test]
+fn json_messages_survive_the_binary_encoding() {
+    run_target("json");
+}
+
+/// `testing/fuzz/run all` finds the targets by their corpus files.
+#[test]
+fn every_target_has_a_corpus() {
+    for (name, _) in TARGETS {
+        assert!(!corpus(name).is_empty(), "{name} has no corpus");
+    }
 }

@@ -33,7 +33,7 @@ enum HeaderValues {
 }
 
 /// Parses the body of `agent/service/register` into an ID and a definition.
-pub(super) fn parse_service(body: &[u8]) -> Result<(String, Definition), String> {
+pub(in crate::consul) fn parse_service(body: &[u8]) -> Result<(String, Definition), String> {
     let mut fields = Fields::parse(body)?;
     let name = fields.text("Name")?.ok_or("the field Name is missing; it names the service")?;
     let id = fields.text("ID")?.unwrap_or_else(|| name.clone());
@@ -63,7 +63,7 @@ pub(super) fn parse_service(body: &[u8]) -> Result<(String, Definition), String>
 }
 
 /// Parses the body of `agent/check/register` into the ID of an instance and a definition.
-pub(super) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), String> {
+pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), String> {
     let mut fields = Fields::parse(body)?;
     let (id, instance) = (fields.text("ID")?, fields.text("ServiceID")?);
     let mut check = parse_check(fields, id)?;
@@ -79,7 +79,7 @@ pub(super) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition
 }
 
 /// Parses the body of `agent/check/update` into a health and an output.
-pub(super) fn parse_report(body: &[u8]) -> Result<(Health, String), String> {
+pub(in crate::consul) fn parse_report(body: &[u8]) -> Result<(Health, String), String> {
     let mut fields = Fields::parse(body)?;
     let report = (parse_status(&fields.take::<String>("Status")?)?, fields.take("Output")?);
     fields.finish().map(|()| report)

@@ -3,7 +3,7 @@
 //! `fields` reads JSON as the various clients send it, and `definitions` turns that into the store's definitions.
 //! `writes` and `reads` are the handlers.
 
-mod definitions;
+pub(super) mod definitions;
 mod fields;
 mod reads;
 mod writes;

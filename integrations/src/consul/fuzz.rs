@@ -1,0 +1,29 @@
+//! The fuzz entry points for Consul's API.
+
+use super::agent::definitions::{parse_report, parse_service, parse_single_check};
+use super::parameters::Parameters;
+use super::reads::cache_age_max;
+use super::routes::consul_token;
+use crate::http::fuzz::request_of;
+use crate::registrations::fuzz::{validate_check, validate_definition};
+
+/// Parses `body` as a service, as a check and as a report.
+pub fn consul_body(body: &[u8]) {
+    if let Ok((id, definition)) = parse_service(body) {
+        validate_definition(&id, definition);
+    }
+    if let Ok((_, check)) = parse_single_check(body) {
+        validate_check(check);
+    }
+    let _ = parse_report(body);
+}
+
+/// Parses the parameters and headers of a request. The first line of `head` is the target, and the rest are headers.
+pub fn consul_request(head: &str) {
+    let Some(request) = request_of(head) else { return };
+    let _ = (consul_token(&request), cache_age_max(request.headers()));
+    let Ok(mut parameters) = Parameters::of(request.uri()) else { return };
+    let _ = parameters.take_common("dc1");
+    let _ = (parameters.duration("wait"), parameters.flag("stale"), parameters.list("tag"));
+    let _ = parameters.finish();
+}

@@ -1,0 +1,18 @@
+//! The entry points through which `testing/fuzz` reaches this crate's private parsers. They are not a stable API.
+//!
+//! Each panics if an invariant is violated. None opens a connection or runs a check.
+
+use std::path::Path;
+
+#[cfg(feature = "consul")]
+pub use crate::consul::fuzz::{consul_body, consul_request};
+#[cfg(feature = "dns")]
+pub use crate::dns::fuzz::dns_responder;
+use crate::hooks::death_checkpoint::Checkpoint;
+pub use crate::http::fuzz::http_request;
+pub use crate::registrations::fuzz::registration;
+
+/// Reads `file` as the checkpoint of `--on-death`.
+pub fn checkpoint(file: &Path) {
+    let _ = Checkpoint::read(file);
+}

@@ -1,0 +1,51 @@
+//! The fuzz entry point for the parts of a request that hyper and axum leave to this crate.
+
+use std::net::Ipv4Addr;
+
+use axum::body::Body;
+use axum::extract::{Query, Request};
+
+use super::access::{Endpoints, Port, has_token, is_cross_origin, is_local};
+use super::candidates::{is_candidate_path, parse_ttl};
+use super::long_poll::{if_none_match, parse_wait};
+use super::members::RequiredTags;
+use super::proxies;
+use crate::candidates::Holding;
+
+/// The node's token.
+const TOKEN: &str = "secret";
+
+/// Parses a request. The first line of `head` is the target, and the rest are headers.
+pub fn http_request(head: &str, body: &[u8]) {
+    let _ = serde_json::from_slice::<Vec<Holding>>(body);
+    let Some(mut request) = request_of(head) else { return };
+    proxies::normalize(&mut request);
+    let (request, _) = request.into_parts();
+    let headers = &request.headers;
+    assert!(!request.uri.path().starts_with("//"), "the access rules would not recognize {}", request.uri);
+    assert!(!has_token(&request, TOKEN) || head.contains(TOKEN));
+    if let Some(prefix) = proxies::prefix(headers) {
+        assert!(!prefix.starts_with("//") && !is_local(&request));
+    }
+    if let Some(cursor) = if_none_match(headers) {
+        assert_eq!(cursor.to_string().parse(), Ok(cursor));
+    }
+    let _ = (is_cross_origin(headers), is_candidate_path(request.uri.path()));
+    let Ok(Query(query)) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri) else { return };
+    let _ = RequiredTags::parse(&query);
+    for (_, value) in &query {
+        let _ = (parse_wait(value), parse_ttl(Some(value)));
+    }
+}
+
+/// Returns a request from this host, or `None` if its target or a header is invalid.
+pub(crate) fn request_of(head: &str) -> Option<Request> {
+    let mut lines = head.lines();
+    let ip = Ipv4Addr::LOCALHOST.into();
+    let mut request =
+        Request::get(lines.next()?).extension(Endpoints { local: ip, remote: ip, port: Port::Http });
+    for (name, value) in lines.filter_map(|line| line.split_once(": ")) {
+        request = request.header(name, value);
+    }
+    request.body(Body::empty()).ok()
+}

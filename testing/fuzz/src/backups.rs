@@ -1,0 +1,13 @@
+//! Fuzzes backup files and snapshots. A registry that passes the verification must survive a round trip.
+
+use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_seed::core::Registry;
+
+pub(crate) fn target(input: &[u8]) {
+    for registry in coterie_cli::backup::fuzz::parse(input) {
+        let bytes = to_bytes(&registry);
+        let again: Registry = from_bytes(&bytes).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(again.check(), Ok(()));
+        assert_eq!(to_bytes(&again), bytes);
+    }
+}

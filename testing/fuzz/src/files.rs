@@ -1,0 +1,38 @@
+//! Fuzzes the small text files in each of their encodings: keys, tokens, checkpoints and event logs.
+
+use std::io::Write;
+
+use coterie_common::log_event::quoted;
+use coterie_common::net::key_file::read_key;
+use coterie_common::net::platform::read_text;
+use coterie_common::net::token_file::read_token;
+use coterie_common::proof::Proof;
+use coterie_common::{Address, KeyChange, PublicKey, Timestamp};
+use coterie_local_cluster::LogEvent;
+use tempfile::NamedTempFile;
+
+pub(crate) fn target(input: &[u8]) {
+    let written = NamedTempFile::new().and_then(|mut file| file.write_all(input).map(|()| file));
+    let file = written.unwrap_or_else(|error| panic!("cannot write a temporary file: {error}"));
+    let _ = (read_key(file.path()), read_token(file.path()));
+    coterie_integrations::fuzz::checkpoint(file.path());
+    let Ok(text) = read_text(file.path()) else { return };
+    let _ = text.parse::<Proof>();
+    check_round_trip::<Address>(&text);
+    check_round_trip::<KeyChange>(&text);
+    check_round_trip::<PublicKey>(&text);
+    let _ = LogEvent::parse(&text).map(|event| event.after(Timestamp::default()));
+    // No value can break a line of the event log, or change the next field.
+    let line = format!("time role node EVENT value={} next=1", quoted(&text));
+    assert!(!line.contains(['\r', '\n']));
+    assert!(
+        LogEvent::parse(&line).is_some_and(|event| event.get("value") == text && event.get("next") == "1"),
+        "{line}"
+    );
+}
+
+fn check_round_trip<T: std::str::FromStr + ToString + PartialEq>(text: &str) {
+    if let Ok(value) = text.parse::<T>() {
+        assert!(value.to_string().parse().ok() == Some(value), "{text:?} changes in a round trip");
+    }
+}
