@@ -97,15 +97,15 @@ mod tests {
 
     use super::*;
 
-    proptest! {
-        /// The writer and the parser must agree on escapes, including those of control characters.
-        #[test]
+    #[test]
     fn overflowing_time_is_rejected() {
         let event = LogEvent::parse("T99999999999999:00:00.0Z PEER 127.0.0.1:1 JOINED").unwrap();
         assert_eq!(event.micros_of_day(), None);
     }
 
-    #[test]
+    proptest! {
+        /// The writer and the parser must agree on escapes, including those of control characters.
+        #[test]
         fn any_field_value_round_trips(text in "\\PC*|[\u{0}-\u{9f}\"\\\\= ]*", number in any::<u64>()) {
             let line = EventLine::new("GOSSIP").with("first", text.as_str()).with("number", number);
             let line = line.with("last", text.as_str()).to_text(Timestamp::default(), Role::Peer, "127.0.0.1:6001");
