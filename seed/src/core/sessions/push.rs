@@ -42,7 +42,7 @@ impl Sessions {
         let is_large = self.is_large();
         move |session| {
             let sent = session.sent_epoch.filter(|sent| *sent < epoch && !session.in_flight)?;
-            Some(if sent < halfway.max(session.awaited) {
+            Some(if sent < halfway.max(session.needed_epoch) {
                 Lane::Immediate
             } else if session.reads_services && sent < urgent_for_readers {
                 Lane::UrgentReader
@@ -107,7 +107,7 @@ impl Sessions {
         id: SessionId,
     ) {
         let Some(session) = self.all.get_mut(&id) else { return };
-        session.awaited = registry.epoch();
+        session.needed_epoch = registry.epoch();
         if !session.in_flight {
             self.push_to(cx, registry, presence, &[id]);
         }

@@ -39,7 +39,7 @@ pub(super) struct Session {
     /// Whether a push is being written. Changes made meanwhile go into the next push.
     pub(super) in_flight: bool,
     /// The epoch up to which the other end must get changes without a pause.
-    pub(super) awaited: Epoch,
+    pub(super) needed_epoch: Epoch,
     /// Whether the withdrawal of an instance is urgent for the other end.
     pub(super) reads_services: bool,
     /// The time of the last frame of any kind.
@@ -96,7 +96,7 @@ impl Session {
             sent_epoch: None,
             voters_sent_at: 0,
             in_flight: false,
-            awaited: Epoch(0),
+            needed_epoch: Epoch(0),
             reads_services: true,
             last_frame_at: now,
             ping_every: Duration::ZERO,
