@@ -9,7 +9,7 @@ use std::time::Duration;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{Catalog, KnownLeaders, PendingCatalog, View};
+use coterie_common::{Catalog, KnownLeaders, PendingCatalog};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -97,10 +97,10 @@ async fn follow_session(
                 session.send(SessionMessage::ChangesSince(known_epoch));
             } else {
                 if let Some(update) = services {
-                    let mut view = View::clone(known.borrow().view());
-                    view.apply(epoch, changes.clone());
                     let mut next = catalog.borrow().as_deref().cloned().unwrap_or_default();
-                    next.apply(&update, &view);
+                    // The own seed names every removal, and sends the services of current members only.
+                    next.remove_ended(&changes);
+                    next.merge(&update, |_| true);
                     catalog.send_replace(Some(Arc::new(next)));
                 }
                 let services = catalog.borrow().clone().unwrap_or_default();

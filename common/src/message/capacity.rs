@@ -9,6 +9,8 @@ pub struct Capacity {
     pub has_large_views: bool,
     /// One item for each limit.
     pub resources: Vec<ResourceUse>,
+    /// The number of this seed's sessions with members that get each withdrawal of an instance at once.
+    pub service_readers: u64,
 }
 
 /// The use of one limit.

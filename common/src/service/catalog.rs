@@ -318,7 +318,8 @@ impl Catalog {
     }
 
     /// Removes the services of the members that `changes` remove. With [`merge`](Self::merge), it does the work of
-    /// [`apply`](Self::apply) without a scan of all members. `changes` must be the result of [`View::apply`].
+    /// [`apply`](Self::apply) without a scan of all members. `changes` must name every removal, as the result of
+    /// [`View::apply`] does.
     #[doc(hidden)]
     pub fn remove_ended(&mut self, changes: &[Change]) {
         for change in changes {

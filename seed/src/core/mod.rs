@@ -234,11 +234,6 @@ impl Seed {
         &self.cx.measured
     }
 
-    /// Returns the number of members' sessions that get each withdrawal of an instance at once.
-    pub fn service_readers(&self) -> usize {
-        self.sessions.service_readers()
-    }
-
     /// Returns the number of open death ballots, including those that wait for a retry. Zero on a follower.
     pub fn open_deaths(&self) -> usize {
         self.leader.deaths.len()

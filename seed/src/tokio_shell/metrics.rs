@@ -109,24 +109,21 @@ pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -
     Metric::gauge_family("election_leader_active", help, series)
 }
 
-fn service_readers_gauge(count: usize) -> Metric {
-    let help = "Number of sessions of members that read services, and so get each withdrawal at once";
-    Metric::gauge("service_readers", help, count as u64)
-}
-
-/// Returns the gauges that show how full the view and the catalog are.
-pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 3] {
+/// Returns the gauges that show how full the view and the catalog are, and who reads the catalog.
+pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 4] {
     let series = |read: fn(&ResourceUse) -> u64| {
         capacity.resources.iter().map(move |it| (vec![("resource", it.name.clone())], read(it)))
     };
     let used = "Use of a limit that all members share; the label `resource` is `members`, `view_bytes`, \
                 `tag_pool_bytes`, `instances` or `instance_bytes`";
     let limit = "Amount of each `resource` beyond which the seeds reject requests";
+    let readers = "Number of sessions of members that read services, and so get each withdrawal at once";
     let large = "1 if an operator has enabled large views, otherwise 0";
     [
         Metric::gauge_family("capacity_used", used, series(|it| it.used)),
         Metric::gauge_family("capacity_limit", limit, series(|it| it.limit)),
         Metric::gauge("large_views", large, capacity.has_large_views.into()),
+        Metric::gauge("service_readers", readers, capacity.service_readers),
     ]
 }
 
@@ -168,7 +165,6 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
     let (leaders, outages) = (core.registry().leaders(), core.outages());
     let others = [
-        service_readers_gauge(core.service_readers()),
         Metric::build_info(Build::own(max_version)),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &outages.leaders_without_grant),
@@ -182,7 +178,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     metrics(&status, core.registry().version())
         .into_iter()
         .chain(others)
-        .chain(capacity_gauges(&core.registry().capacity()))
+        .chain(capacity_gauges(&core.capacity()))
         .chain(services)
         .chain(groups)
         .chain(tokens)
@@ -203,7 +199,6 @@ pub fn metric_catalog() -> Vec<Metric> {
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
     let leaders = Leaders::default();
     let others = [
-        service_readers_gauge(0),
         cluster_version_gauge(Version(0)),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &[]),

@@ -147,7 +147,7 @@ impl Registry {
             used: used as u64,
             limit: limit as u64,
         });
-        Capacity { has_large_views: self.has_large_views, resources: resources.into() }
+        Capacity { has_large_views: self.has_large_views, resources: resources.into(), ..Capacity::default() }
     }
 
     /// Checks that additional bytes of tags fit within the limit of the versions below 5. Later versions always pass.

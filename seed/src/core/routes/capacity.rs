@@ -4,7 +4,7 @@
 //! view is small, so that it fails when it is deployed and not when the cluster grows. JSON clients get views in parts.
 
 use coterie_common::limits::CAPACITY_WARNING_PERCENT;
-use coterie_common::message::{Answer, CloseReason, ForwardedRequest, SessionMessage};
+use coterie_common::message::{Answer, Capacity, CloseReason, ForwardedRequest, SessionMessage};
 use coterie_common::record::cluster_too_old;
 use coterie_common::{EventLine, RejectReason, Rejection, Version};
 
@@ -20,6 +20,11 @@ const CLIENT_TOO_OLD: &str =
 const NEARLY_FULL: &str = "the cluster is nearly full";
 
 impl Seed {
+    /// Returns how full the view and the catalog are, and how many members read the catalog from this seed.
+    pub fn capacity(&self) -> Capacity {
+        Capacity { service_readers: self.sessions.service_readers() as u64, ..self.registry.capacity() }
+    }
+
     /// Handles an operator's request to enable large views.
     pub(super) fn handle_enable_large_views(&mut self, id: SessionId) {
         match self.check_large_views() {

@@ -169,7 +169,8 @@ impl Seed {
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
             SessionMessage::CapacityRequest => {
-                self.sessions.send(&mut self.cx, id, SessionMessage::Capacity(self.registry.capacity()));
+                let capacity = self.capacity();
+                self.sessions.send(&mut self.cx, id, SessionMessage::Capacity(capacity));
             }
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
