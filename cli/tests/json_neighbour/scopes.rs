@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::wire::frame;
 use crate::cluster::secure::key_of;
-use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster};
+use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster, wait_for_success};
 
 async fn read(stream: &mut Stream) -> std::io::Result<Value> {
     let mut payload = vec![0; usize::try_from(stream.read_u32().await?).unwrap()];
@@ -231,6 +231,15 @@ async fn check_read_only(cluster: &TestCluster) {
 #[test]
 fn restricted_tokens_bind_json_clients_of_each_version() {
     let cluster = TestCluster::form_secure_with(3, 0, &LONG_TIMEOUTS);
+    // A seed knows the leader before it has applied the bootstrap, and rejects readers until then.
+    let list = coterie_local_cluster::directory::seed_list_path(cluster.path());
+    wait_for_success(&[
+        "seed",
+        "--check",
+        &cluster.address(0).to_string(),
+        "--config",
+        list.to_str().unwrap(),
+    ]);
     let token = sign(&cluster, largest_restriction());
     Runtime::new().unwrap().block_on(async {
         check_read_only(&cluster).await;
