@@ -34,8 +34,8 @@ impl Version {
     pub const THIRD: Version = Version(3);
     /// Adds services, reusable join tokens, and revocations that keep the member's token.
     pub const FOURTH: Version = Version(4);
-    /// Adds shard groups, instances, restricted tokens, and the entry that ends the campaigns of a member without a
-    /// lease. No release has this version yet, so its messages and entries may still change.
+    /// Adds shard groups, instances, restricted tokens, allowances of tags, large views, compact pushes, and the entry
+    /// that ends the campaigns of a member without a lease.
     pub const FIFTH: Version = Version(5);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::FIFTH;

@@ -483,40 +483,33 @@ fn fourth_version() -> Vec<Message> {
 
 /// Pairs the messages of a version with the bytes that 5f91e979 released.
 fn with_released_bytes(version: Version, messages: Vec<Message>) -> Vec<(Message, &'static str)> {
-    let lines = include_str!("../../released/5f91e979/messages.txt").lines();
+    let lines = include_str!("../../released/5f91e979/messages.txt")
+        .lines()
+        .chain(include_str!("bytes/messages-5.txt").lines());
     let of_version = lines.filter(|line| line.starts_with(&format!("{version} ")));
     let bytes: Vec<&str> = of_version.filter_map(|line| line.rsplit(' ').next()).collect();
     assert_eq!(bytes.len(), messages.len(), "version {version} is released, so it gets no new message");
     messages.into_iter().zip(bytes).collect()
 }
 
-/// Returns the messages that version 5 adds, each with its bytes.
-fn fifth_version() -> Vec<(Message, &'static str)> {
+/// Returns the messages that version 5 adds.
+fn fifth_version() -> Vec<Message> {
     let lapse = Lapse { member: id(6001), sequence: 4 };
     let vote = Vote::new(SeedId(1), ballot(), Subject::Lapse(lapse), Finding::CannotProbe);
     let messages = [
-        (
-            MeshMessage::LapseProposal(LapseProposal { ballot: ballot(), lapse, commit: 9 }),
-            "05050c0205007f000001fb7117fb71170409",
-        ),
-        (
-            MeshMessage::Vote(VoteReply { vote, rejection: None, age_ms: 0 }),
-            "05050501020502007f000001fb7117fb7117040402000000",
-        ),
-        (
-            MeshMessage::NoVotePendingAfter { member: id(6001), number: 4, term: 3, index: 9 },
-            "05050d007f000001fb7117fb7117040309",
-        ),
+        MeshMessage::LapseProposal(LapseProposal { ballot: ballot(), lapse, commit: 9 }),
+        MeshMessage::Vote(VoteReply { vote, rejection: None, age_ms: 0 }),
+        MeshMessage::NoVotePendingAfter { member: id(6001), number: 4, term: 3, index: 9 },
     ];
     let outages =
         Outages { leaders_without_grant: vec!["a".to_owned()], lost_services: vec!["b".to_owned()] };
     let others = [
-        (Message::Link(LinkMessage::ChangeRequest(MemberChange::Drain { resigns: true })), "0503090201"),
-        (Message::Link(LinkMessage::Campaigns([("a".to_owned(), true)].into())), "05030b01016101"),
-        (Message::Session(SessionMessage::Outages(outages)), "050436010161010162"),
+        Message::Link(LinkMessage::ChangeRequest(MemberChange::Drain { resigns: true })),
+        Message::Link(LinkMessage::Campaigns([("a".to_owned(), true)].into())),
+        Message::Session(SessionMessage::Outages(outages)),
     ];
     messages
-        .map(|(message, bytes)| (Message::Mesh(message), bytes))
+        .map(Message::Mesh)
         .into_iter()
         .chain(others)
         .chain(records())
@@ -527,22 +520,19 @@ fn fifth_version() -> Vec<(Message, &'static str)> {
         .collect()
 }
 
-fn pushes() -> [(Message, &'static str); 2] {
+fn pushes() -> [Message; 2] {
     let changes = vec![
         CompactChange::SameTags { epoch: Epoch(5), member: id(6001) },
         CompactChange::Full(Change { epoch: Epoch(6), event: Event::Left(id(6001)) }),
     ];
     [
-        (SessionMessage::ReadsServices(false), "05044300"),
-        (
-            SessionMessage::CompactChanges { previous: Epoch(4), epoch: Epoch(6), changes },
-            "0504440406020105007f000001fb7117fb7117000602007f000001fb7117fb7117",
-        ),
+        SessionMessage::ReadsServices(false),
+        SessionMessage::CompactChanges { previous: Epoch(4), epoch: Epoch(6), changes },
     ]
-    .map(|(message, bytes)| (Message::Session(message), bytes))
+    .map(Message::Session)
 }
 
-fn tokens() -> [(Message, &'static str); 5] {
+fn tokens() -> [Message; 5] {
     let scope = Arc::new(Scope {
         services: vec!["s*".into()],
         elections: vec!["e".into()],
@@ -564,44 +554,30 @@ fn tokens() -> [(Message, &'static str); 5] {
         last_read: Some(Timestamp::from_micros(4)),
     };
     [
-        (
-            SessionMessage::Scope(scope),
-            "05043e0102732a01016501016701047a6f6e65016201016b012a0101680000000000000000",
-        ),
-        (
-            SessionMessage::CampaignsRefused { sequence: 4, refused: vec![(2, rejection())] },
-            "05043f040102020673696c656e74",
-        ),
-        (
-            SessionMessage::ServicesRefused { sequence: 4, refused: vec![("s".to_owned(), rejection())] },
-            "05044004010173020673696c656e74",
-        ),
-        (SessionMessage::TokensRequest, "050441"),
-        (
-            SessionMessage::Tokens(vec![summary]),
-            "0504420105fd64e5024ace02bf450001030101010161000001007f000001fb711700000000000000000104",
-        ),
+        SessionMessage::Scope(scope),
+        SessionMessage::CampaignsRefused { sequence: 4, refused: vec![(2, rejection())] },
+        SessionMessage::ServicesRefused { sequence: 4, refused: vec![("s".to_owned(), rejection())] },
+        SessionMessage::TokensRequest,
+        SessionMessage::Tokens(vec![summary]),
     ]
-    .map(|(message, bytes)| (Message::Session(message), bytes))
+    .map(Message::Session)
 }
 
-fn large_views() -> [(Message, &'static str); 4] {
+fn large_views() -> [Message; 4] {
     let resources = vec![ResourceUse { name: "m".to_owned(), used: 2, limit: 3 }];
     [
-        (Message::Session(SessionMessage::EnableLargeViews), "050445"),
-        (Message::Session(SessionMessage::CapacityRequest), "050446"),
-        (
-            Message::Session(SessionMessage::Capacity(Capacity { has_large_views: true, resources })),
-            "0504470101016d0203",
-        ),
-        (
-            Message::Mesh(MeshMessage::Request { number: 3, forwarded: ForwardedRequest::LargeViews }),
-            "0505010306",
-        ),
+        Message::Session(SessionMessage::EnableLargeViews),
+        Message::Session(SessionMessage::CapacityRequest),
+        Message::Session(SessionMessage::Capacity(Capacity {
+            has_large_views: true,
+            resources,
+            service_readers: 4,
+        })),
+        Message::Mesh(MeshMessage::Request { number: 3, forwarded: ForwardedRequest::LargeViews }),
     ]
 }
 
-fn instances() -> [(Message, &'static str); 2] {
+fn instances() -> [Message; 2] {
     let instance = ServiceInstance::new("web", 80)
         .with_id("a")
         .with_address("db")
@@ -613,17 +589,10 @@ fn instances() -> [(Message, &'static str); 2] {
         MemberInstances { member: id(6001), sequence: 5, instances: vec![Arc::new(instance.clone())] };
     let update = RecordUpdate { member: id(6001), sequence: 5, record: Record::Instances(vec![instance]) };
     let own = OwnRequest::new(&SecretKey::from_bytes([7; 32]), OwnAction::Record(update));
-    [
-        (SessionMessage::Own(own), "05040c04007f000001fb7117fb7117050101016103776562500102646201017401016b0176030100ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c97b4ca4ea1f27833a784d5084907a5e18fe30b388b0f39b209986f9b48ee619bd1ba785b12832ee0a883fe9c62cfc95c486d0fcbb34e6e7c96f05b9d31cd580a"),
-        (
-            SessionMessage::Instances([Arc::new(committed)].into()),
-            "05043d01007f000001fb7117fb71170501016103776562500102646201017401016b0176030100",
-        ),
-    ]
-    .map(|(message, bytes)| (Message::Session(message), bytes))
+    [SessionMessage::Own(own), SessionMessage::Instances([Arc::new(committed)].into())].map(Message::Session)
 }
 
-fn records() -> [(Message, &'static str); 7] {
+fn records() -> [Message; 7] {
     let (topic, owner) = (Topic::shard_group("a"), CandidateId { member: id(6001), number: 2 });
     let candidacy = Candidacy {
         number: 2,
@@ -663,21 +632,15 @@ fn records() -> [(Message, &'static str); 7] {
         candidates: vec![candidate],
     };
     [
-        (SessionMessage::Own(own), "05040c04007f000001fb7117fb71170500010201610401010309ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22cf19c4e601254f982e588d7377427a0569ed367ea5b1b3c0bc1ffe9118dc765ea538260058fe23af16a6bdd5a4b68b6b7c87a0f5686744d05619e700779f7a70f"),
-        (SessionMessage::RecordUpdated(answer), "05043700050001020400"),
-        (SessionMessage::Subscribe(topic.clone()), "050438000161"),
-        (SessionMessage::Unsubscribe(topic), "050439000161"),
-        (
-            SessionMessage::Topic(Arc::new(push)),
-            "05043a00016101080a01000401007f000001fb7117fb711702010309010101",
-        ),
-        (SessionMessage::ShardGroupsRequest, "05043b"),
-        (
-            SessionMessage::ShardGroups(vec![summary]),
-            "05043c0101610a040101007f000001fb7117fb7117020302070001",
-        ),
+        SessionMessage::Own(own),
+        SessionMessage::RecordUpdated(answer),
+        SessionMessage::Subscribe(topic.clone()),
+        SessionMessage::Unsubscribe(topic),
+        SessionMessage::Topic(Arc::new(push)),
+        SessionMessage::ShardGroupsRequest,
+        SessionMessage::ShardGroups(vec![summary]),
     ]
-    .map(|(message, bytes)| (Message::Session(message), bytes))
+    .map(Message::Session)
 }
 
 #[test]
@@ -688,7 +651,7 @@ fn later_messages_keep_their_bytes_and_state_their_version() {
         (Version::SECOND, with_released_bytes(Version::SECOND, second_version())),
         (Version::THIRD, with_released_bytes(Version::THIRD, third_version())),
         (Version::FOURTH, with_released_bytes(Version::FOURTH, fourth_version())),
-        (Version::FIFTH, fifth_version()),
+        (Version::FIFTH, with_released_bytes(Version::FIFTH, fifth_version())),
     ] {
         let recorded: Vec<&str> = added.iter().map(|(_, bytes)| *bytes).collect();
         assert_eq!(added.iter().map(encoded).collect::<Vec<_>>(), recorded);
@@ -719,7 +682,7 @@ fn every_message_kind_is_covered() {
             .into_iter()
             .chain(third_version())
             .chain(fourth_version())
-            .chain(fifth_version().into_iter().map(|(message, _)| message));
+            .chain(fifth_version());
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

@@ -4,6 +4,8 @@
 //! A log outlives the program that wrote it, so the files in `stored/` are never rewritten. A new format gets the next
 //! number and its own files.
 
+mod fifth_version;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
