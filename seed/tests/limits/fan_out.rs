@@ -149,9 +149,10 @@ fn groups_take_turns_within_one_ping_interval() {
     let mut sent = fleet.take();
     assert_eq!(sent.pop().unwrap().1, SessionMessage::PingEvery(2_000 * MS));
     assert_eq!(sent.pop().unwrap().1, SessionMessage::Leads(true));
+    assert_eq!(sent.pop().unwrap().1, SessionMessage::ClusterVersion(Version::FIFTH));
     assert_eq!(sent.len(), 1, "only one group gets the join at once");
     fleet.advance(2_000 * MS);
-    sent.extend(fleet.take());
+    sent.extend(fleet.take().into_iter().filter(|(_, message)| !matches!(message, SessionMessage::Dial(_))));
     assert_eq!(sent.iter().map(|(to, _)| to.len()).collect::<Vec<_>>(), [125; 32]);
     assert_eq!(sent.iter().flat_map(|(to, _)| to).collect::<BTreeSet<_>>().len(), 4_000);
 }

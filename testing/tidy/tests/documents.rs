@@ -217,8 +217,10 @@ fn every_counter_is_incremented() {
         (directory, sources_of(&[directory]).iter().map(|path| code_of(path)).collect::<String>())
     });
     for (directory, variant) in seed.chain(peer) {
-        let is_used =
-            |(of, code): &(&str, String)| *of == directory && code.contains(&format!("Counter::{variant})"));
+        let is_used = |(of, code): &(&str, String)| {
+            *of == directory
+                && [")", ","].iter().any(|end| code.contains(&format!("Counter::{variant}{end}")))
+        };
         assert!(code.iter().any(is_used), "{directory} never counts {variant}");
     }
 }
