@@ -24,15 +24,14 @@ pub enum CompactChange {
 impl CompactChange {
     /// Returns the full form of those `changes` that are newer than `view`. They must continue it without a gap.
     ///
-    /// An update of an unknown member is dropped, because it would not change the view.
-    pub fn expand(changes: Vec<CompactChange>, view: &View) -> Vec<Change> {
+    /// Returns `None` if one updates an unknown member. After a restore, `view` may belong to another history.
+    pub fn expand(changes: Vec<CompactChange>, view: &View) -> Option<Vec<Change>> {
+        let is_new = |change: &CompactChange| {
+            let (CompactChange::Full(Change { epoch, .. }) | CompactChange::SameTags { epoch, .. }) = change;
+            *epoch > view.epoch
+        };
         let mut newer: BTreeMap<MemberId, Arc<Member>> = BTreeMap::new();
         let expand = |change| match change {
-            CompactChange::Full(Change { epoch, .. }) | CompactChange::SameTags { epoch, .. }
-                if epoch <= view.epoch =>
-            {
-                None
-            }
             CompactChange::Full(change) => {
                 if let Event::Joined(new) | Event::Replaced { new, .. } | Event::Updated(new) = &change.event
                 {
@@ -46,7 +45,7 @@ impl CompactChange {
                 Some(Change { epoch, event })
             }
         };
-        changes.into_iter().filter_map(expand).collect()
+        changes.into_iter().filter(is_new).map(expand).collect()
     }
 }
 
@@ -81,11 +80,16 @@ mod tests {
             same_tags(1, 8),
             CompactChange::Full(join.clone()),
             same_tags(2, 10),
-            same_tags(3, 11),
         ];
         assert_eq!(
-            CompactChange::expand(changes, &view),
+            CompactChange::expand(changes, &view).unwrap(),
             [update(1, "old", 6), update(1, "new", 7), update(1, "new", 8), join, update(2, "joined", 10)]
         );
+    }
+
+    #[test]
+    fn update_of_an_unknown_member_has_no_full_form() {
+        let view = View::new(Epoch(5), [member(1, "old", 5)]);
+        assert_eq!(CompactChange::expand(vec![same_tags(1, 6), same_tags(2, 7)], &view), None);
     }
 }

@@ -109,7 +109,7 @@ pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -
     Metric::gauge_family("election_leader_active", help, series)
 }
 
-/// Returns the gauges that show how full the view and the catalog are, and who reads the catalog.
+/// Returns the gauges that show how full the view and the catalog are, and how many members read the catalog.
 pub(super) fn capacity_gauges(capacity: &Capacity) -> [Metric; 4] {
     let series = |read: fn(&ResourceUse) -> u64| {
         capacity.resources.iter().map(move |it| (vec![("resource", it.name.clone())], read(it)))

@@ -1,4 +1,4 @@
-//! Tests of the cost of a change for many sessions: who gets it when, and how often it is encoded.
+//! Tests of the cost of a change for many sessions: when each session gets it, and how often it is encoded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -209,7 +209,7 @@ fn only_current_members_get_changes_without_tags() {
     };
     assert_eq!((&current[..], &others[..]), (&[SessionId(0)][..], &[SessionId(1), SessionId(2)][..]));
     assert!(matches!(compact[..], [CompactChange::SameTags { .. }]));
-    assert_eq!(CompactChange::expand(compact.clone(), &view), *changes);
+    assert_eq!(CompactChange::expand(compact.clone(), &view).unwrap(), *changes);
     fleet.set_tag("new".to_owned());
     assert_eq!(fleet.take_pushes(), [3], "new tags go to all in full");
 }

@@ -96,8 +96,10 @@ impl Peer {
                 self.handle_changes(seed, previous, epoch, changes);
             }
             SessionMessage::CompactChanges { epoch, previous, changes } => {
-                let changes = CompactChange::expand(changes, self.membership.view());
-                self.handle_changes(seed, previous, epoch, changes);
+                match CompactChange::expand(changes, self.membership.view()) {
+                    Some(changes) => self.handle_changes(seed, previous, epoch, changes),
+                    None => self.request_missed_changes(seed),
+                }
             }
             SessionMessage::Whole { roster, ended } => {
                 self.cx.count(Counter::ViewsWhole);
@@ -223,9 +225,7 @@ impl Peer {
         let services = self.services.take_pending(seed).filter(|_| epoch > known);
         if previous > known {
             // Applying them out of order could keep a member that ended in the gap.
-            self.cx.count(Counter::SessionGaps);
-            let request = SessionMessage::ChangesSince(known);
-            return self.seeds.send(&mut self.cx, seed, Message::Session(request));
+            return self.request_missed_changes(seed);
         }
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
@@ -238,6 +238,14 @@ impl Peer {
         }
         delta.changes().iter().for_each(|change| self.count_change(change));
         self.handle_view_delta(Some(delta));
+    }
+
+    /// Discards a push that does not continue the view, and requests all later changes in full.
+    fn request_missed_changes(&mut self, seed: SeedSlot) {
+        self.services.take_pending(seed);
+        self.cx.count(Counter::SessionGaps);
+        let request = SessionMessage::ChangesSince(self.membership.view().epoch);
+        self.seeds.send(&mut self.cx, seed, Message::Session(request));
     }
 
     // ---- the view ----

@@ -158,7 +158,7 @@ impl Sessions {
         self.all.values().filter(|session| session.member.is_some() && session.reads_services).count()
     }
 
-    /// Returns whether so many members have a session that this seed slows their pings.
+    /// Returns whether this seed slows its members' pings, which it does from 2,000 sessions on.
     fn is_large(&self) -> bool {
         !pings::interval(self.by_member.len()).is_zero()
     }

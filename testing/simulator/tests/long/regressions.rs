@@ -149,3 +149,9 @@ fn peer_campaigns_after_leases_are_disabled() {
 fn peer_converges_without_detecting_the_restore() {
     assert_passes_with_reset("peer_converges_without_detecting_the_restore");
 }
+
+/// A peer that has not detected a restore gets an update without tags, of a member that its view lacks.
+#[test]
+fn compact_update_of_a_member_from_another_history() {
+    run_pinned("compact_update_of_a_member_from_another_history");
+}
