@@ -277,7 +277,7 @@ impl<'a> LightMember<'a> {
         };
         match decode(&payload, self.id).map_err(|error| format!("cannot decode a message: {error}"))? {
             Received::Admitted(incarnation, epoch) => {
-                (self.id.incarnation, self.epoch) = (incarnation, epoch)
+                (self.id.incarnation, self.epoch) = (incarnation, epoch);
             }
             Received::Catalog(Some(sequence)) if sequence == self.sequence => {
                 let committed = self.pending.take_if(|(action, _)| matches!(action, OwnAction::Services(_)));

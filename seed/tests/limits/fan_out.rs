@@ -56,10 +56,10 @@ impl Fleet {
         for effect in self.seed.step(now, input) {
             match effect {
                 Effect::Send { to, message: Message::Session(message) } => {
-                    self.sent.push((vec![to], message))
+                    self.sent.push((vec![to], message));
                 }
                 Effect::SendShared { to, message: Message::Session(message) } => {
-                    self.sent.push((to, message))
+                    self.sent.push((to, message));
                 }
                 Effect::Push { to, message: Message::Session(message) } => {
                     self.sent.push((to.clone(), message));

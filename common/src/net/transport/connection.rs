@@ -307,7 +307,7 @@ mod tests {
             match events.recv().await.unwrap().1 {
                 ConnectionEvent::Message { .. } => assert!(is_accepted),
                 ConnectionEvent::Ended(reason) => {
-                    assert!(!is_accepted && reason.unwrap().contains(&bytes.to_string()))
+                    assert!(!is_accepted && reason.unwrap().contains(&bytes.to_string()));
                 }
                 ConnectionEvent::Drained => panic!("nothing was marked"),
             }

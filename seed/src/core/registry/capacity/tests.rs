@@ -80,7 +80,7 @@ fn fill_pool(registry: &mut Registry, address: fn(usize) -> Address) {
 }
 
 #[track_caller]
-fn assert_limit(result: Result<(), Rejection>, named: impl ToString) {
+fn assert_limit(result: Result<(), Rejection>, named: impl ToString + Copy) {
     let rejection = result.unwrap_err();
     assert_eq!(rejection.reason, RejectReason::Limit);
     assert!(rejection.detail.contains(&named.to_string()), "{rejection}");
