@@ -44,6 +44,7 @@ const CLOSE_FILE_TIME_MAX: Duration = Duration::from_secs(5);
 static REOPENED: AtomicU64 = AtomicU64::new(0);
 
 /// Makes every file sink reopen its file before the next write, for log rotation. Windows has no signal for this.
+#[cfg(feature = "cli")]
 pub(super) fn reopen_files() {
     REOPENED.fetch_add(1, Ordering::Relaxed);
 }
