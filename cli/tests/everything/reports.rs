@@ -223,14 +223,17 @@ pub(super) fn rtt(fixture: &mut Fixture, name: &str) {
 /// The members joined before the upgrade, so the seeds know only the ID of their token.
 pub(super) fn tokens_text(fixture: &mut Fixture, name: &str) {
     let text = fixture.stdout(name);
-    let row: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
+    // The read-only token may be listed first.
+    let line = text.lines().find(|line| line.contains(" unscoped ")).unwrap_or_else(|| panic!("{text}"));
+    let row: Vec<&str> = line.split_whitespace().collect();
     assert_eq!([row[2], row[3], row[7]], ["unscoped", "valid", &fixture.members.len().to_string()], "{text}");
 }
 
 pub(super) fn tokens_json(fixture: &mut Fixture, name: &str) {
     let list: Value = serde_json::from_str(&fixture.stdout(name)).unwrap();
     let members: Vec<String> = fixture.members.iter().map(|member| member.address.to_string()).collect();
-    assert_eq!(list["tokens"][0]["members"], json!(members));
+    let of_tokens = list["tokens"].as_array().unwrap().iter().map(|token| &token["members"]);
+    assert_eq!(of_tokens.filter(|it| **it != json!([])).collect::<Vec<_>>(), [&json!(members)]);
 }
 
 /// The checks of the host, such as the permission to send ICMP, may fail.
