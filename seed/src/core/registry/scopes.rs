@@ -252,7 +252,10 @@ impl Registry {
         let scope = self.scope_of(update.member).map(AsRef::as_ref);
         match &update.record {
             Record::ShardGroups(candidacies) => {
-                self.records.shard_groups().refusals(update.member, candidacies, scope)
+                let mut refused = self.records.shard_groups().refusals(update.member, candidacies, scope);
+                // A later update may be applied already. Only its own answer can explain the candidacies that it adds.
+                refused.retain(|(number, _)| candidacies.iter().any(|it| it.number == *number));
+                refused
             }
             Record::Instances(instances) => {
                 self.records.instances().refusals(update.member, instances, scope, self.limits())

@@ -155,3 +155,9 @@ fn peer_converges_without_detecting_the_restore() {
 fn compact_update_of_a_member_from_another_history() {
     run_pinned("compact_update_of_a_member_from_another_history");
 }
+
+/// A seed answers an update after it has applied the next one, which adds a candidacy beyond the member's scope.
+#[test]
+fn late_answer_refuses_no_later_candidacy() {
+    run_pinned("late_answer_refuses_no_later_candidacy");
+}
