@@ -34,7 +34,15 @@ struct Warning {
 
 impl Warnings {
     /// Raises or updates the warning about `subject`, or clears it if `reason` is `None`. The latest reason applies.
+    #[inline]
     pub fn set(&mut self, now: Instant, subject: &str, reason: Option<String>) {
+        // A healthy node clears each of its warnings in every step.
+        if reason.is_some() || !self.all.is_empty() {
+            self.update(now, subject, reason);
+        }
+    }
+
+    fn update(&mut self, now: Instant, subject: &str, reason: Option<String>) {
         let has_capacity = self.all.len() < WARNINGS_MAX;
         match (self.get_mut(subject), reason) {
             (Some(warning), Some(reason)) => {

@@ -189,8 +189,9 @@ impl LinkMonitor {
         let bounds = self.bounds(cx.now, cx.config.timeouts());
         let suspects_own_isolation = self.suspects_own_isolation(cx.now);
         let mut suspects = Vec::new();
-        for link in overlay.links() {
-            let detector = self.detector(link.id);
+        // Both are ordered by address.
+        for (link, (id, detector)) in overlay.links().zip(&mut self.detectors) {
+            assert_eq!(link.id, *id, "the links and their detectors differ");
             if !detector.has_short_timeouts() && busy.contains(&link.id.address) {
                 detector.discard_misses(cx.now);
             }

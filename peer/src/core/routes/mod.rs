@@ -162,8 +162,8 @@ impl Peer {
 
     /// Advances every suspicion and sends its hints and reports to the seeds.
     fn poll_suspicions(&mut self) {
-        let may_report = self.seeds.may_report(self.cx.now);
         for id in self.failure.suspects(self.cx.now) {
+            let may_report = self.seeds.may_report(self.cx.now);
             while let Some(notice) =
                 self.failure.poll_suspicion(&mut self.cx, &self.membership, &self.overlay, may_report, id)
             {
