@@ -233,7 +233,7 @@ pub fn parse_port(text: &str) -> Result<u16, String> {
 pub fn parse_host(text: &str) -> Result<String, String> {
     let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     if let Ok(ip) = bracketed.map_or_else(|| text.parse(), |v6| v6.parse::<Ipv6Addr>().map(IpAddr::V6)) {
-        return if ip.is_unspecified() {
+        return if ip.to_canonical().is_unspecified() {
             Err(format!("{text:?} is a wildcard address, which other nodes cannot connect to"))
         } else {
             Ok(ip.to_canonical().to_string())

@@ -247,7 +247,8 @@ pub fn parse_host_port(words: &[String]) -> Result<(HostPort, &[String]), String
 
 /// Parses the host that a node advertises. For a wildcard address, the error points to `--listen`.
 fn parse_own_host(text: &str) -> Result<String, String> {
-    let is_wildcard = text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    let is_wildcard =
+        text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified());
     parse_host(text).map_err(|problem| {
         if is_wildcard {
             format!("{problem}; give a reachable address, and use --listen to bind all interfaces")
@@ -391,7 +392,7 @@ mod tests {
 
     #[test]
     fn wildcard_address_error_suggests_listen_flag() {
-        for words in ["0.0.0.0 5011", "0.0.0.0:5011", "[::]:5011", ":: 5011"] {
+        for words in ["0.0.0.0 5011", "0.0.0.0:5011", "[::]:5011", ":: 5011", "[::ffff:0:0]:5011"] {
             assert!(place(words).unwrap_err().contains("--listen"), "{words}");
         }
     }
