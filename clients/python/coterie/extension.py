@@ -379,7 +379,8 @@ class Extension:
             if seed in self._host._sessions:
                 self._host._sessions[seed].connection.close()
         for session in self.sync.sessions():
-            session.state_reading(self._reads_services)
+            # In a large cluster, only a reader learns of joins soon enough to extend its rejoin period.
+            session.state_reading(self._reads_services or self.hold.is_holding)
             if time.monotonic() >= session.next_ping_at():
                 session.ping(self.wants_lease and not self.is_leaving)
             deadlines.append(session.next_ping_at())

@@ -15,8 +15,9 @@ def entry(port, incarnation, **fields):
 class PushingSeed(Server):
     """Admits the client at epoch 3 in two parts, and records what it sends."""
 
-    def __init__(self, version=4):
+    def __init__(self, version=4, is_rejoining=False):
         self.version = version
+        self.is_rejoining = is_rejoining
         self.received = []
 
     async def serve(self, reader, writer):
@@ -29,6 +30,8 @@ class PushingSeed(Server):
             elif message["type"] == "PING":
                 self.session.say("PONG", ready=True)
             elif message["type"] == "COTERIE_REGISTER":
+                if self.is_rejoining:
+                    self.session.say("COTERIE_REJOINING")
                 for member, more in ((entry(1, 2), True), (entry(message["port"], 3), False)):
                     self.session.say("COTERIE_ADMITTED", incarnation=3, epoch=3, members=[member], more=more)
             elif message["type"] == "COTERIE_LEAVE":
@@ -65,6 +68,22 @@ class PushTest(FaultTest):
             self.assertEqual(statements(), [False])
             await asyncio.to_thread(getattr(member, read))
             await until(lambda: statements() == [False, True], "the second statement")
+
+    async def test_member_reads_services_until_its_rejoin_period_ends(self):
+        self.set("rejoin.PERIOD", 600.0)
+        seed = await self.start(PushingSeed(version=5, is_rejoining=True))
+        joining = asyncio.ensure_future(self.join([seed.address]))
+
+        def is_reader():
+            return [True, *(it["reads"] for it in seed.received if it["type"] == "COTERIE_READS_SERVICES")][-1]
+
+        await until(lambda: "COTERIE_REGISTER" in seed.kinds(), "the registration")
+        registered = len(seed.received)
+        await until(lambda: any(it["type"] == "PING" for it in seed.received[registered:]), "a later ping")
+        await until(is_reader, "the member to read")
+        self.set("rejoin.PERIOD_MAX", 0.0)
+        await joining
+        await until(lambda: not is_reader(), "the member to stop reading")
 
     async def test_older_seed_gets_no_statement_about_services(self):
         seed = await self.start(PushingSeed())

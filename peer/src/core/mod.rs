@@ -100,6 +100,8 @@ pub struct Peer {
     /// Until when a requested stop waits for the application to release its shards.
     stop_deadline: Option<Instant>,
     rejoin: Rejoin,
+    /// Whether the application reads the catalog.
+    reads_services: bool,
     demo: Demo,
     token: token::JoinToken,
     scope: OwnScope,
@@ -128,6 +130,7 @@ impl Peer {
             shard_groups: ShardGroups::default(),
             stop_deadline: None,
             rejoin: Rejoin::default(),
+            reads_services: true,
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
             scope: OwnScope::default(),

@@ -105,7 +105,7 @@ impl Peer {
                 }
                 self.services.set(advertisement);
             }
-            Input::ReadsServices(reads) => self.seeds.set_reads_services(&mut self.cx, reads),
+            Input::ReadsServices(reads) => self.reads_services = reads,
             Input::SetInstances(instances) => self.instances.set(instances),
             Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
             Input::PauseCampaigns => {}
@@ -142,6 +142,8 @@ impl Peer {
         self.poll_services();
         self.poll_instances();
         self.poll_rejoin();
+        // In a large cluster, only a reader learns of joins soon enough to extend its rejoin period.
+        self.seeds.set_reads_services(&mut self.cx, self.reads_services || self.rejoin.is_withholding());
         // Poll suspicions twice: dropping one may allow a dial, and a silent link raises a new one.
         self.poll_suspicions();
         self.poll_links();

@@ -1,14 +1,14 @@
 //! The ping interval that a seed requests from its sessions.
 //!
-//! A ping and its answer cost a seed about 20 µs, mostly in the kernel. At one ping per second, 10,000 sessions would
-//! take a fifth of a core. From 2,000 members on, the seed therefore requests a longer interval, and both ends tolerate
+//! A ping and its answer cost a seed up to 0.1 ms, mostly in the kernel. At one ping per second, 10,000 sessions could
+//! take a whole core. From 2,000 members on, the seed therefore requests a longer interval, and both ends tolerate
 //! a longer silence. This delays only the detection of a lost session, because neighbours detect deaths.
 
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 
-/// The target rate of pings from all sessions together. It costs 4% to 9% of a core, depending on the machine.
+/// The target rate of pings from all sessions together.
 const PINGS_PER_SECOND: Knob<u32> = Knob::new("PINGS_PER_SECOND", 2_000);
 
 /// Returns the minimum ping interval for this number of sessions, or zero for no limit.
