@@ -53,8 +53,12 @@ def parse(entries: Iterable[str]) -> dict[str, str | None]:
     """Returns each seed's `host:port` and key. The entries are addresses, or the lines or the whole text of a list."""
     text = _INVISIBLE.sub(" ", "\n".join(entry.rstrip("\r\n") for entry in entries))
     is_json = re.match(r'\s*(\{|\[\s*["{\[\]])', text)
+    try:
+        listed = _json_seeds(text) if is_json else _line_seeds(text)
+    except RecursionError:
+        raise ValueError("the seed list is nested too deeply; expected an array of seeds") from None
     seeds: dict[str, str | None] = {}
-    for address, key in _json_seeds(text) if is_json else _line_seeds(text):
+    for address, key in listed:
         seeds[address] = seeds.get(address) or key
     return seeds
 
@@ -118,6 +122,14 @@ class _Line:
 
     def cells(self, separator: str) -> list[str]:
         return [cell.strip(_PADDING) for cell in next(csv.reader([self.content], delimiter=separator))]
+
+    def has_values(self, separator: str) -> bool:
+        with self.in_errors():
+            try:
+                return any(self.cells(separator))
+            except TypeError:
+                # Python 3.10 raises this for NUL.
+                raise ValueError(f"{separator!r} cannot be the separator") from None
 
     def check_quotes(self) -> None:
         if self.content.count('"') % 2:
@@ -234,7 +246,7 @@ def _line_seeds(text: str) -> list[_Seed]:
     announced = None
     if lines and (sep := re.fullmatch(r"(?i)sep=(.?)[,;\t]*", lines[0].text.strip('"'))):
         announced = sep[1] or "\t"
-        lines = [line for line in lines[1:] if any(line.cells(announced))]
+        lines = [line for line in lines[1:] if line.has_values(announced)]
     header = _find_header(lines, announced or _SEPARATORS)
     seeds: list[_Seed] = []
     for line in lines:

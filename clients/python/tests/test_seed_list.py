@@ -40,6 +40,23 @@ class SeedListTest(unittest.TestCase):
                 if not text.startswith(("{", '["', "[{")):
                     self.assertIn(f"line {line}:", str(raised.exception))
 
+    def test_deep_nesting_is_rejected(self):
+        # The shallower ones may pass the JSON decoder, and fail while the error is formatted.
+        for depth in (400, 3000, 200_000):
+            for text in ("[" * depth, "[[" + '{"a":' * depth + "1" + "}" * depth + "]]"):
+                with self.subTest(depth=depth), self.assertRaises(ValueError):
+                    wire.seeds([text])
+        with self.assertRaisesRegex(ValueError, "nested too deeply"):
+            wire.seeds(["[" * 200_000])
+
+    def test_oversized_cell_after_announced_separator_is_rejected(self):
+        with self.assertRaisesRegex(ValueError, "line 2:"):
+            wire.seeds(["sep=;", "a" * 200_000 + ";1"])
+
+    def test_invalid_row_after_nul_separator_is_rejected(self):
+        with self.assertRaisesRegex(ValueError, "line 2:"):
+            wire.seeds(["sep=\0", "a"])
+
     def test_entries_may_mix_formats(self):
         self.assertEqual(list(wire.seeds(["a:1", "b,2\n", "", "# c,3"])), ["a:1", "b:2"])
 
