@@ -364,7 +364,7 @@ class Member(Features):
                 self._note_problem(seed, f"no connection within {CONNECT_TIME_MAX:g} s")
             except OSError as error:
                 self._note_problem(seed, f"cannot connect: {_describe(error)}")
-            except (AttributeError, KeyError, TypeError, ValueError) as error:
+            except wire.INVALID_MESSAGE as error:
                 self._note_problem(seed, f"invalid address or answer: {error!r}")
             except ForkedError:
                 return
@@ -608,7 +608,7 @@ class Member(Features):
             try:
                 neighbour = self._on_link(connection, neighbour, message)
                 self._keepalive.watch(connection, may_ping=neighbour is not None)
-            except (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
+            except wire.INVALID_MESSAGE:
                 # Who does not speak as the protocol has it is not listened to.
                 break
             except Exception:
@@ -648,6 +648,8 @@ class Member(Features):
             self._on_gossip(message, neighbour)
         elif kind == "SUSPECT_REQUEST":
             suspect = wire.at(message, "suspect_")
+            # The answer repeats fields of the request.
+            wire.check_forwardable(message)
             self._begin(self._answer_jury(connection, suspect, message.get("incarnation")))
         return neighbour
 
@@ -690,7 +692,7 @@ class Member(Features):
         if name in self._known:
             return
         # A message that cannot be forwarded must fail here, where that closes only the sender's connection.
-        wire.encode(message)
+        wire.check_forwardable(message)
         if self._guard is not None and not self._is_genuine(self._guard, message, neighbour):
             return
         self._remember(name)

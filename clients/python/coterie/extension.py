@@ -288,15 +288,15 @@ class Extension:
     def _on_whole_message(self, session: PushSession, message: wire.Json) -> None:
         kind = message["type"].removeprefix("COTERIE_")
         if kind == "SESSION_TIMEOUT":
-            session.timeout = max(message["ms"] / 1000, RECONNECT_DELAY_MIN)
+            session.timeout = max(wire.unsigned(message["ms"]) / 1000, RECONNECT_DELAY_MIN)
         elif kind == "PING_EVERY":
-            session.requested_interval = message["ms"] / 1000
+            session.requested_interval = wire.unsigned(message["ms"]) / 1000
         elif kind == "CLUSTER_VERSION":
             session.cluster_version = int(message["version"])
             if session.cluster_version >= INSTANCES.version:
                 self.instances.on_upgraded()
         elif kind == "LEASE":
-            self.lease_time = session.lease_time = max(message["ms"] / 1000, lease.LEASE_RANGE[0])
+            self.lease_time = session.lease_time = max(wire.unsigned(message["ms"]) / 1000, lease.LEASE_RANGE[0])
             if self.own is not None and session.trusted_at is not None and not self.is_leaving:
                 self.lease.record(session.seed, message, self.own.incarnation)
         elif kind == "REJOINING":

@@ -62,7 +62,7 @@ class Roster:
     @staticmethod
     def parse(message: wire.Json, incarnation: int) -> Roster:
         others = {wire.at(peer): (int(peer["incarnation"]), peer.get("life", 0)) for peer in message["peer_list"]}
-        return Roster(int(message["epoch"]), int(incarnation), others)
+        return Roster(int(message["epoch"]), wire.unsigned(incarnation), others)
 
     def contradicts(self, other: Roster) -> bool:
         """Returns whether no single log can have produced both lists, and no recovery explains that."""

@@ -56,6 +56,8 @@ class Lease:
         if message.get("granted") != incarnation or sent_at > now() or not LEASE_RANGE[0] <= duration <= LEASE_RANGE[1]:
             return
         grant = _Grant(message["seed"], sent_at + USED_SHARE * duration, tuple(map(frozenset, message["voters"])))
+        # `update` looks the ID up in sets. An unhashable one must fail here, where that closes only this session.
+        hash(grant.seed_id)
         # One seed may be known under two addresses, and must count once.
         self._grants = {at: held for at, held in self._grants.items() if held.seed_id != grant.seed_id}
         self._grants[address] = grant

@@ -18,7 +18,7 @@ class _Tags(ReadOnlyDict):
 
 
 def _details(member: wire.Json) -> Details:
-    return Details(_Tags(member["tags"]), int(member["updated"]), member["wire"] == "native")
+    return Details(_Tags(member["tags"]), wire.unsigned(member["updated"]), member["wire"] == "native")
 
 
 def parse_roster(message: wire.Json, own: MemberId) -> Roster | None:

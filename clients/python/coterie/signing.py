@@ -28,7 +28,7 @@ def id_fields(member: MemberId) -> wire.Json:
 
 
 def parse_id(message: wire.Json) -> MemberId:
-    return MemberId(wire.at(message), int(message["incarnation"]))
+    return MemberId(wire.at(message), wire.unsigned(message["incarnation"]))
 
 
 def leave(member: MemberId) -> Request:

@@ -118,7 +118,7 @@ class ViewSync:
         elif kind == "COTERIE_CATALOG":
             session.services = replace(session.services, advertisements=parse_advertisements(message))
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
-            session.cluster = str(message["cluster"])
+            session.cluster = wire.text(message["cluster"])
         elif kind == "COTERIE_ADMITTED":
             self._on_admitted(session, message)
         elif kind == "COTERIE_CONFIRMED" and session.check is not None and session.check.awaits == "read":
@@ -135,7 +135,7 @@ class ViewSync:
             if message["reason"] == "ended":
                 self._host._on_removed()
             elif message["reason"] in ("other_cluster", "recovered"):
-                self._on_other_cluster(session.seed, str(message["cluster"]), message["reason"] == "recovered")
+                self._on_other_cluster(session.seed, wire.text(message["cluster"]), message["reason"] == "recovered")
             else:
                 self._host._note_problem(session.seed, f"closed the connection: {message.get('detail')}")
 

@@ -24,6 +24,12 @@ DRAIN_TIME_MAX = 5.0
 CLOSE_TIMEOUT = 1.0
 """Seconds that a closed connection gets to send its buffer and to end TLS, before it is aborted."""
 
+NESTING_MAX = 128
+"""The maximum depth of arrays and objects in a message that is forwarded."""
+
+INVALID_MESSAGE = (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError)
+"""The exceptions that handling a malformed message can raise. They close the sender's connection."""
+
 Json = Mapping[str, Any]
 
 
@@ -52,8 +58,24 @@ def place(prefix: str, address: str) -> dict[str, Union[str, int]]:
 
 
 def at(message: Json, prefix: str = "") -> str:
-    """The address in two fields."""
-    return join(message[f"{prefix}ip"], message[f"{prefix}port"])
+    """The address in two fields. Raises `ValueError` if it could not be dialled or sent."""
+    address = join(message[f"{prefix}ip"], message[f"{prefix}port"])
+    # The resolver encodes a host in this way.
+    split(address)[0].encode("idna")
+    return address
+
+
+def unsigned(value: Any) -> int:
+    """Returns a received number. Raises `ValueError` if it is outside the 64 bits of the protocol's numbers."""
+    number = int(value)
+    if not 0 <= number < 1 << 64:
+        raise ValueError(f"{value!r} is not an unsigned 64-bit number")
+    return number
+
+
+def text(value: object) -> str:
+    """Returns a received string. Raises `ValueError` if it is not valid Unicode, so that it could not be sent."""
+    return str(value).encode().decode()
 
 
 def digest(content: str) -> str:
@@ -79,6 +101,18 @@ def named(gossip: Json) -> str:
 def encode(message: Json) -> bytes:
     """Returns the payload of a frame. Raises `ValueError` if a string is not valid Unicode."""
     return json.dumps(message, ensure_ascii=False).encode()
+
+
+def check_forwardable(message: Json) -> None:
+    """Raises `ValueError` if `encode` could fail later. Its own limit on nesting depends on the caller's stack."""
+    encode(message)
+    level: list[Any] = [message]
+    for _ in range(NESTING_MAX):
+        values = (value for it in level for value in (it if isinstance(it, list) else it.values()))
+        level = [value for value in values if isinstance(value, (list, dict))]
+        if not level:
+            return
+    raise ValueError(f"the message has more than {NESTING_MAX} levels of nesting")
 
 
 class Connection:

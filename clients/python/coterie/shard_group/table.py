@@ -42,7 +42,7 @@ def _apply(table: Table | None, push: wire.Json) -> Table:
         member, number = parse_id(owner), int(owner["number"])
         for shard, token, is_release_requested in owner["grants"]:
             if shard in shards:
-                grants[shard] = Grant(member, number, int(token), bool(is_release_requested))
+                grants[shard] = Grant(member, number, wire.unsigned(token), bool(is_release_requested))
     for shard in push["unowned"]:
         if shard in shards:
             grants[shard] = None
