@@ -171,7 +171,7 @@ impl Peer {
         let now = self.cx.now;
         let is_member = self.membership.is_member();
         // While no seed is reachable, due reports wait for a session instead of a deadline.
-        let may_report = self.seeds.may_report(now);
+        let may_report = self.failure.has_suspicions() && self.seeds.may_report(now);
         let own = if self.membership.is_stopped() {
             Instant::NEVER
         } else {

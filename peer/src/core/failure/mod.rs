@@ -264,6 +264,11 @@ impl FailureDetection {
         self.links.deadline(cx).min(cool_down).min(self.suspicions_deadline(cx.now, may_report))
     }
 
+    /// Returns whether any member is suspected.
+    pub(crate) fn has_suspicions(&self) -> bool {
+        !self.suspicions.is_empty()
+    }
+
     /// Checks the invariants that hold between steps.
     ///
     /// # Panics
