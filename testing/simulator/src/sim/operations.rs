@@ -290,8 +290,13 @@ impl Simulation {
         let has_former_services = || {
             let logged = truth.catalog_at(core.view().epoch);
             let held = core.catalog().filter(|held| held.epoch > Epoch(0));
+            let has_instances = self.max_version(Host::Peer(index)) >= Version::FIFTH;
             held.is_some_and(|held| {
-                core.view().members().any(|it| held.of(it.id) != logged.and_then(|all| all.of(it.id)))
+                core.view().members().any(|it| {
+                    let registered = logged.map(|all| all.registered_by(it.id)).unwrap_or_default();
+                    held.of(it.id) != logged.and_then(|all| all.of(it.id))
+                        || (has_instances && held.registered_by(it.id) != registered)
+                })
             })
         };
         let is_stale = has_former_session || has_former_cluster || peer.waiting() > 0;

@@ -161,3 +161,10 @@ fn compact_update_of_a_member_from_another_history() {
 fn late_answer_refuses_no_later_candidacy() {
     run_pinned("late_answer_refuses_no_later_candidacy");
 }
+
+/// A restore discards an instance with its own address, which no advertisement shows. A later change of the same member
+/// makes a peer's view equal to the seeds' before its history check has ended.
+#[test]
+fn histories_differ_only_in_a_registered_instance() {
+    assert_passes_with_reset("histories_differ_only_in_a_registered_instance");
+}
