@@ -98,12 +98,20 @@ pub(crate) fn paused_peer_is_removed_and_rejoins(kind: HostKind) {
 
 pub(crate) fn disconnected_peer_is_removed_and_rejoins(kind: HostKind) {
     let mut hosts = Hosts::start_cluster(kind, 3, 5);
-    let victim = hosts.peers()[0];
+    let peers = hosts.peers();
+    disconnect_and_rejoin(&mut hosts, peers[0], Duration::ZERO);
+    // This peer's sessions have just timed out, so its DNS queries and dials are lost.
+    disconnect_and_rejoin(&mut hosts, peers[1], Duration::from_secs(3));
+}
+
+/// Disconnects `victim` until it is removed, and for at least `outage`.
+fn disconnect_and_rejoin(hosts: &mut Hosts, victim: usize, outage: Duration) {
     let mark = hosts.mark();
     let dead = hosts.address(victim);
     hosts.lab.disconnect(victim).unwrap();
+    sleep_thread(outage);
     hosts.wait_for_death(mark, dead, &hosts.all_but(&[victim]));
-    assert_silence(&hosts, mark, "silent,host_silent");
+    assert_silence(hosts, mark, "silent,host_silent");
     let mark = hosts.mark();
     let connected = wall();
     hosts.lab.connect(victim).unwrap();
