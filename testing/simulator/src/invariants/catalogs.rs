@@ -49,6 +49,14 @@ fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
     catalog.endpoint_names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
 }
 
+/// Returns whether the log has the view of `core` and the same advertisements at its epoch.
+fn has_logged_advertisements(core: &Peer, truth: &Truth) -> bool {
+    let (view, held) = (core.view(), core.catalog());
+    let logged = truth.catalog_at(view.epoch);
+    truth.has_view(view)
+        && view.members().all(|it| held.and_then(|all| all.of(it.id)) == logged.and_then(|all| all.of(it.id)))
+}
+
 impl Catalogs {
     fn version_of(&self, peer: Address) -> Version {
         self.running.get(&peer).copied().unwrap_or(Version::LATEST)
@@ -166,8 +174,10 @@ impl Invariant for Catalogs {
     fn find_unconverged(&self, processes: &Processes<'_>, truth: &Truth) -> Option<String> {
         let registry = truth.registry();
         processes.peers.iter().find_map(|(peer, core)| {
-            // `restores` requires that a stale peer detects the restore.
-            let core = core.filter(|_| !truth.may_be_stale(*peer))?;
+            // `restores` requires that a stale peer detects the restore, but excuses the catalog beside older programs.
+            // That excuse does not extend to registered instances.
+            let core =
+                core.filter(|core| !truth.may_be_stale(*peer) || has_logged_advertisements(core, truth))?;
             if let Err(difference) = self.compare(*peer, core.view().epoch, core.catalog()?, truth) {
                 return Some(difference);
             }
