@@ -36,10 +36,9 @@ impl Peer {
 
     /// Handles the answer to a list request.
     pub(super) fn handle_list(&mut self, seed: SeedSlot, roster: &Roster) {
+        let services = self.services.take_pending(seed);
+        let has_other_services = self.contradicts_catalog(roster, services.as_deref());
         let view = self.membership.view();
-        // Two histories can commit different advertisements of a member at one epoch. Their views are then equal.
-        let services = self.services.take_pending(seed).filter(|_| roster.epoch == view.epoch);
-        let has_other_services = services.is_some_and(|services| self.services.differs_from(&services, view));
         let found = self.seeds.handle_list(&mut self.cx, seed, view, &roster.view(), has_other_services);
         if found == Comparison::Diverged {
             self.reset_epochs(roster.epoch);
@@ -69,11 +68,20 @@ impl Peer {
     }
 
     /// Discards the view if the admission that `seed` reports cannot belong to the view's history.
-    pub(super) fn check_admission(&mut self, seed: SeedSlot, incarnation: Incarnation, roster: &Roster) {
+    pub(super) fn check_admission(
+        &mut self,
+        seed: SeedSlot,
+        incarnation: Incarnation,
+        roster: &Roster,
+        services: Option<&CatalogUpdate>,
+    ) {
         let view = self.membership.view();
         let own = MemberId { address: self.cx.me, incarnation };
         let reuses_epoch = incarnation.0 <= view.epoch.0 && view.get(own).is_none();
-        if (reuses_epoch && !self.seeds.is_verified(seed)) || self.contradicts_view(seed, roster, &[]) {
+        // An admission at the view's epoch replaces neither the view nor the catalog, and no history check follows it.
+        let has_other_history =
+            !self.seeds.is_verified(seed) && (reuses_epoch || self.contradicts_catalog(roster, services));
+        if has_other_history || self.contradicts_view(seed, roster, &[]) {
             self.reset_epochs(roster.epoch);
         }
     }
@@ -91,6 +99,13 @@ impl Peer {
     fn contradicts_view(&self, seed: SeedSlot, roster: &Roster, ended: &[Ended]) -> bool {
         let view = self.membership.view();
         !view.is_empty() && !self.seeds.is_verified(seed) && !view.is_consistent_with(&roster.view(), ended)
+    }
+
+    /// Returns whether `roster` is at the view's epoch and came with other services than this peer has. Two histories
+    /// can commit different advertisements of a member and still have equal views.
+    fn contradicts_catalog(&self, roster: &Roster, services: Option<&CatalogUpdate>) -> bool {
+        let view = self.membership.view();
+        roster.epoch == view.epoch && services.is_some_and(|it| self.services.differs_from(it, view))
     }
 
     /// Applies a whole view, and reports that changes were skipped if it replaces an earlier one.

@@ -32,7 +32,7 @@ impl Peer {
             Registration::Admitted { incarnation, roster } => {
                 let cluster = self.seeds.cluster_of(seed);
                 let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
-                self.check_admission(seed, incarnation, &roster);
+                self.check_admission(seed, incarnation, &roster, services);
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 self.token.handle_admission();
                 self.adopt_scope(scope);
