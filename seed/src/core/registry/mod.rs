@@ -524,16 +524,27 @@ impl Registry {
         Revoked::kinds_of(member).into_iter().any(|revoked| self.supports_revocation(seed, revoked))
     }
 
-    /// Returns whether `seed` supports a revocation of `revoked` that still lacks a majority.
+    /// Returns whether `seed` supports a revocation of `revoked` that has not taken effect.
     pub fn supports_revocation(&self, seed: SeedId, revoked: Revoked) -> bool {
-        self.revocations.iter().any(|(other, supporters)| *other == revoked && supporters.contains(&seed))
+        self.supporters_of(revoked).is_some_and(|all| all.contains(&seed))
     }
 
-    /// Returns how many more seeds must support the revocation. Zero if it has taken effect or no seed supports it.
+    /// Returns whether another request of `seed` for this revocation would change nothing.
+    ///
+    /// A change of the voters can turn the supporters into a majority. Only an entry executes a revocation, so a
+    /// supporter's repeated request then counts.
+    pub fn is_revocation_redundant(&self, seed: SeedId, revoked: Revoked) -> bool {
+        self.supporters_of(revoked).is_some_and(|all| all.contains(&seed) && self.voters.missing(all) > 0)
+    }
+
+    /// Returns how many more seeds must request the revocation. Zero if it has taken effect or no seed supports it.
     pub fn missing_to_revoke(&self, revoked: Revoked) -> u32 {
-        let supporters = self.revocations.iter().find(|(other, _)| *other == revoked);
-        supporters
-            .map_or(0, |(_, supporters)| u32::try_from(self.voters.missing(supporters)).unwrap_or(u32::MAX))
+        let missing = self.supporters_of(revoked).map_or(0, |all| self.voters.missing(all).max(1));
+        u32::try_from(missing).unwrap_or(u32::MAX)
+    }
+
+    fn supporters_of(&self, revoked: Revoked) -> Option<&BTreeSet<SeedId>> {
+        self.revocations.iter().find(|(other, _)| *other == revoked).map(|(_, supporters)| supporters)
     }
 
     /// Returns the records of the current seeds.

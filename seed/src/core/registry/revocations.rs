@@ -117,6 +117,25 @@ mod tests {
     }
 
     #[test]
+    fn repeated_request_completes_a_revocation_after_the_voters_shrink() {
+        let (mut registry, keys) = secure_cluster();
+        admit(&mut registry, &keys);
+        let revoked = Revoked::Member(registry.members().next().unwrap().id);
+        let revocation = Revocation::new(ClusterId([7; 16]), &keys[0], SeedId(0), revoked);
+        let entry = Entry::new(Body::Revoke(revocation));
+        let state = |registry: &Registry| {
+            let is_redundant = registry.is_revocation_redundant(SeedId(0), revoked);
+            (is_redundant, registry.missing_to_revoke(revoked), registry.members().len())
+        };
+        registry.apply(registry.applied() + 1, &entry);
+        assert_eq!(state(&registry), (true, 1, 1));
+        registry.set_voter_sets(registry.applied() + 1, vec![[SeedId(0)].into()]);
+        assert_eq!(state(&registry), (false, 1, 1), "the revocation has not taken effect");
+        registry.apply(registry.applied() + 1, &entry);
+        assert_eq!(state(&registry), (false, 0, 0));
+    }
+
+    #[test]
     fn pending_revocations_are_limited_per_seed() {
         let (mut registry, keys) = secure_cluster();
         let token = |number: u64| {

@@ -73,7 +73,7 @@ impl Seed {
             ForwardedRequest::Register(joiner) => self.open_registration(joiner, vec![request]),
             ForwardedRequest::Own(own_request) => self.open_own_request(own_request, request),
             ForwardedRequest::Revoke(Revocation { seed, revoked, .. })
-                if self.registry.supports_revocation(seed, revoked) =>
+                if self.registry.is_revocation_redundant(seed, revoked) =>
             {
                 self.reply(request, Answer::Recorded { index: self.registry.applied() });
             }

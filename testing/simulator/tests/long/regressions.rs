@@ -168,3 +168,10 @@ fn late_answer_refuses_no_later_candidacy() {
 fn histories_differ_only_in_a_registered_instance() {
     assert_passes_with_reset("histories_differ_only_in_a_registered_instance");
 }
+
+/// Three of six seeds support a revocation, and then a seed is removed. The supporters are now a majority, so a
+/// repeated request must remove the member.
+#[test]
+fn revocation_completes_after_a_seed_is_removed() {
+    run_pinned("revocation_completes_after_a_seed_is_removed");
+}
