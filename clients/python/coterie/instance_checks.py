@@ -89,7 +89,7 @@ def _find_problem(instance: ServiceInstance) -> str | None:
 def _is_host(text: str) -> bool:
     """Returns whether `text` is a host name, or an IP address that names one host."""
     if (ip := parse_ip(text)) is not None:
-        return int(ip) != 0
+        return int(getattr(ip, "ipv4_mapped", None) or ip) != 0
     name = text.removesuffix(".")
     # A name such as 10.0.0.256 is a mistyped IP address. A single label of digits may be a container's ID.
     is_numeric = "." in name and name.replace(".", "").isdigit()

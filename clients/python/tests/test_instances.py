@@ -107,7 +107,7 @@ class InterfaceTest(ClusterTest):
         member.register(web("a"), DEADLINE)
         before = self.own(member)
         addresses = ["", "0.0.0.0", "::", "[::1]", "fe80::1%1", "db:80", "a b", "a..b", "-a", "10.0.0.256", "a\n", "é"]
-        addresses += ["010.0.0.1", "a" * 64, "a." * 127 + "a"]
+        addresses += ["010.0.0.1", "::ffff:0.0.0.0", "a" * 64, "a." * 127 + "a"]
         for instance, kind, text in [
             ("web", TypeError, "pass one such as `coterie.ServiceInstance"),
             (ServiceInstance("Web", 80), ValueError, "invalid service name 'Web'"),
@@ -145,7 +145,7 @@ class InterfaceTest(ClusterTest):
 
     def test_seeds_accept_what_is_just_valid(self):
         member = self.join()
-        addresses = ["DB_1.example.com.", "123456789012", "a." * 126 + "a", "1:2:3:4:5:6:7::", "::ffff:0.0.0.0", "a-"]
+        addresses = ["DB_1.example.com.", "123456789012", "a." * 126 + "a", "1:2:3:4:5:6:7::", "::ffff:1.0.0.0", "a-"]
         instances = [web(str(number), address=address) for number, address in enumerate(addresses)]
         # Code points and UTF-16 would order the last two differently.
         instances += [ServiceInstance("web", 65535, id="é" * 127 + "a", weight=65535), web("\uffff"), web("😀")]

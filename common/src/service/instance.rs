@@ -181,7 +181,7 @@ impl ServiceInstance {
 /// Returns whether `text` is a host name, or an IP address that names one host.
 pub(crate) fn is_host(text: &str) -> bool {
     if let Ok(ip) = text.parse::<IpAddr>() {
-        return !ip.is_unspecified();
+        return !ip.to_canonical().is_unspecified();
     }
     let name = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
@@ -322,9 +322,8 @@ mod tests {
             assert_eq!(web().with_address(address).check(), Ok(()), "{address}");
         }
         let too_long = format!("{longest}a");
-        for address in
-            ["", "0.0.0.0", "::", "[::1]", "db:80", "a b", "a..b", "-a", "10.0.0.256", "a\n", &too_long]
-        {
+        let malformed = ["", "[::1]", "db:80", "a b", "a..b", "-a", "10.0.0.256", "a\n", &too_long];
+        for address in malformed.into_iter().chain(["0.0.0.0", "::", "::ffff:0.0.0.0"]) {
             let error = web().with_address(address).check().unwrap_err().to_string();
             assert!(error.contains("the address"), "{address}: {error}");
         }
