@@ -272,8 +272,10 @@ fn documented_http_requests_succeed() {
     // `documented_requests_of_candidates_succeed` sends these, because they need an open stream.
     let requests: Vec<&str> = requests.into_iter().filter(|line| !line.contains("/candidates")).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
-    let requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
+    let mut requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
     assert_eq!(requests.len(), 31);
+    // The peer exits after this request, so it goes last.
+    requests.sort_by_key(|request| *request == "POST /v1/leave");
     for request in requests.into_iter().filter(|request| *request != "GET /v1/events") {
         let request = request.replace("127.0.0.1:6001", &cluster.address(1).to_string());
         let request = request.replace("/v1/deaths/4", &format!("/v1/deaths/{dead}"));
