@@ -189,6 +189,7 @@ impl LinkMonitor {
         let bounds = self.bounds(cx.now, cx.config.timeouts());
         let suspects_own_isolation = self.suspects_own_isolation(cx.now);
         let mut suspects = Vec::new();
+        assert_eq!(overlay.links().len(), self.detectors.len(), "each link needs one detector");
         // Both are ordered by address.
         for (link, (id, detector)) in overlay.links().zip(&mut self.detectors) {
             assert_eq!(link.id, *id, "the links and their detectors differ");
