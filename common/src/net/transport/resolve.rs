@@ -15,7 +15,8 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
 /// The time after which an unanswered lookup is repeated. The system resends a lost query only after 5 s.
 const REPEAT_AFTER: Duration = Duration::from_millis(1_500);
 
-/// The maximum number of concurrent lookups. An unanswered lookup holds its thread until the system gives up.
+/// The maximum number of concurrent first lookups, and also of repeats. An unanswered lookup holds its thread until the
+/// system gives up, so there are at most twice as many threads.
 const LOOKUPS_MAX: usize = 32;
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
