@@ -11,7 +11,7 @@ use coterie_common::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::file_name;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, read_key};
-use coterie_common::net::platform::{older_log, private_file};
+use coterie_common::net::platform::{FileLock, older_log, private_file};
 use coterie_common::net::token_file::write_token;
 use coterie_common::{Address, PublicKey, Role, Token};
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl NodeRecord {
 pub struct Directory {
     path: PathBuf,
     nodes: Vec<NodeRecord>,
-    _lock: File,
+    _lock: FileLock,
 }
 
 /// Prefixes the message of `error` with `path`.
@@ -255,16 +255,16 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Locks the file until the returned handle is dropped. If it is locked already, the error names the holder's PID.
-fn lock(path: &Path) -> io::Result<File> {
-    let mut file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
-    if file.try_lock().is_err() {
+fn lock(path: &Path) -> io::Result<FileLock> {
+    let file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
+    let Ok(lock) = FileLock::take(file) else {
         let pid = fs::read_to_string(path).unwrap_or_default();
         return Err(io::Error::other(format!(
             "in use by a running cluster, pid {}; stop it or use another --dir",
             pid.trim()
         )));
-    }
-    file.set_len(0)?;
-    writeln!(file, "{}", std::process::id())?;
-    Ok(file)
+    };
+    lock.file().set_len(0)?;
+    writeln!(lock.file(), "{}", std::process::id())?;
+    Ok(lock)
 }

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use coterie_common::net::Failure;
-use coterie_common::net::platform::{Readers, read_text, regular_target, replace_file};
+use coterie_common::net::platform::{FileLock, Readers, read_text, regular_target, replace_file};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ pub struct RegistrationsFile {
     path: PathBuf,
     instances: Vec<SavedInstance>,
     /// Each write replaces the file itself, so the lock is on `FILE.lock`.
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl RegistrationsFile {
@@ -97,14 +97,14 @@ fn describe(path: &Path, problem: impl Display) -> String {
     format!("--registrations-file {}: {problem}", path.display())
 }
 
-fn lock(target: &Path) -> Result<File, String> {
+fn lock(target: &Path) -> Result<FileLock, String> {
     let path = target.with_added_extension("lock");
     let opened = File::options().create(true).append(true).open(&path);
     let file = opened.map_err(|error| {
         format!("cannot create {}: {error}; the directory must exist and be writable", path.display())
     })?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
+    match FileLock::take(file) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => {
             Err("another peer uses this file; give each peer its own".to_owned())
         }

@@ -5,6 +5,7 @@
 
 mod access;
 mod alarm;
+mod file_lock;
 #[cfg(target_os = "linux")]
 mod linux;
 mod log_file;
@@ -17,6 +18,7 @@ mod windows;
 
 pub(super) use access::exposed_mode;
 pub use alarm::{Alarm, TaskAlarm};
+pub use file_lock::FileLock;
 pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
 pub use replace::{Readers, regular_target, replace_file};
