@@ -65,6 +65,21 @@ class Listener(Protocol):
     def on_cluster_changed(self) -> None: ...
 
 
+def _differs(roster: Roster, services: CatalogUpdate, held: Roster, view: View, catalog: Catalog) -> bool:
+    """Returns whether a seed's `roster` and `services` have another history than `held`, `view` and `catalog`."""
+    if roster.contradicts(held):
+        return True
+    if roster.details is None or held.details is None or roster.is_far_from(held):
+        return False
+    # Two histories can commit different services of a member at one epoch. Their views are then equal.
+    theirs = services.apply(Catalog())
+    return any(
+        records_of(theirs, member) != records_of(catalog, member)
+        for address, member in view.members.items()
+        if roster.details.get(address) == held.details.get(address)
+    )
+
+
 class ViewSync:
     def __init__(self, host: Host, listener: Listener) -> None:
         self._host = host
@@ -237,18 +252,7 @@ class ViewSync:
 
     def _contradicts(self, session: PushSession, roster: Roster) -> bool:
         """Returns whether a seed's whole view, or the catalog that came with it, belongs to another history."""
-        held = self._host._history.roster
-        if roster.contradicts(held):
-            return True
-        if roster.details is None or held.details is None or roster.is_far_from(held):
-            return False
-        # Two histories can commit different services of a member at one epoch. Their views are then equal.
-        theirs = session.services.apply(Catalog())
-        return any(
-            records_of(theirs, member) != records_of(self.catalog, member)
-            for address, member in self._host._view.members.items()
-            if roster.details.get(address) == held.details.get(address)
-        )
+        return _differs(roster, session.services, self._host._history.roster, self._host._view, self.catalog)
 
     def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
         # Another seed may have pushed changes since the read was sent.
@@ -278,7 +282,9 @@ class ViewSync:
         host, history = self._host, self._host._history
         if not self._can_apply_changes():
             return self._catch_up(session, check)
-        if pushes.apply(history.roster, host._view, host.address, message).roster.contradicts(check.roster):
+        batch = pushes.apply(history.roster, host._view, host.address, message)
+        # The changes carry no services for a member whose later updates changed only its tags.
+        if _differs(check.roster, check.services, batch.roster, batch.view, session.services.apply(self.catalog)):
             if not history.is_joining:
                 return self._on_diverged(session, check.roster.epoch)
             history.on_diverged()

@@ -26,7 +26,7 @@ class Log:
     def __init__(self, cluster, seeds, has_leases):
         self.cluster, self.predecessors, self.has_leases = cluster, [], has_leases
         self.seeds, self.seeds_since = seeds, 1
-        self.epoch, self.members, self.services = 0, {}, {}
+        self.epoch, self.members, self.services, self.advertised_at = 0, {}, {}, {}
         self.floor, self.changes, self.ended, self.ended_runs = 0, [], [], set()
         self.leaders_epoch, self.queue, self.sequences = 0, [], {}
 
@@ -96,6 +96,7 @@ class Log:
             entry = {"sequence": sequence, "services": services, "draining": False}
             self.services[port] = {**id_of(self.members[port]), **entry}
             self.update(port)
+            self.advertised_at[port] = self.epoch
 
     def set_campaigns(self, port, numbers):
         first = self.queue[:1]
@@ -124,7 +125,7 @@ class Log:
         if previous < self.floor:
             return self.view()
         changes = [change for change in self.changes if change["epoch"] > previous]
-        services = [it for port, it in self.services.items() if self.members[port]["updated"] > previous]
+        services = [it for port, it in self.services.items() if self.advertised_at[port] > previous]
         batch = {"previous": previous, "epoch": self.epoch, "changes": changes}
         return [("CATALOG", {"members": services}), ("CHANGES", batch)]
 

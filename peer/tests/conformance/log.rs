@@ -43,7 +43,8 @@ pub(super) struct Log {
     seeds_since: u64,
     pub(super) epoch: Epoch,
     pub(super) members: BTreeMap<u16, Arc<Member>>,
-    services: BTreeMap<u16, Arc<ServiceUpdate>>,
+    /// Each advertisement, and the epoch at which it was committed.
+    services: BTreeMap<u16, (Arc<ServiceUpdate>, Epoch)>,
     /// The epoch after which `changes` begin.
     floor: Epoch,
     changes: Vec<Change>,
@@ -152,9 +153,9 @@ impl Log {
 
     pub(super) fn set_services(&mut self, update: ServiceUpdate) {
         let port = update.member.address.port();
-        if self.services.get(&port).is_none_or(|last| last.sequence < update.sequence) {
-            self.services.insert(port, Arc::new(update));
+        if self.services.get(&port).is_none_or(|(last, _)| last.sequence < update.sequence) {
             self.update(port, self.members[&port].tags.clone());
+            self.services.insert(port, (Arc::new(update), self.epoch));
         }
     }
 
@@ -195,8 +196,8 @@ impl Log {
     }
 
     pub(super) fn catalog_since(&self, previous: Epoch) -> SessionMessage {
-        let updated = self.services.iter().filter(|(port, _)| self.members[port].updated > previous);
-        let members = updated.map(|(_, update)| Arc::clone(update)).collect();
+        let updated = self.services.values().filter(|(_, epoch)| *epoch > previous);
+        let members = updated.map(|(update, _)| Arc::clone(update)).collect();
         SessionMessage::Catalog(Arc::new(CatalogUpdate::new(self.epoch, members)))
     }
 
