@@ -78,7 +78,7 @@ impl Peer {
         let view = self.membership.view();
         let own = MemberId { address: self.cx.me, incarnation };
         let reuses_epoch = incarnation.0 <= view.epoch.0 && view.get(own).is_none();
-        // An admission at the view's epoch replaces neither the view nor the catalog, and no history check follows it.
+        // An admission at the view's epoch replaces neither the view nor the catalog, and a history check may not follow.
         let has_other_history =
             !self.seeds.is_verified(seed) && (reuses_epoch || self.contradicts_catalog(roster, services));
         if has_other_history || self.contradicts_view(seed, roster, &[]) {

@@ -2,7 +2,7 @@
 
 use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
 use coterie_common::record::seeds_too_old;
-use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
+use coterie_common::{CatalogUpdate, Epoch, Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -36,10 +36,11 @@ impl Peer {
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 self.token.handle_admission();
                 self.adopt_scope(scope);
-                // An admission needs no history check, so nothing else would find a topic from before a restore.
+                // A history check may not follow, so nothing else would find a topic from before a restore.
                 self.topics.forget_history();
-                let took_view = roster.epoch >= self.membership.view().epoch;
-                self.seeds.handle_admission(self.cx.now, seed, took_view);
+                let keeps_state =
+                    roster.epoch < self.membership.view().epoch || self.elections.leaders().epoch > Epoch(0);
+                self.seeds.handle_admission(self.cx.now, seed, !keeps_state);
                 self.seeds.record_quorum(&self.cx, cluster, seed);
                 // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
                 self.overlay.sample_wanted(&mut self.cx);

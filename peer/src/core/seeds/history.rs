@@ -134,9 +134,9 @@ impl SeedSessions {
         slot.is_verified && slot.is_up()
     }
 
-    /// Marks the session that admitted this peer as verified, if the peer took its view from the admission.
-    pub(super) fn verify_by_admission(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
-        self.slots.get_mut(seed).is_verified |= took_view;
+    /// Records an admission, and marks its session as verified if `is_verified`.
+    pub(super) fn verify_by_admission(&mut self, now: Instant, seed: SeedSlot, is_verified: bool) {
+        self.slots.get_mut(seed).is_verified |= is_verified;
         self.history.admitted = now;
     }
 

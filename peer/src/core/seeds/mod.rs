@@ -434,10 +434,11 @@ impl SeedSessions {
         self.registration.rejoin_delay(now)
     }
 
-    /// Records an admission by `seed`, which now knows this member. `took_view` is false if the peer keeps a view that
-    /// is newer than the seed's.
-    pub(crate) fn handle_admission(&mut self, now: Instant, seed: SeedSlot, took_view: bool) {
-        self.verify_by_admission(now, seed, took_view);
+    /// Records an admission by `seed`, which now knows this member. `is_verified` is false if the peer keeps a view
+    /// that is newer than the seed's, or leaders of elections. An admission replaces neither, so they need a history
+    /// check.
+    pub(crate) fn handle_admission(&mut self, now: Instant, seed: SeedSlot, is_verified: bool) {
+        self.verify_by_admission(now, seed, is_verified);
         self.registration.handle_admitted();
         // A peer can join a recovered cluster directly, after the lost seeds have named the former one.
         let (slots, own) = (&self.slots, self.clusters.cluster_of(seed));
