@@ -164,6 +164,11 @@ impl Seeds {
 
     /// Makes an up-to-date copy of a seed's data directory. The copy has recorded one more start than the original.
     async fn copy(&mut self, index: usize) -> PathBuf {
+        // A follower can lag behind the bootstrap. Its copy would then lack entries that the original acknowledges.
+        self.wait(index, "the bootstrap and every directory ID", |registry, _| {
+            registry.cluster().is_some() && registry.seeds().values().all(|seed| seed.directory_id.is_some())
+        })
+        .await;
         self.kill(index);
         // The killed seed may still be writing. The store opens once the seed has released it.
         eventually("the store", async || Store::open(&self.data(index)).map(drop)).await;
