@@ -202,6 +202,7 @@ scenario_tests! {
     stopped_node_leaves_gracefully
     paused_peer_is_removed_and_rejoins
     disconnected_peer_is_removed_and_rejoins
+    peer_rejoins_after_its_sessions_time_out
     killing_seeds_in_turn_loses_nothing
     restarting_all_seeds_keeps_members
     seed_with_erased_disk_exits_with_advice

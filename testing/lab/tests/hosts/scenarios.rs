@@ -97,21 +97,27 @@ pub(crate) fn paused_peer_is_removed_and_rejoins(kind: HostKind) {
 }
 
 pub(crate) fn disconnected_peer_is_removed_and_rejoins(kind: HostKind) {
-    let mut hosts = Hosts::start_cluster(kind, 3, 5);
-    let peers = hosts.peers();
-    disconnect_and_rejoin(&mut hosts, peers[0], Duration::ZERO);
-    // This peer's sessions have just timed out, so its DNS queries and dials are lost.
-    disconnect_and_rejoin(&mut hosts, peers[1], Duration::from_secs(3));
+    disconnect_and_rejoin(kind, Duration::ZERO);
 }
 
-/// Disconnects `victim` until it is removed, and for at least `outage`.
-fn disconnect_and_rejoin(hosts: &mut Hosts, victim: usize, outage: Duration) {
+/// The peer's sessions time out during the outage, so its DNS queries and dials are lost.
+pub(crate) fn peer_rejoins_after_its_sessions_time_out(kind: HostKind) {
+    disconnect_and_rejoin(kind, Duration::from_secs(3));
+}
+
+/// Disconnects a peer until it is removed, and for at least `outage`.
+///
+/// Each outage needs a new cluster, in which every peer has a link. Only jurors log the ICMP evidence, and no jury is
+/// asked about a peer without neighbours.
+fn disconnect_and_rejoin(kind: HostKind, outage: Duration) {
+    let mut hosts = Hosts::start_cluster(kind, 3, 5);
+    let victim = hosts.peers()[0];
     let mark = hosts.mark();
     let dead = hosts.address(victim);
     hosts.lab.disconnect(victim).unwrap();
     sleep_thread(outage);
     hosts.wait_for_death(mark, dead, &hosts.all_but(&[victim]));
-    assert_silence(hosts, mark, "silent,host_silent");
+    assert_silence(&hosts, mark, "silent,host_silent");
     let mark = hosts.mark();
     let connected = wall();
     hosts.lab.connect(victim).unwrap();
