@@ -61,8 +61,9 @@ fn bad_dns_packets_disturb_nothing() {
     assert!(tcp_exchange(&kept).is_some());
     let metrics = get(http_address(&cluster, 0), "/metrics").2;
     assert!(metrics.contains("coterie_dns_bad_packets_total 7\n"), "{metrics}");
-    // A busy machine can cause this warning, whatever the DNS server receives.
-    assert_eq!(cluster.stderr().lines().find(|line| !line.contains("the disk is slow")), None);
+    // A busy machine and an unprivileged user cause these warnings, whatever the DNS server receives.
+    let is_unrelated = |line: &str| line.contains("the disk is slow") || line.contains("ICMP is unavailable");
+    assert_eq!(cluster.stderr().lines().find(|line| !is_unrelated(line)), None);
 }
 
 #[test]
