@@ -33,7 +33,8 @@ class Node:
     def start(self):
         quiet = subprocess.DEVNULL
         self.process = subprocess.Popen(self.command, cwd=self.directory, stdin=quiet, stdout=quiet, stderr=quiet)
-        wait(f"{self.address} serves HTTP", lambda: self.answers("/health"))
+        # A starting node answers /health before it serves the page.
+        wait(f"{self.address} serves the page", lambda: self.answers("/"))
 
     def kill(self):
         if self.process:
