@@ -25,11 +25,16 @@ fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
         };
         others.iter().any(|peer| reports(peer) >= 4)
     });
+    let restarted = cluster.mark();
     cluster.start(lost[0]);
     let live_nodes: Vec<usize> = others.iter().copied().chain([left, lost[0]]).collect();
     cluster.wait_for_death(mark, cluster.address(dead), &live_nodes);
-    let dropped = cluster.seen[mark..]
+    // Once the death is committed, the answer to a repeated report can overtake the push.
+    let later =
+        cluster.seen[restarted..].iter().filter(|(_, event)| !event.get("reason").starts_with("not_member"));
+    let dropped = cluster.seen[mark..restarted]
         .iter()
+        .chain(later)
         .map(|(_, event)| event)
         .find(|event| event.event == "SUSPICION_DROPPED" && event.get("suspect") == name);
     assert_eq!(dropped, None, "a missing quorum is not a verdict, so the reporters keep their suspicion");
