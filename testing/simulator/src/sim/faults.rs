@@ -331,6 +331,7 @@ impl Simulation {
             && self.peers.iter().all(|process| !process.is_paused && !process.is_powered_off)
             && self.seeds.iter().all(|seed| seed.process.is_running() || seed.is_lost || !seed.is_listed)
             && self.seeds.iter().all(|seed| !seed.has_foreign_directory())
+            && !(0..self.peers.len()).any(|index| self.is_abandoned(index))
             && !self.load.has_trigger()
             && self.plan.injected_bug != Some(InjectedBug::ClockTooFast);
         self.checker.truth_mut().set_calm(self.now, calm);

@@ -116,18 +116,21 @@ impl Simulation {
         self.go_back(kept, history, &Observed::EntriesLost { entries: kept as u64 });
     }
 
-    /// Restarts the peers of a successor that a second survivor has superseded. They cannot tell that seed from one that
-    /// is listed by mistake, so they would follow only after a majority of their list has been added again.
+    /// Returns whether a peer belongs to a successor that a second survivor has superseded. It cannot tell that seed from
+    /// one that is listed by mistake, so it follows only after a majority of its list has been added again.
+    pub(super) fn is_abandoned(&self, index: usize) -> bool {
+        let registry = self.checker.truth().registry();
+        self.peers[index].core.as_ref().and_then(Peer::cluster).is_some_and(|cluster| {
+            self.operator.has_created(cluster)
+                && registry.cluster() != Some(cluster)
+                && !registry.predecessors().contains(&cluster)
+        })
+    }
+
+    /// Restarts the abandoned peers, as the manual tells an operator to.
     pub(super) fn restart_abandoned_peers(&mut self) {
         for index in 0..self.peers.len() {
-            let registry = self.checker.truth().registry();
-            let is_abandoned =
-                self.peers[index].core.as_ref().and_then(Peer::cluster).is_some_and(|cluster| {
-                    self.operator.has_created(cluster)
-                        && registry.cluster() != Some(cluster)
-                        && !registry.predecessors().contains(&cluster)
-                });
-            if is_abandoned {
+            if self.is_abandoned(index) {
                 self.tally.marks.hit("abandoned_peers_restarted");
                 self.apply_fault(&Fault::Kill(Host::Peer(index)));
                 self.apply_fault(&Fault::Start(Host::Peer(index)));

@@ -175,3 +175,12 @@ fn histories_differ_only_in_a_registered_instance() {
 fn revocation_completes_after_a_seed_is_removed() {
     run_pinned("revocation_completes_after_a_seed_is_removed");
 }
+
+/// The peers follow one recovery, and the operator then recovers another survivor. No seed serves those peers, so a leave
+/// times out and the neighbours rightly suspect the member.
+#[test]
+fn abandoned_peer_cannot_leave() {
+    let marks = run_pinned("abandoned_peer_cannot_leave").marks;
+    assert_eq!(marks.get("recoveries_by_second_survivor"), 1);
+    assert!(marks.get("abandoned_peers_restarted") > 0);
+}
