@@ -26,6 +26,10 @@ const STABLE_TIME: Duration = Duration::from_millis(300);
 /// The time limit for a takeover, and for a healed cluster to be balanced.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// The number of removals after which the nemesis restarts a worker. Its rejoin delay doubles with each, and would reach
+/// [`RECOVERY_TIME_MAX`] at the eighth.
+const REMOVALS_MAX: u32 = 5;
+
 /// A fault that the nemesis can inject. Each is aimed at one worker.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -55,6 +59,14 @@ enum Fault {
     PartitionSeed,
 }
 
+impl Fault {
+    /// Returns whether the seeds can remove the worker while it keeps running.
+    fn may_remove_live_worker(self) -> bool {
+        use Fault::{CutOutgoing, ForgeResets, Partition, PartitionAndRestartSeeds, Pause};
+        matches!(self, Pause | Partition | ForgeResets | PartitionAndRestartSeeds | CutOutgoing)
+    }
+}
+
 const FAULTS: [Fault; 12] = [
     Fault::Kill,
     Fault::Pause,
@@ -77,6 +89,8 @@ pub(super) struct Nemesis<'a> {
     has_leases: bool,
     /// The workers by host.
     workers: BTreeMap<usize, (Kind, NodeProcess)>,
+    /// The faults that may have removed each worker since its start, by host.
+    removals: BTreeMap<usize, u32>,
     rng: StdRng,
 }
 
@@ -86,7 +100,14 @@ impl<'a> Nemesis<'a> {
         lab.with_role(Role::Seed).into_iter().for_each(|seed| lab.start(seed).expect("the seed starts"));
         let hosts = lab.with_role(Role::Peer).into_iter().zip(KINDS);
         let workers = hosts.map(|(host, kind)| (host, (kind, worker::start(lab, host, kind)))).collect();
-        Nemesis { lab, store, has_leases, workers, rng: StdRng::seed_from_u64(number) }
+        Nemesis {
+            lab,
+            store,
+            has_leases,
+            workers,
+            removals: BTreeMap::new(),
+            rng: StdRng::seed_from_u64(number),
+        }
     }
 
     /// Aims every fault at a Rust worker and at a Python worker in random order, and repeats that until `time` has passed.
@@ -101,10 +122,23 @@ impl<'a> Nemesis<'a> {
                 self.lab.heal_all().unwrap();
                 self.order(host, "");
                 self.wait_for_balance();
+                if fault.may_remove_live_worker() {
+                    self.count_removal(host);
+                }
             }
             if time_including_suspend() >= end {
                 return;
             }
+        }
+    }
+
+    /// Counts a removal of a worker, and restarts the worker before its rejoin delay grows too long.
+    fn count_removal(&mut self, host: usize) {
+        let removals = self.removals.entry(host).or_default();
+        *removals += 1;
+        if *removals == REMOVALS_MAX {
+            self.inject(Fault::Kill, host);
+            self.wait_for_balance();
         }
     }
 
@@ -236,6 +270,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn restart_worker(&mut self, host: usize) {
+        self.removals.remove(&host);
         *self.process(host) = worker::start(self.lab, host, self.workers[&host].0);
     }
 
