@@ -13,7 +13,7 @@ use coterie_test_support::{DEADLINE, with_deadline};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::member::id;
+use crate::member::{confirm, id};
 use crate::seeds::Seeds;
 
 const JOBS: &str = "jobs";
@@ -121,7 +121,7 @@ async fn leadership_keeps_its_member_alive_until_it_is_dropped() {
     let mut watch = first.election(JOBS).watch();
     drop(first);
     let next = queue(&second).await;
-    assert!(leadership.is_leader() && second.confirm(leadership.id()).await.unwrap());
+    assert!(leadership.is_leader() && confirm(&second, leadership.id()).await);
     let dead = leadership.id();
     let mut changes = second.changes();
     drop(leadership);
@@ -257,7 +257,7 @@ async fn resign_without_a_quorum_times_out_and_continues() {
     let resigned = id(&first);
     seeds.start_stopped().await;
     assert!(win(next).await.is_leader() && win(late).await.is_leader());
-    assert!(second.confirm(resigned).await.unwrap(), "the resignation ended the campaign, not a removal");
+    assert!(confirm(&second, resigned).await, "the resignation ended the campaign, not a removal");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
 use coterie_common::net::ports;
-use coterie_test_support::with_deadline;
+use coterie_test_support::{eventually, with_deadline};
 
 /// Polls `condition` until it holds. Panics after `DEADLINE`.
 async fn wait_until(description: &str, condition: impl Fn() -> bool) {
@@ -15,6 +15,11 @@ async fn wait_until(description: &str, condition: impl Fn() -> bool) {
         }
     };
     with_deadline(description, polled).await;
+}
+
+/// Returns whether the seeds count `subject` as a member. A read fails while they elect a leader, so this waits for one.
+pub(crate) async fn confirm(asking: &LocalMember, subject: MemberId) -> bool {
+    eventually("a confirmed read", async || asking.confirm(subject).await).await
 }
 
 /// Returns the first change that satisfies the predicate.
@@ -74,16 +79,14 @@ async fn leave_is_departure_and_drop_is_death() {
         died.to_string(),
         format!("epoch {}: {} died (refused); 1 member", died.epoch, ids[1].address)
     );
-    let answer = |id| with_deadline("an answer", one.confirm(id));
-    assert_eq!((answer(ids[1]).await, answer(id(&one)).await), (Ok(false), Ok(true)));
-    let evidence = with_deadline("the evidence", one.evidence(ids[1]))
+    assert_eq!((confirm(&one, ids[1]).await, confirm(&one, id(&one)).await), (false, true));
+    let evidence = eventually("the evidence", async || one.evidence(ids[1]).await)
         .await
-        .unwrap()
         .expect("a recent death has evidence");
     assert_eq!((evidence.dead, evidence.epoch), (ids[1], died.epoch));
     assert!(evidence.seeds.len() >= 2, "{evidence:?}");
-    let evidence_of_leaver = with_deadline("the evidence request", one.evidence(ids[0])).await;
-    assert!(evidence_of_leaver.unwrap().is_none(), "a member that left has no evidence of death");
+    let evidence_of_leaver = eventually("the evidence request", async || one.evidence(ids[0]).await).await;
+    assert!(evidence_of_leaver.is_none(), "a member that left has no evidence of death");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,7 @@ async fn member_joins_secure_cluster_with_token() {
     assert!(matches!(join().token_file(&token_file).await.unwrap_err(), Error::Usage(_)));
     std::fs::write(&token_file, format!("\u{feff}{token}\r\n")).unwrap();
     let other = join().token_file(&token_file).await.unwrap();
-    assert!(one.confirm(other.id().unwrap()).await.unwrap());
+    assert!(crate::member::confirm(&one, other.id().unwrap()).await);
     let mut changes = one.changes();
     other.leave().await;
     while one.view().len() > 1 {
