@@ -5,7 +5,7 @@ use std::time::Duration;
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
 use coterie_common::net::ports;
-use coterie_test_support::{eventually, with_deadline};
+use coterie_test_support::with_deadline;
 
 /// Polls `condition` until it holds. Panics after `DEADLINE`.
 async fn wait_until(description: &str, condition: impl Fn() -> bool) {
@@ -17,9 +17,23 @@ async fn wait_until(description: &str, condition: impl Fn() -> bool) {
     with_deadline(description, polled).await;
 }
 
-/// Returns whether the seeds count `subject` as a member. A read fails while they elect a leader, so this waits for one.
+/// Returns the answer to a linearizable read, which is repeated while the seeds elect a leader. Panics after `DEADLINE`
+/// and on any other error.
+async fn answer_to<T>(description: &str, read: impl AsyncFn() -> Result<T, Error>) -> T {
+    let answer = async {
+        loop {
+            match read().await {
+                Err(Error::Unsure(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
+                answer => return answer,
+            }
+        }
+    };
+    with_deadline(description, answer).await.expect(description)
+}
+
+/// Returns whether the seeds count `subject` as a member.
 pub(crate) async fn confirm(asking: &LocalMember, subject: MemberId) -> bool {
-    eventually("a confirmed read", async || asking.confirm(subject).await).await
+    answer_to("a confirmed read", async || asking.confirm(subject).await).await
 }
 
 /// Returns the first change that satisfies the predicate.
@@ -80,12 +94,12 @@ async fn leave_is_departure_and_drop_is_death() {
         format!("epoch {}: {} died (refused); 1 member", died.epoch, ids[1].address)
     );
     assert_eq!((confirm(&one, ids[1]).await, confirm(&one, id(&one)).await), (false, true));
-    let evidence = eventually("the evidence", async || one.evidence(ids[1]).await)
+    let evidence = answer_to("the evidence", async || one.evidence(ids[1]).await)
         .await
         .expect("a recent death has evidence");
     assert_eq!((evidence.dead, evidence.epoch), (ids[1], died.epoch));
     assert!(evidence.seeds.len() >= 2, "{evidence:?}");
-    let evidence_of_leaver = eventually("the evidence request", async || one.evidence(ids[0]).await).await;
+    let evidence_of_leaver = answer_to("the evidence request", async || one.evidence(ids[0]).await).await;
     assert!(evidence_of_leaver.is_none(), "a member that left has no evidence of death");
 }
 
@@ -202,16 +216,7 @@ async fn reported_live_member_stays() {
     };
     let logged = with_deadline("the end of the suspicion", wait).await;
     assert!(logged.contains("why=\"answers no query\"") && logged.contains("cause=complaint"), "{logged}");
-    // The seeds give no answer while they elect a leader.
-    let answer = async {
-        loop {
-            match one.confirm(id(&two)).await {
-                Err(Error::Unsure(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
-                answer => return answer,
-            }
-        }
-    };
-    assert_eq!(with_deadline("an answer", answer).await, Ok(true));
+    assert!(confirm(&one, id(&two)).await);
     let unknown = MemberId { incarnation: coterie::Incarnation(9_999), ..id(&two) };
     assert_eq!(one.report(unknown, "gone").await, Err(Error::NotMember(unknown)));
 }
