@@ -137,6 +137,7 @@ impl<'a> Nemesis<'a> {
         let removals = self.removals.entry(host).or_default();
         *removals += 1;
         if *removals == REMOVALS_MAX {
+            println!("{:.3?}: restart of worker {}", time_including_suspend(), self.address(host));
             self.inject(Fault::Kill, host);
             self.wait_for_balance();
         }
