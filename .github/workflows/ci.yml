@@ -37,7 +37,7 @@ jobs:
       - name: Run .ci/full as root, because some parts create network namespaces
         env:
           PARTS: ${{ inputs.parts }}
-          # Full-length fuzzing takes 100 minutes, so it runs only on request.
+          # Full-length fuzzing takes 110 minutes, so it runs only on request.
           COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
         run: |
           read -ra parts <<<"$PARTS"

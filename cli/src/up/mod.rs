@@ -5,6 +5,8 @@
 
 mod command;
 mod election;
+#[doc(hidden)]
+pub mod fuzz;
 mod options;
 mod remote_commands;
 mod shard_group;

@@ -20,6 +20,9 @@ pub use program::{
     diagnostics, event_log, key_file, notify, own_address, resources, startup, terminal, token_file,
     variables,
 };
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use transport::fuzz;
 pub use transport::{auth, connection, dial, icmp, limiter, listener, ports, probe, resolve, stream, tcp};
 
 pub use auth::{Authenticator, Identity};

@@ -4,6 +4,7 @@ use coterie_common::codec::from_bytes;
 
 use super::encoding::rpc::{Reply, Request};
 use super::encoding::{Row, decode_row, encode_row};
+pub use super::store::migration::fuzz::migrate;
 use super::{LogEntry, SnapshotMeta, Vote};
 
 /// Decodes `input` as each message and each kind of row. Panics if a row changes in a round trip.

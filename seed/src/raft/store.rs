@@ -13,7 +13,7 @@ mod directory;
 mod file;
 mod format;
 mod initial;
-mod migration;
+pub(super) mod migration;
 mod successor;
 mod traits;
 mod writer;

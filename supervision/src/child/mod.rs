@@ -10,6 +10,9 @@
 #[cfg(unix)]
 mod dispatch;
 #[cfg(unix)]
+#[doc(hidden)]
+pub mod fuzz;
+#[cfg(unix)]
 mod group;
 #[cfg(unix)]
 mod helper;

@@ -111,7 +111,7 @@ async fn follow_orders() -> io::Result<()> {
     Ok(())
 }
 
-fn parse_order(line: &str) -> Option<(Pid, Duration)> {
+pub(super) fn parse_order(line: &str) -> Option<(Pid, Duration)> {
     let (group, nanos) = line.split_once(' ')?;
     // To the kernel, group 1 means every process.
     let group = Pid::from_raw(group.parse().ok().filter(|group| *group > 1)?)?;

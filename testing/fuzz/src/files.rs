@@ -1,4 +1,6 @@
 //! Fuzzes the small text files in each of their encodings: keys, tokens, checkpoints and event logs.
+//!
+//! The same text goes to the parsers of single lines: the socket table, the supervisor's orders and the demo's prompt.
 
 use std::io::Write;
 
@@ -17,6 +19,10 @@ pub(crate) fn target(input: &[u8]) {
     let _ = (read_key(file.path()), read_token(file.path()));
     coterie_integrations::fuzz::checkpoint(file.path());
     let Ok(text) = read_text(file.path()) else { return };
+    coterie_common::net::fuzz::socket_table_row(&text);
+    #[cfg(unix)]
+    coterie_supervision::child::fuzz::supervisor_order(&text);
+    coterie_cli::up::fuzz::prompt_line(&text);
     let _ = text.parse::<Proof>();
     check_round_trip::<Address>(&text);
     check_round_trip::<KeyChange>(&text);

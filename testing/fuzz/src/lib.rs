@@ -7,6 +7,7 @@ mod backups;
 mod ballots;
 mod checks;
 mod codecs;
+mod command_lines;
 mod dns;
 mod elections;
 mod files;
@@ -29,13 +30,15 @@ mod versions;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 18] = [
     ("frames", frames::target),
     ("codecs", codecs::target),
     ("seed_lists", seed_lists::target),
     ("tokens", tokens::target),
     ("scopes", scopes::target),
     ("backups", backups::target),
+    ("migration", coterie_seed::raft::fuzz::migrate),
+    ("certificates", coterie_common::net::fuzz::certificate),
     ("checks", checks::target),
     ("dns", dns::target),
     ("files", files::target),

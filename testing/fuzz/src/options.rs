@@ -1,6 +1,7 @@
 //! Fuzzes the value of every option of every command. An input is the option's name, a zero byte, and the value.
 //!
 //! The parsers come from the program's grammar, so a new option needs no change here. No command runs.
+//! The value is also parsed as a whole command line.
 
 use std::cell::RefCell;
 
@@ -26,6 +27,7 @@ fn parsers_of(command: &Command) -> Vec<(String, Command)> {
 pub(crate) fn target(input: &[u8]) {
     let (name, value) = text_and_rest(input);
     let value = String::from_utf8_lossy(value);
+    crate::command_lines::check(&value);
     let _ = parse_host_port(&value.split(' ').map(str::to_owned).collect::<Vec<_>>());
     PARSERS.with_borrow_mut(|parsers| {
         // Any name also selects one option by its bytes, which reaches those that the corpus lacks.

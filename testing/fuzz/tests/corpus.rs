@@ -122,6 +122,16 @@ fn verified_backups_round_trip() {
 }
 
 #[test]
+fn migrated_rows_are_readable() {
+    run_target("migration");
+}
+
+#[test]
+fn certificates_yield_only_keys_that_they_contain() {
+    run_target("certificates");
+}
+
+#[test]
 fn check_urls_and_responses_stay_on_one_line() {
     run_target("checks");
 }

@@ -5,6 +5,8 @@ pub mod auth;
 mod certificate;
 pub mod connection;
 pub mod dial;
+#[cfg(feature = "tls")]
+pub mod fuzz;
 pub mod icmp;
 pub mod limiter;
 pub mod listener;

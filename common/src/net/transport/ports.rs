@@ -74,7 +74,7 @@ fn has_listener(address: SocketAddr) -> bool {
 }
 
 /// Returns the local address in a row of Linux's socket table, if the socket listens.
-fn parse_listener(row: &str) -> Option<Address> {
+pub(super) fn parse_listener(row: &str) -> Option<Address> {
     /// The code of the state LISTEN.
     const LISTEN: &str = "0A";
     let columns: Vec<&str> = row.split_whitespace().take(4).collect();

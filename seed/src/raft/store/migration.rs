@@ -6,6 +6,7 @@
 //! The old file is never written. A new file replaces it by a rename, once that file is verified and durable.
 
 mod entries;
+pub(in crate::raft) mod fuzz;
 mod old;
 mod rows;
 mod snapshot;
