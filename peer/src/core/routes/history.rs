@@ -27,6 +27,9 @@ impl Peer {
                     self.elections.handle_history_read(&mut self.cx, known, announced);
                     self.topics.handle_history_read(seed);
                     self.shard_groups.handle_history_read();
+                    if self.topics.needs_another_read() {
+                        self.seeds.repeat_history_check(self.cx.now);
+                    }
                 }
             }
             Comparison::Removed => self.handle_own_removal(epoch, member.incarnation, 1),

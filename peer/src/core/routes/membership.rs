@@ -137,7 +137,10 @@ impl Peer {
             LeaveAction::GiveUp => self.finish(),
         }
         let own = self.membership.id().filter(|_| self.membership.is_member());
-        self.seeds.poll_history(&mut self.cx, own, self.membership.view(), self.elections.leaders().epoch);
+        if self.seeds.poll_history(&mut self.cx, own, self.membership.view(), self.elections.leaders().epoch)
+        {
+            self.topics.handle_history_read_sent();
+        }
         let health_score = self.failure.health_score(self.cx.now);
         // A leaving member gives up its lease, because the seeds commit a leave without waiting for their grants.
         self.seeds.poll(&mut self.cx, own.map(|own| own.incarnation), health_score);

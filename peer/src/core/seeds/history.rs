@@ -172,17 +172,18 @@ impl SeedSessions {
     }
 
     /// Starts or continues the history check. `own` is `None` while this peer joins or leaves. `leaders` is the
-    /// epoch of the known leaders.
+    /// epoch of the known leaders. Returns whether it has sent a read.
+    #[must_use]
     pub(crate) fn poll_history(
         &mut self,
         cx: &mut Context,
         own: Option<MemberId>,
         view: &View,
         leaders: Epoch,
-    ) {
+    ) -> bool {
         let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
             self.history.step = Step::Idle;
-            return;
+            return false;
         };
         let ready = self.introduced().find(|seed| self.slots.get(*seed).is_ready);
         if self.history.step == Step::Idle && ready.is_some() {
@@ -190,7 +191,7 @@ impl SeedSessions {
             self.history.step = Step::ReadDue { at };
         }
         if cx.now < self.history.deadline() {
-            return;
+            return false;
         }
         // The seed gives up a read after `REGISTRATION_TIME_MAX`.
         let until = cx.now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER;
@@ -199,6 +200,7 @@ impl SeedSessions {
                 cx.count(Counter::HistoryChecks);
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
                 self.history.step = Step::Reading { seed, epoch: view.epoch, leaders, until };
+                return true;
             }
             (Step::ListDue { seed, .. }, _) => {
                 // The seed omits the requester from the list. No member has this address, so the list is complete.
@@ -212,6 +214,12 @@ impl SeedSessions {
             }
             (Step::ReadDue { .. } | Step::Idle, _) => self.history.step = Step::Idle,
         }
+        false
+    }
+
+    /// Starts the check again after a pause, because its read was inconclusive.
+    pub(crate) fn repeat_history_check(&mut self, now: Instant) {
+        self.history.retry(now);
     }
 
     /// If a read is pending at `from`, returns the epoch that the known leaders had when it was sent, and the leaders

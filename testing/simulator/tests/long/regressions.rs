@@ -184,3 +184,10 @@ fn abandoned_peer_cannot_leave() {
     assert_eq!(marks.get("recoveries_by_second_survivor"), 1);
     assert!(marks.get("abandoned_peers_restarted") > 0);
 }
+
+/// The answer to a history check is delayed. Another seed pushes a newer shard table meanwhile, and is then killed. The
+/// older table of the first seed shows no restore, so the owner keeps its shards.
+#[test]
+fn late_history_read_keeps_shards() {
+    assert!(run_pinned("late_history_read_keeps_shards").marks.get("history_checks") > 0);
+}
