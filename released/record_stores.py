@@ -33,9 +33,16 @@ HTTP_PORT_OFFSET = 2000
 DEADLINE_SECONDS = 60
 # A seed takes a snapshot every 5,000 entries and keeps the last 1,000 of those in its log.
 ENTRIES_FOR_SNAPSHOT = 5300
-# The first cluster versions with elections and with services.
+# The first cluster versions with elections, with services, and with shard groups, instances and scopes.
 ELECTIONS_VERSION = 3
 SERVICES_VERSION = 4
+RECORDS_VERSION = 5
+OWNERS = "/v1/shard-groups/jobs/owners"
+# This scope has every kind of rule.
+SCOPE = (
+    "--service web* --election scheduler --shard-group jobs --tag team=a --allow-tag role=db* --allow-tag name "
+    "--allow-address 127.0.78.0/24 --allow-address *.a.invalid --quota members=7 --quota shards=64"
+)
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:
@@ -57,11 +64,16 @@ class Cluster:
         self.directory = directory
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.seeds = SEED_PORTS[-seeds:]
+        # Answers for `expected.json` that only some archives have.
+        self.answers: dict[str, Any] = {}
         self.list = directory / "config.csv"
         self.list.write_text("".join(f"{IP},{port}\n" for port in self.seeds))
 
     def run(self, *arguments: str) -> None:
         subprocess.run([self.program, *arguments], cwd=self.directory, check=True)
+
+    def run_json(self, *arguments: str) -> Any:
+        return json.loads(subprocess.check_output([self.program, *arguments, "--json"], cwd=self.directory))
 
     def start(self, role: str, port: int, *arguments: str) -> None:
         command = [str(self.program), role, IP, str(port), "--log-file", "none", "--failure-timeout", "4s", *arguments]
@@ -76,6 +88,10 @@ class Cluster:
         port = self.seeds[-1] + HTTP_PORT_OFFSET
         with urllib.request.urlopen(f"http://{IP}:{port}{path}", timeout=DEADLINE_SECONDS) as response:
             return json.load(response)
+
+    def shards_are_settled(self) -> bool:
+        group = self.get("/v1/shard-groups/jobs")
+        return bool(group["shards"]) and group["unowned"] == group["releasing"] == 0
 
     def version(self) -> int:
         return int(self.get("/v1/versions")["cluster_version"] or 0)
@@ -93,6 +109,9 @@ class Cluster:
                 options += ["--campaign", "scheduler", "--campaign", f"own-{port}"]
             if version >= SERVICES_VERSION:
                 options += ["--service", f"web:{port + HTTP_PORT_OFFSET}"]
+            if version >= RECORDS_VERSION:
+                instances = "api:81,id=api-1,tag=canary,meta.version=2,weight=5,db:none,address=db.a.invalid"
+                options += ["--shard-group", "jobs:6", "--service", instances]
             # Revoking a member also revokes its token, so that peer has one of its own.
             token = "revoked-member.token" if port == PEER_PORTS[2] else "join.token"
             self.start("peer", port, *options, *(["--token-file", token] if with_tokens else []))
@@ -130,6 +149,9 @@ class Cluster:
 
     def archive(self, target: Path) -> None:
         """Writes down what the cluster answers, saves a backup, kills the cluster, and packs its files."""
+        version = self.version()
+        if version >= RECORDS_VERSION:
+            wait_until("an owner of each shard", self.shards_are_settled)
         wait_until(
             "all seeds to have applied the same log",
             lambda: len({seed["status"]["applied"] for seed in self.get("/v1/seeds")["seeds"]}) == 1,
@@ -139,8 +161,7 @@ class Cluster:
             path = f"/v1/deaths/{death['incarnation']}"
             # Running nodes supply `confirmed`; it is not stored.
             history[path] = {key: value for key, value in self.get(path).items() if key != "confirmed"}
-        version = self.version()
-        features = {"/v1/elections": ELECTIONS_VERSION, "/v1/services": SERVICES_VERSION}
+        features = {"/v1/elections": ELECTIONS_VERSION, "/v1/services": SERVICES_VERSION, OWNERS: RECORDS_VERSION}
         self.run("backup", "save", "cluster.backup")
         expected = {
             "cluster_version": version,
@@ -149,11 +170,13 @@ class Cluster:
             "seeds": [f"{IP}:{port}" for port in self.seeds],
             "view": self.get("/v1/view"),
             "history": history,
+            **self.answers,
         }
         self.kill_all()
         (self.directory / "expected.json").write_text(json.dumps(expected, indent=1))
         names = ["config.csv", "expected.json", "cluster.backup", *(f"data/seed_{IP}_{port}" for port in self.seeds)]
-        names += [path.name for pattern in ("*.key", "*.token") for path in self.directory.glob(pattern)]
+        patterns = ("*.key", "*.token", "registrations.json")
+        names += [path.name for pattern in patterns for path in self.directory.glob(pattern)]
         with tarfile.open(target, "x:gz") as archive:
             for name in names:
                 archive.add(self.directory / name, name)
@@ -178,6 +201,49 @@ def record_secure(cluster: Cluster, *seed_options: str) -> None:
     cluster.run("revoke", "--token", "revoked.token")
 
 
+def add_restricted_tokens(cluster: Cluster) -> None:
+    """Creates two scoped and two read-only tokens, and revokes one of each. A member joins with the scope."""
+    sign = ["token", "--key-file", f"seed_{IP}_{SEED_PORTS[-1]}.key", "--for", "200years"]
+    cluster.answers["inspected"] = {}
+    for name, options in (("scoped", ["--uses", "100", *SCOPE.split()]), ("read-only", ["--read-only"])):
+        for file in (f"{name}.token", f"revoked-{name}.token"):
+            cluster.run(*sign, *options, "--name", Path(file).stem, "--to", file)
+        cluster.run("revoke", "--token", f"revoked-{name}.token")
+        cluster.answers["inspected"][f"{name}.token"] = cluster.run_json("token", "--inspect", f"{name}.token")
+    cluster.start("peer", PEER_PORTS[1], "--messages", "0", "--token-file", "scoped.token", "--service", "web-a:80")
+    wait_until("the scoped member's service", lambda: cluster.get("/v1/services/web-a")["instances"])
+    cluster.answers["tokens"] = cluster.run_json("tokens", "scoped")
+
+
+def record_registrations(cluster: Cluster) -> None:
+    """A peer writes a registrations file that has every field. Its checks probe the seed's HTTP port."""
+    record_open(cluster)
+    http, target = (f"{IP}:{port + HTTP_PORT_OFFSET}" for port in (PEER_PORTS[0], SEED_PORTS[-1]))
+    url = f"http://{http}/v1/registrations"
+    options = ["--messages", "0", "--http", http, "--registrations-file", "registrations.json"]
+    cluster.start("peer", PEER_PORTS[0], *options)
+    cluster.wait_for_members(4)
+    request = {"method": "POST", "headers": {"X-Probe": "one"}, "body": "ping", "follow_redirects": True}
+    schedule = {"interval": "1s 500ms", "timeout": "30s", "rise": 3, "fall": 4, "degraded_fall": 2}
+    checks = [
+        {"id": "beat", "name": "Heartbeat", "notes": "größe", "ttl": "1h", "deregister_after": "2days"},
+        {"http": f"http://{target}/up?full=1", **request, **schedule},
+        {"tcp": target, "tls": True, "tls_skip_verify": True, "tls_server_name": "web.a.invalid"},
+    ]
+    attributes = {"tags": ["canary", "größe"], "metadata": {"version": "2"}, "weight": 5, "degraded_weight": 2}
+    for path, body in (
+        ("shop-1", {"service": "shop", "port": 8001, "checks": checks, **attributes}),
+        ("shop%2F2", {"service": "shop", "address": "shop.a.invalid"}),
+        ("shop%2F2/drain?reason=new+disk", {}),
+    ):
+        put = urllib.request.Request(f"{url}/{path}", json.dumps(body).encode(), method="PUT")
+        urllib.request.urlopen(put, timeout=DEADLINE_SECONDS).close()
+    with urllib.request.urlopen(url, timeout=DEADLINE_SECONDS) as response:
+        # The results of checks are not stored.
+        answer = json.load(response, object_hook=lambda fields: {k: v for k, v in fields.items() if k != "output"})
+    cluster.answers |= {"registrations": answer, "check_target": target}
+
+
 def record_version(cluster: Cluster, version: int) -> None:
     """A secure cluster stays at a version. From version 4, a reusable token outlasts the revocation of a member."""
     record_secure(cluster, "--max-cluster-version", str(version))
@@ -188,6 +254,9 @@ def record_version(cluster: Cluster, version: int) -> None:
         cluster.wait_for_members(3)
         cluster.run("revoke", "--keep-token", f"{IP}:{PEER_PORTS[0]}")
         cluster.wait_for_members(2)
+    if version >= RECORDS_VERSION:
+        cluster.run("upgrade", "--large-views")
+        add_restricted_tokens(cluster)
 
 
 async def fill_log(cluster: Cluster) -> None:
@@ -230,7 +299,8 @@ def main() -> None:
     archives: list[tuple[str, int, Callable[[Cluster], None]]] = [
         ("open", 3, record_open),
         ("secure", 3, record_secure),
-        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in (2, 3, 4)),
+        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in (2, 3, 4, 5)),
+        ("registrations", 1, record_registrations),
         ("snapshot", 3, record_snapshot),
     ]
     for name, seeds, record in archives:
