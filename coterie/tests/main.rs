@@ -22,3 +22,6 @@ mod released_api;
 #[rustfmt::skip]
 #[path = "../../released/5f91e979/api.rs"]
 mod released_api_5f91e979;
+#[rustfmt::skip]
+#[path = "../../released/fcc609fa/api.rs"]
+mod released_api_fcc609fa;

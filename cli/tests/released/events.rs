@@ -17,12 +17,14 @@ use crate::common::{ClusterLogs, DEADLINE, TestCluster, wait_until};
 const TEMPLATE: &str = "{{ epoch > 0 }};{% for m in members %}\
     {{ m.address }} {{ m.ip }} {{ m.port }} {{ m.incarnation > 0 }} {{ m.tags.name }};{% endfor %}";
 
-/// Causes a join, a tag update, a new service, a replacement and a leave, in that order.
+/// Causes a join, a tag update, a new service, a new instance, a replacement and a leave, in that order.
 async fn change_members(cluster: &TestCluster) {
     let seed = cluster.address(0).to_string();
     let member = coterie::join(format!("{}:0", cluster.ip)).seeds([&seed]).tag("name", "a").await.unwrap();
     member.set_tags([("name", "b")]).await.unwrap();
     member.advertise("web", 80).await.unwrap();
+    let instance = coterie::ServiceInstance::new("api", 81).with_tag("canary").with_metadata("version", "2");
+    member.register(instance).await.unwrap();
     let stub = StubPeer::bind((cluster.ip, 0).into()).unwrap();
     for run in [RunId(1), RunId(2)] {
         stub.set_run_id(run);
@@ -58,6 +60,7 @@ fn released_event_and_hook_formats_are_produced() {
         format!("--on-event=cat >> {}", file("events")),
         format!("--on-death=cat >> {}", file("deaths")),
         format!("--on-death-file={}", file("checkpoint")),
+        format!("--on-file-change=cat >> {}", file("writes")),
         format!("--template={}:{}", file("template"), file("rendered")),
         format!("--hosts-file={}", file("hosts")),
     ];
@@ -126,5 +129,7 @@ fn released_event_and_hook_formats_are_produced() {
         complete_lines("deaths").iter().any(|input| input["incarnation"] == death["incarnation"])
     });
     complete_lines("deaths").iter().for_each(|input| observed.add_json("on-death", input));
+    wait_until("--on-file-change to run", || !complete_lines("writes").is_empty());
+    observed.add_json("on-file-change", &complete_lines("writes")[0]);
     observed.assert_covers("events.txt", "");
 }

@@ -17,7 +17,7 @@ fn message(payload: &[u8]) -> Message {
 #[test]
 fn released_extension_frames_keep_their_meaning() {
     let seed: Address = "10.0.0.1:1".parse().unwrap();
-    let lines = manifest::lines("5f91e979/extension.txt");
+    let lines = manifest::lines("extension.txt");
     assert!(!lines.is_empty());
     for line in &lines {
         let [direction, binary, frame] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {

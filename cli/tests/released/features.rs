@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::http::request;
 use crate::common::Observed;
 use crate::common::http::{get, http_address};
-use crate::common::{ClusterLogs, TestCluster, command, wait_until};
+use crate::common::{ClusterLogs, TestCluster, became_true, command, manifest, wait_until};
 
 const TEMPLATE: &str = "{% for m in members %}member {{ m.draining }} {{ m.raw_tags.name }} \
     {{ m.services.web.port }} {{ m.services.web.healthy }}\n{% endfor %}\
@@ -80,4 +80,21 @@ fn released_output_of_services_and_elections_is_produced() {
     // The template fails for a member without the service, so this member joins last.
     add_lead_variables(&mut observed, &cluster);
     observed.assert_covers("5f91e979/output.txt", "");
+}
+
+#[test]
+fn released_template_of_instances_is_rendered() {
+    let directory = tempfile::tempdir().unwrap();
+    let rendered = directory.path().join("rendered");
+    let template = manifest::path("fcc609fa/instances.j2");
+    let template = format!("--template={}:{}", template.display(), rendered.display());
+    let services =
+        "--service=web:81,id=a,tag=canary,meta.version=2,weight=5,web:none,id=b,address=web.invalid";
+    let tags = ["--tag=ports=80,443", "--literal-tag=query=a=1,b=2"];
+    let cluster = TestCluster::form_with_long_timeouts(1, 1, &[&template, services, tags[0], tags[1]]);
+    let expected = manifest::lines("fcc609fa/instances.txt").join("\n");
+    let expected =
+        expected.replace("$PEER", &cluster.address(1).to_string()).replace("$IP", &cluster.ip.to_string());
+    let read = || std::fs::read_to_string(&rendered).unwrap_or_default().trim().to_lowercase();
+    assert!(became_true(|| read() == expected), "{}", read());
 }

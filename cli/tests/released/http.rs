@@ -8,11 +8,16 @@ use crate::common::Observed;
 use crate::common::http::{get, http_address, http_request, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, wait_until};
 
+/// Returns the media type in the lowercased head of a response, or `-`.
+pub(super) fn content_type(head: &str) -> &str {
+    let value = head.lines().find_map(|line| line.strip_prefix("content-type: "));
+    value.and_then(|value| value.split(';').next()).unwrap_or("-")
+}
+
 /// Sends the request, records the response under the name `route`, and returns its status.
 pub(super) fn request(observed: &mut Observed, node: SocketAddr, route: &str, head: &str, body: &str) -> u16 {
     let (status, head, body) = http_request(node, &format!("{head} HTTP/1.1"), body);
-    let content_type = head.lines().find_map(|line| line.strip_prefix("content-type: "));
-    let content_type = content_type.and_then(|value| value.split(';').next()).unwrap_or("-");
+    let content_type = content_type(&head);
     observed.add(format!("{route} {status} {content_type}"));
     if content_type.ends_with("json") && route != "GET /openapi.json" {
         observed.add_json(&format!("{route} {status}"), &serde_json::from_str(&body).unwrap());

@@ -14,6 +14,8 @@ use coterie_local_cluster::NodeProcess;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use super::team::{self, PEER};
+use crate::common::candidate::Candidate;
 use crate::common::http::{http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, command, status, unique_ip, wait_for_success, wait_until};
 use crate::common::{Observed, manifest};
@@ -106,12 +108,12 @@ fn insecure_cluster() -> TestCluster {
 }
 
 /// Changes the health of a peer's service in both directions, and changes that peer by command and over HTTP.
-fn cluster_with_service() -> TestCluster {
+fn cluster_with_service(service: &str) -> TestCluster {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("healthy");
     let check = format!("--health-check=cmd:test -e {}", file.display());
     let ports = ["--http=0", "--http-monitor=0"];
-    let service = ["--messages=0", "--service=web:80", "--health-interval=100ms", &check];
+    let service = ["--messages=0", service, "--health-interval=100ms", &check];
     let mut cluster = TestCluster::prepare(1, 1, &ports, &[&ports[..], &service].concat());
     cluster.start_all();
     cluster.wait_for_all("CHECK_FAILED", &[1]);
@@ -124,6 +126,38 @@ fn cluster_with_service() -> TestCluster {
         wait_for_success(&[change, &["--config", &list(&cluster)]].concat());
     }
     assert_eq!(http_request(http_address(&cluster, 1), "PUT /v1/drain HTTP/1.1", "").0, 204);
+    cluster
+}
+
+/// Ends registrations and HTTP candidates in several ways, drains the peer, and removes it while it owns shards.
+fn cluster_with_scope() -> TestCluster {
+    let mut cluster = team::start();
+    let failing = r#"{"service": "db", "checks": [{"ttl": "1h", "deregister_after": "1s"}]}"#;
+    for (request, body, status) in [
+        ("PUT /v1/registrations/failing", failing, 204),
+        ("PUT /v1/registrations/other", r#"{"service": "other"}"#, 403),
+        ("PUT /v1/registrations/db", r#"{"service": "db", "checks": [{"ttl": "1h"}]}"#, 204),
+        ("PUT /v1/registrations/db/health", "", 204),
+        ("PUT /v1/registrations/db/health", r#"{"health": "degraded", "output": "slow"}"#, 204),
+        ("PUT /v1/registrations/db/health", r#"{"health": "unhealthy"}"#, 204),
+        ("PUT /v1/registrations/db/drain?reason=disk", "", 204),
+        ("DELETE /v1/registrations/db/drain", "", 204),
+        ("DELETE /v1/registrations/db", "", 204),
+    ] {
+        team::write(&cluster, request, body, status);
+    }
+    let start = |path| Candidate::start_with(http_address(&cluster, PEER), path, &team::authorization());
+    start("/v1/elections/backup/candidates?ttl=60s").withdraw();
+    start("/v1/shard-groups/mail/candidates?shards=1&ttl=60s").close();
+    team::write(&cluster, "PUT /v1/drain?resign=true", "", 204);
+    for text in ["cause=failing", "reason=closed", "SHARDS_RELEASING group=jobs"] {
+        cluster.wait_for(text, 0, &[PEER], |_, event| event.line.contains(text));
+    }
+    let mark = cluster.mark();
+    team::write(&cluster, "DELETE /v1/drain", "", 204);
+    cluster.wait_for("the shards", mark, &[PEER], |_, event| event.event == "SHARDS_GRANTED");
+    wait_for_success(&["revoke", "one", "--config", &list(&cluster)]);
+    cluster.wait_for_all("SHARDS_LOST", &[PEER]);
     cluster
 }
 
@@ -185,7 +219,9 @@ fn released_log_events_are_produced() {
     add_scripts(&mut observed);
     add_logs(&mut observed, insecure_cluster());
     add_logs(&mut observed, secure_cluster());
-    add_logs(&mut observed, cluster_with_service());
+    add_logs(&mut observed, cluster_with_service("--service=web:80"));
+    add_logs(&mut observed, cluster_with_service("--service=web:80,id=web-1"));
+    add_logs(&mut observed, cluster_with_scope());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");
 }

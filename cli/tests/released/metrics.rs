@@ -4,9 +4,25 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use super::http::kill_with_jury;
+use super::team;
 use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, TestCluster, became_true, wait_until};
 use crate::common::{Observed, manifest};
+
+/// Records the type of each metric, and its labels with and without their values.
+fn add_metrics(observed: &mut Observed, role: &str, text: &str) {
+    for family in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+        observed.add(format!("{role} {family}"));
+    }
+    for (name, labels) in
+        text.lines().filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once('{'))
+    {
+        for (label, value) in labels.split(',').filter_map(|pair| pair.split_once("=\"")) {
+            observed.add(format!("{role} {name} label {label}"));
+            observed.add(format!("{role} {name} label {label}={}", value.split('"').next().unwrap()));
+        }
+    }
+}
 
 #[test]
 fn released_metrics_are_exported() {
@@ -23,27 +39,18 @@ fn released_metrics_are_exported() {
         cluster.poll_logs();
         cluster.events_of(0, 1).iter().any(|event| event.event == "GOSSIP")
     });
+    let scoped = team::start();
+    team::write(&scoped, "PUT /v1/registrations/db", r#"{"service": "db", "checks": [{"ttl": "1h"}]}"#, 204);
+    let [scoped_seed, scoped_peer] = [team::SEED, team::PEER].map(|node| http_address(&scoped, node));
+    let released = manifest::entries("metrics.txt", "");
     let mut observed = Observed::default();
-    for (role, node) in [("seed", seed), ("peer", peer)] {
-        let released = manifest::entries("metrics.txt", role);
-        let names: Vec<&str> = released.iter().map(|entry| entry.split(' ').nth(1).unwrap()).collect();
-        let mut text = String::new();
-        // No assertion here: the comparison below names what is missing.
-        became_true(|| {
-            text = get(node, "/metrics").2;
-            names.iter().all(|name| text.contains(&format!("# TYPE {name} ")))
-        });
-        for family in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
-            observed.add(format!("{role} {family}"));
+    // No assertion here: the comparison below names what is missing.
+    became_true(|| {
+        for (role, node) in [("seed", seed), ("peer", peer), ("seed", scoped_seed), ("peer", scoped_peer)] {
+            add_metrics(&mut observed, role, &get(node, "/metrics").2);
         }
-        for (name, labels) in
-            text.lines().filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once('{'))
-        {
-            for (label, _) in labels.split(',').filter_map(|pair| pair.split_once('=')) {
-                observed.add(format!("{role} {name} label {label}"));
-            }
-        }
-    }
+        released.iter().all(|entry| observed.contains(entry))
+    });
     observed.assert_covers("metrics.txt", "");
 }
 

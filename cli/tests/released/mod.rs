@@ -1,6 +1,7 @@
 //! Compatibility guards: what the releases offered and stored still works. `released/README.md` has the map.
 
 mod arguments;
+mod candidates;
 #[cfg(feature = "dns")]
 mod dns;
 mod events;
@@ -11,6 +12,9 @@ mod log;
 mod metrics;
 mod migration;
 mod paths;
+mod registrations;
 mod stores;
+mod team;
 mod tools;
+mod transcript;
 mod up;

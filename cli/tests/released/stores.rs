@@ -4,7 +4,7 @@
 //! seed keeps its stored address as its name and listens on a free port, so seeds cannot reach each other here.
 
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use coterie_common::Address;
@@ -19,9 +19,9 @@ use crate::common::manifest;
 use crate::common::{DEADLINE, command, unique_ip, wait_until};
 
 /// An unpacked archive.
-struct Stored {
-    directory: TempDir,
-    expected: Value,
+pub(super) struct Stored {
+    pub(super) directory: TempDir,
+    pub(super) expected: Value,
 }
 
 /// A running seed on a stored data directory.
@@ -48,13 +48,34 @@ pub(super) fn includes(actual: &Value, expected: &Value) -> bool {
 }
 
 impl Stored {
-    fn unpack(release: &str, name: &str) -> Self {
+    pub(super) fn unpack(release: &str, name: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let archive = manifest::path(&format!("{release}/stores/{name}.tar.gz"));
         let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory.path()).status();
         assert!(tar.unwrap().success());
         let expected = std::fs::read(directory.path().join("expected.json")).unwrap();
         Stored { directory, expected: serde_json::from_slice(&expected).unwrap() }
+    }
+
+    /// Unpacks the archive of each cluster version from 2 on, as each release wrote it.
+    fn of_each_version() -> impl Iterator<Item = Self> {
+        [("5f91e979", 2..=4), ("fcc609fa", 2..=5)].into_iter().flat_map(|(release, versions)| {
+            versions.map(move |version| {
+                let stored = Stored::unpack(release, &format!("version-{version}"));
+                assert_eq!(stored.expected["cluster_version"], version);
+                stored
+            })
+        })
+    }
+
+    fn run(&self, arguments: &[&str]) -> Output {
+        command().args(arguments).current_dir(self.directory.path()).output().unwrap()
+    }
+
+    fn assert_prints(&self, arguments: &[&str], expected: &Value) {
+        let output = self.run(arguments);
+        let found = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        assert!(includes(&found, expected), "{arguments:?} gives {output:?}, and gave {expected}");
     }
 
     fn seeds(&self) -> Vec<&str> {
@@ -142,20 +163,20 @@ impl Stored {
 
     fn assert_version(&self, seed: &Seed) {
         let version = self.expected["cluster_version"].as_u64().unwrap_or(1);
-        assert!(get(seed.http, "/metrics").2.contains(&format!("\ncoterie_cluster_version {version}\n")));
+        let metrics = get(seed.http, "/metrics").2;
+        assert!(metrics.contains(&format!("\ncoterie_cluster_version {version}\n")));
+        // Only the archives with restricted tokens have large views.
+        assert_eq!(metrics.contains("\ncoterie_large_views 1\n"), self.expected.get("inspected").is_some());
     }
 
     /// Checks that the revoked tokens stay revoked, and that the others admit a peer.
     fn assert_tokens(&self, seed: &mut Seed) {
         for token in ["revoked.token", "revoked-member.token"] {
-            let (mut rejected, _, stderr) = self.join(seed, token);
-            assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
-            let reason = std::fs::read_to_string(stderr).unwrap();
-            assert!(reason.contains("revoked"), "{reason}");
+            self.assert_revoked(seed, token);
         }
         let is_stored = |token: &&str| self.directory.path().join(token).exists();
         for token in ["join.token"].into_iter().chain(Some("reusable.token").filter(is_stored)) {
-            let (_peer, address, _) = self.join(seed, token);
+            let (_peer, address, _) = self.join(seed, token, &[]);
             wait_until(&format!("a join with {token}"), || {
                 let events = seed.log.events();
                 events
@@ -163,34 +184,88 @@ impl Stored {
                     .any(|event| event.event == "REGISTERED" && event.get("peer") == address.to_string())
             });
         }
+        if self.expected.get("inspected").is_some() {
+            self.assert_restricted_tokens(seed);
+        }
     }
 
-    /// Starts a peer with a stored token, and returns it with its address and the path of its stderr.
-    fn join(&self, seed: &Seed, token: &str) -> (NodeProcess, Address, std::path::PathBuf) {
+    fn assert_revoked(&self, seed: &Seed, token: &str) {
+        let (mut rejected, _, stderr) = self.join(seed, token, &[]);
+        assert_eq!(rejected.wait_or_kill(DEADLINE), Some(1), "{token} must stay revoked");
+        let reason = std::fs::read_to_string(stderr).unwrap();
+        assert!(reason.replace(token, "").contains("revoked"), "{reason}");
+    }
+
+    /// Checks that the scoped and the read-only tokens allow what they allowed, and no more.
+    fn assert_restricted_tokens(&self, seed: &Seed) {
+        for (token, expected) in self.expected["inspected"].as_object().unwrap() {
+            self.assert_prints(&["token", "--inspect", token, "--json"], expected);
+        }
+        self.assert_revoked(seed, "revoked-scoped.token");
+        for (token, option, cause) in [
+            ("scoped.token", "--tag=role=web", "does not allow"),
+            ("read-only.token", "--messages=0", "read"),
+        ] {
+            let (mut rejected, _, stderr) = self.join(seed, token, &[option]);
+            assert!(rejected.wait_or_kill(DEADLINE).is_some_and(|code| code != 0), "{token} {option}");
+            let reason = std::fs::read_to_string(stderr).unwrap();
+            assert!(reason.replace(token, "").contains(cause), "{reason}");
+        }
+        let list = self.write_seed_list(seed);
+        let _member = self.join(seed, "scoped.token", &["--tag=role=db-1", "--service=web-b:80"]);
+        let read = |token| {
+            self.run(&["services", "web-b", "--format=json", "--config", list, "--token-file", token])
+        };
+        wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
+        wait_until("a read of the scoped member's fixed tag", || {
+            String::from_utf8_lossy(&read("read-only.token").stdout)
+                .replace(' ', "")
+                .contains(r#""team":"a""#)
+        });
+        assert!(!read("revoked-read-only.token").status.success());
+    }
+
+    /// Writes a seed list with the seed's present address, and returns its name.
+    fn write_seed_list(&self, seed: &Seed) -> &'static str {
         let list = std::fs::read_to_string(self.directory.path().join("config.csv")).unwrap();
         let key = list.trim_end().rsplit(',').next().unwrap();
         let moved = format!("{},{},{key}", seed.address.ip(), seed.address.port());
         std::fs::write(self.directory.path().join("moved.csv"), moved).unwrap();
+        "moved.csv"
+    }
+
+    /// Starts a peer with a stored token, and returns it with its address and the path of its stderr.
+    fn join(&self, seed: &Seed, token: &str, options: &[&str]) -> (NodeProcess, Address, std::path::PathBuf) {
+        let list = self.write_seed_list(seed);
         let address = ports::free(unique_ip(), 1).unwrap()[0];
         let stderr = self.directory.path().join(format!("{token}.stderr"));
         let mut command = command();
-        command.args(["peer", &address.to_string(), "--config", "moved.csv", "--token-file", token]);
+        command.args(["peer", &address.to_string(), "--config", list, "--token-file", token]).args(options);
         command.current_dir(self.directory.path()).stdin(Stdio::null()).stdout(Stdio::null());
         command.stderr(std::fs::File::create(&stderr).unwrap());
         (NodeProcess::spawn(&mut command).unwrap(), address, stderr)
     }
 }
 
+/// Checks each item on its own thread, because a recovered or restored seed first waits for several seconds.
+fn in_parallel<T: Send>(items: impl IntoIterator<Item = T>, check: fn(T)) {
+    std::thread::scope(|threads| {
+        for item in items {
+            threads.spawn(move || check(item));
+        }
+    });
+}
+
 #[test]
 fn released_insecure_store_loads_completely() {
-    for release in manifest::RELEASES {
+    in_parallel(manifest::RELEASES, |release| {
         Stored::unpack(release, "open").recover_each_seed();
-    }
+    });
 }
 
 #[test]
 fn released_store_keeps_leases_and_revocations() {
-    for release in manifest::RELEASES {
+    in_parallel(manifest::RELEASES, |release| {
         let mut stored = Stored::unpack(release, "secure");
         // The last seed signed all three tokens.
         let mut seed = stored.recover_each_seed().pop().unwrap();
@@ -200,7 +275,7 @@ fn released_store_keeps_leases_and_revocations() {
         let data = format!("data/seed_{}", stored.seeds()[2].replace(':', "_"));
         let registry = Store::open(&stored.directory.path().join(data)).unwrap().snapshot().unwrap().unwrap();
         assert_eq!(registry.lease(), Duration::from_millis(500));
-    }
+    });
 }
 
 #[test]
@@ -216,34 +291,37 @@ fn released_store_keeps_snapshot_and_seed_changes() {
 
 #[test]
 fn released_stores_keep_their_version_services_and_leaders() {
-    for version in 2..=4 {
-        let stored = Stored::unpack("5f91e979", &format!("version-{version}"));
-        assert_eq!(stored.expected["cluster_version"], version);
-        stored.assert_tokens(&mut stored.start_only_voter());
+    for stored in Stored::of_each_version() {
+        let mut seed = stored.start_only_voter();
+        if let Some(mut expected) = stored.expected.get("tokens").cloned() {
+            // The command finds the signer's name by the seed's stored address, and the seed listens on another.
+            expected["tokens"][0].as_object_mut().unwrap().remove("signer");
+            let key = format!("seed_{}.key", stored.seeds()[0].replace(':', "_"));
+            let list = stored.write_seed_list(&seed);
+            stored.assert_prints(&["tokens", "--json", "--config", list, "--key-file", &key], &expected);
+        }
+        stored.assert_tokens(&mut seed);
     }
 }
 
 #[test]
 fn released_backups_restore_with_their_version_and_tokens() {
-    for version in 2..=4 {
-        let stored = Stored::unpack("5f91e979", &format!("version-{version}"));
-        let (directory, name) = (stored.directory.path(), stored.seeds()[0]);
-        std::fs::remove_dir_all(directory.join("data")).unwrap();
-        for arguments in
-            [&["verify", "cluster.backup"][..], &["restore", "cluster.backup", "--address", name]]
-        {
-            let output = command().arg("backup").args(arguments).current_dir(directory).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-        }
-        let mut seed = stored.start(name, &[]);
-        wait_until("the restored seed to lead", || {
-            seed.log.events().iter().any(|event| event.event == "LEADER")
-        });
-        stored.assert_tokens(&mut seed);
-        stored.assert_version(&seed);
-        wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
-        let (view, former) = (json(seed.http, "/v1/view"), &stored.expected["view"]);
-        assert_ne!(view["cluster_id"], former["cluster_id"]);
-        assert!(view["epoch"].as_u64() > former["epoch"].as_u64(), "{view}");
+    in_parallel(Stored::of_each_version(), |stored| assert_backup_restores(&stored));
+}
+
+fn assert_backup_restores(stored: &Stored) {
+    let (directory, name) = (stored.directory.path(), stored.seeds()[0]);
+    std::fs::remove_dir_all(directory.join("data")).unwrap();
+    for arguments in [&["verify", "cluster.backup"][..], &["restore", "cluster.backup", "--address", name]] {
+        let output = command().arg("backup").args(arguments).current_dir(directory).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
+    let mut seed = stored.start(name, &[]);
+    wait_until("the restored seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
+    stored.assert_tokens(&mut seed);
+    stored.assert_version(&seed);
+    wait_until("a view", || get(seed.http, "/v1/view").0 == 200);
+    let (view, former) = (json(seed.http, "/v1/view"), &stored.expected["view"]);
+    assert_ne!(view["cluster_id"], former["cluster_id"]);
+    assert!(view["epoch"].as_u64() > former["epoch"].as_u64(), "{view}");
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::{Observed, program};
 
 /// The benchmarks that no release has, and that therefore have no released keys.
-const UNRELEASED: [&str; 3] = ["consul", "fleet", "shard-group"];
+const UNRELEASED: [&str; 0] = [];
 
 /// Runs a benchmark, which must succeed, and returns its output.
 pub fn text_results(args: &[&str]) -> String {
@@ -27,10 +27,16 @@ pub fn json_results(args: &[&str]) -> Vec<Value> {
     let mut observed = Observed::default();
     for result in &results {
         let name = result["name"].as_str().unwrap().trim().replace(',', "");
+        // Each result of `fleet` starts with the size of its fleet.
+        let name =
+            name.split_once(' ').filter(|_| args[0] == "fleet").map_or(name.as_str(), |(_, rest)| rest);
         observed.add_json(&format!("{} [{name}]", args[0]), result);
     }
     if !UNRELEASED.contains(&args[0]) {
         observed.assert_covers("bench.txt", &format!("{} ", args[0]));
+    }
+    if args[0] == "fleet" && args.iter().any(|sizes| sizes.contains(',')) {
+        observed.assert_covers("bench-fleets.txt", "");
     }
     results
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The releases whose lists apply together. Each lists what it added to the one before.
-pub const RELEASES: [&str; 2] = ["ca2e877", "5f91e979"];
+pub const RELEASES: [&str; 3] = ["ca2e877", "5f91e979", "fcc609fa"];
 
 /// Returns the path of a file in `released`.
 pub fn path(file: &str) -> PathBuf {

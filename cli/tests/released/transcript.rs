@@ -1,0 +1,152 @@
+//! Replays recorded requests and commands on the cluster of `team.rs`, and compares the answers with the release's.
+//!
+//! Each step of a transcript has two lines:
+//!
+//! ```text
+//! ? seed,peer http GET /v1/shard-groups/jobs
+//! 200 application/json {"group":"jobs","epoch":"<number>"}
+//! ```
+//!
+//! The first line has the nodes, their server, the request and an optional body, or else `coterie` and its arguments.
+//! `!` marks a write, which is sent once. `?` marks a read, which waits until the earlier writes have taken effect.
+//! `$SEED`, `$PEER` and `$IP` stand for the nodes' addresses, and `$TARGET` for the seed's HTTP address.
+//!
+//! The second line has the status, the content type and a pattern for the body, as [`matches_pattern`] reads it. If the
+//! body is not JSON, the pattern is a string with its first line.
+
+use serde_json::Value;
+
+use super::http::content_type;
+use super::team::{self, PEER, READ_TOKEN, SEED, WRITE_TOKEN};
+use crate::common::http::{get, http_address, http_request, json};
+use crate::common::{TestCluster, became_true, manifest, wait_until};
+
+/// Returns whether `actual` has the values of `pattern`. `"<number>"` and `"<string>"` match any value of that type.
+/// An object may have more keys. An array may have more items only if the pattern ends with `"..."`.
+fn matches_pattern(actual: &Value, pattern: &Value) -> bool {
+    match (actual, pattern) {
+        (Value::Object(actual), Value::Object(pattern)) => {
+            pattern.iter().all(|(key, value)| actual.get(key).is_some_and(|it| matches_pattern(it, value)))
+        }
+        (Value::Array(actual), Value::Array(pattern)) => match pattern.split_last() {
+            Some((last, items)) if last == "..." => {
+                items.iter().all(|item| actual.iter().any(|it| matches_pattern(it, item)))
+            }
+            _ => {
+                actual.len() == pattern.len()
+                    && actual.iter().zip(pattern).all(|(it, item)| matches_pattern(it, item))
+            }
+        },
+        (Value::Number(_), _) if pattern == "<number>" => true,
+        (Value::String(_), _) if pattern == "<string>" => true,
+        _ => actual == pattern,
+    }
+}
+
+/// Sends a request to `recipient`, or runs a command. Returns the status with the content type, and the body.
+fn perform(cluster: &TestCluster, recipient: &str, request: &str) -> (String, Value) {
+    let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| text.split('\n').next().into());
+    let node = match recipient {
+        "seed" => SEED,
+        "peer" => PEER,
+        "coterie" => {
+            let output = team::run(cluster, request);
+            let text = if output.status.success() { output.stdout } else { output.stderr };
+            return (format!("{} -", output.status.code().unwrap()), parse(&String::from_utf8_lossy(&text)));
+        }
+        other => panic!("unknown recipient {other}"),
+    };
+    let mut words = request.splitn(4, ' ');
+    let [server, method, path, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
+    let server = cluster.server_address(node, server);
+    let (status, head, body) = team::request(server, &format!("{method} {path}"), body);
+    (format!("{status} {}", content_type(&head)), parse(&body))
+}
+
+fn three_parts(line: &str) -> [&str; 3] {
+    line.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap_or_else(|_| panic!("too few words: {line}"))
+}
+
+fn replay(file: &str) {
+    let cluster = team::start();
+    let text = manifest::lines(file)
+        .join("\n")
+        .replace("$SEED", &cluster.address(SEED).to_string())
+        .replace("$PEER", &cluster.address(PEER).to_string())
+        .replace("$IP", &cluster.ip.to_string())
+        .replace("$TARGET", &http_address(&cluster, SEED).to_string());
+    assert!(!text.is_empty(), "{file} has no step");
+    for step in text.lines().collect::<Vec<_>>().chunks(2) {
+        let [mode, recipients, request] = three_parts(step[0]);
+        let [status, kind, pattern] = three_parts(step[1]);
+        let pattern: Value = serde_json::from_str(pattern).unwrap();
+        for recipient in recipients.split(',') {
+            let mut found = String::new();
+            let mut is_as_released = || {
+                let (head, body) = perform(&cluster, recipient, request);
+                found = format!("{head} {body}");
+                head == format!("{status} {kind}") && matches_pattern(&body, &pattern)
+            };
+            let is_kept = if mode == "?" { became_true(is_as_released) } else { is_as_released() };
+            assert!(is_kept, "{file}: {recipient} {request}\nreleased: {}\nfound: {found}", step[1]);
+        }
+    }
+}
+
+#[test]
+fn released_requests_keep_their_answers() {
+    replay("fcc609fa/requests.txt");
+}
+
+#[test]
+fn released_consul_requests_keep_their_answers() {
+    replay("fcc609fa/consul.txt");
+}
+
+/// A transcript has no headers, and no request that depends on an earlier answer.
+#[test]
+fn released_headers_and_long_polls_work() {
+    let cluster = team::start();
+    for node in [SEED, PEER] {
+        let consul = cluster.server_address(node, "consul");
+        for header in manifest::entries("consul-headers.txt", "") {
+            let (query, header) = header.split_once(' ').unwrap();
+            let path = format!("/v1/catalog/services{query}");
+            wait_until(header, || get(consul, &path).1.lines().any(|line| line.starts_with(header)));
+        }
+        let (http, owners) = (http_address(&cluster, node), "/v1/shard-groups/jobs/owners");
+        wait_until("a long poll without a change", || {
+            get(http, &format!("{owners}?epoch={}&wait=10ms", json(http, owners)["epoch"])).0 == 304
+        });
+    }
+    let consul = cluster.server_address(PEER, "consul");
+    for form in
+        [" HTTP/1.1\r\nAuthorization: Bearer $", " HTTP/1.1\r\nX-Consul-Token: $", "?token=$ HTTP/1.1"]
+    {
+        for (token, expected) in [(WRITE_TOKEN, [200, 200]), (READ_TOKEN, [200, 403]), ("other", [403, 403])]
+        {
+            // A read needs a token only if it has passed a proxy.
+            let rest = format!("{}\r\nX-Forwarded-For: 192.0.2.1", form.replace('$', token));
+            let statuses = ["GET /v1/agent/services", "PUT /v1/agent/service/deregister/unknown"]
+                .map(|request| http_request(consul, &format!("{request}{rest}"), "").0);
+            assert_eq!(statuses, expected, "{rest}");
+        }
+    }
+}
+
+#[test]
+fn patterns_accept_only_additions() {
+    for (actual, pattern, expected) in [
+        (r#"{"a": 1, "b": "x", "c": 2}"#, r#"{"a": "<number>", "b": "<string>"}"#, true),
+        (r#"{"a": "1"}"#, r#"{"a": "<number>"}"#, false),
+        (r#"{"a": 1}"#, r#"{"a": "<string>"}"#, false),
+        ("{}", r#"{"a": null}"#, false),
+        ("[2]", "[1]", false),
+        ("[1, 2]", "[1]", false),
+        ("[1, 2]", r#"[2, "..."]"#, true),
+        ("[1]", r#"[2, "..."]"#, false),
+    ] {
+        let found = matches_pattern(&actual.parse().unwrap(), &pattern.parse().unwrap());
+        assert_eq!(found, expected, "{actual} and {pattern}");
+    }
+}
