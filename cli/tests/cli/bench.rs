@@ -146,7 +146,7 @@ fn idle_reports_memory_and_traffic() {
     assert!(
         number(&results, "seed", "memory_mib_max") > 0.0 && number(&results, "peer", "memory_mib_max") > 0.0
     );
-    // The tables of the library that `seed/base2histogram` replaces would take 26 MiB.
+    // With openraft's feature `runtime-stats`, the tables of its histograms would take 26 MiB.
     let own = number(&results, "seed", "own_memory_mib_max");
     assert!(own > 0.0 && own < 20.0, "a seed has {own} MiB of private memory");
     assert!(number(&results, "sent", "bytes_per_second") > 0.0);

@@ -1,11 +1,7 @@
 //! A stub for the parts of the `base2histogram` crate that openraft uses.
 //!
-//! openraft needs histograms only for `Raft::runtime_stats`, a feature that Coterie does not enable. The real crate
-//! builds lookup tables for all widths when the first histogram is created. They take 26 MiB, which would be two thirds
-//! of a seed's memory.
-//!
-//! The workspace substitutes this crate through `[patch.crates-io]`. A program that embeds a seed needs the same patch
-//! to save that memory.
+//! Coterie does not use this crate. Releases up to 0.2.0 told applications to substitute it through `[patch.crates-io]`,
+//! so it must stay at this path, and openraft must compile against it. `.ci/full install` checks both.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -40,6 +36,10 @@ impl<T> NoopHistogram<T> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
+    pub p0_1: u64,
+    pub p1: u64,
+    pub p5: u64,
+    pub p10: u64,
     pub p50: u64,
     pub p90: u64,
     pub p99: u64,

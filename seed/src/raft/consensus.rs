@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use openraft::{ChangeMembers, Instant, RaftMetrics, ReadPolicy};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,7 @@ use super::options::Options;
 use super::runtime::scope;
 use super::store::{Store, position};
 use super::transfer::Leadership;
-use super::{Notice, Raft, Types, leader_watchdog, ticks};
+use super::{Notice, Raft, Types, leader_watchdog};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
@@ -101,7 +101,6 @@ impl Consensus {
         let server = Server::new(raft.clone());
         tokio::spawn(notify_leader_changes(me, raft.clone(), server.latest_leader(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
-        tokio::spawn(ticks::drive(raft.clone(), options.clone(), server.leader_contact()));
         let leadership = Leadership::new(me, raft.clone(), server.clone());
         tokio::spawn(leader_watchdog::run(leadership.clone(), store, options.heartbeat, notices));
         Ok(Consensus { me, raft, server, transport, proposals, leadership })
@@ -171,7 +170,7 @@ impl Consensus {
         if membership.get_joint_config().len() > 1 {
             return BTreeSet::new();
         }
-        membership.learner_ids().map(SeedId).filter(|learner| !is_seed(*learner)).collect()
+        membership.non_write_voter_ids().map(SeedId).filter(|learner| !is_seed(*learner)).collect()
     }
 
     /// Removes `learners` from Raft's membership, which stops replication to them.
@@ -209,8 +208,8 @@ impl Consensus {
         voters.any(|id| id != self.me.0).then(|| acknowledged.elapsed())
     }
 
-    /// Whether this seed still leads in a term in which it began to transfer its leadership. openraft never cancels a
-    /// transfer, so the seed accepts no entries until another seed is elected.
+    /// Whether this seed still leads in a term in which it began to transfer its leadership. The seed accepts no
+    /// more entries in that term. If the target does not take over within an election timeout, the seed campaigns again.
     pub fn is_transferring(&self) -> bool {
         self.leadership.is_transferring()
     }
@@ -235,6 +234,8 @@ impl Consensus {
 
     /// Transfers leadership and shuts Raft down.
     pub async fn stop(&self) {
+        // If the transfer is slow, this seed must not compete with the target for votes.
+        self.raft.runtime_config().elect(false);
         self.leadership.transfer(LAG_MAX).await;
         let _ = self.raft.shutdown().await;
     }
@@ -299,7 +300,7 @@ async fn propose_loop(
         while let Ok(more) = proposed.try_recv() {
             entries.extend(more);
         }
-        let written = raft.client_write_many(entries.clone()).await;
+        let written = raft.client_write_many(entries.clone(), WriteOption::default()).await;
         tokio::spawn(track_batch(raft.clone(), entries, written, notices.clone()));
     }
 }
@@ -332,7 +333,7 @@ async fn track_batch(
         }
         tries += 1;
         sleep(PROPOSE_RETRY_DELAY).await;
-        written = raft.client_write_many(entries.clone()).await;
+        written = raft.client_write_many(entries.clone(), WriteOption::default()).await;
     }
     notify_failed(Notice::Failed, entries, &notices).await;
 }

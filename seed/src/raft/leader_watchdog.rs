@@ -31,7 +31,7 @@ pub(super) async fn run(
     let mut disk = HungDisk::default();
     let mut core = BusyCore { multiplier: 1, late_at: None };
     let mut starvation = Starvation::default();
-    // Checks then count from the election, as heartbeats do, so that one wake-up serves both.
+    // A new leader must not make up for the checks that it skipped as a follower.
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && leadership.wait_until_elected().await {
         checks.tick().await;

@@ -16,9 +16,7 @@ pub mod network;
 mod options;
 mod runtime;
 pub mod store;
-mod ticks;
 mod transfer;
-mod vote_timeout;
 
 use coterie_common::message::SeedId;
 use tokio::sync::oneshot;
@@ -55,7 +53,7 @@ openraft::declare_raft_types!(
         Node = (),
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = vote_timeout::VoteTimeoutRuntime<runtime::Runtime>,
+        AsyncRuntime = runtime::Runtime,
 );
 
 type Raft = openraft::Raft<Types, machine::Machine>;

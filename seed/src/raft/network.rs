@@ -10,25 +10,27 @@ use bytes::Bytes;
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::limits::SNAPSHOT_CHUNK_BYTES;
 use coterie_common::message::SeedId;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, ReadPolicy};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::encoding::encode_row;
-use super::encoding::rpc::{Reply, Request};
-use super::vote_timeout::VOTE_TIMEOUT;
+use super::encoding::rpc::{AppendReply, Candidacy, Reply, Request};
 use super::{Raft, Snapshot, Types, Vote};
 
 /// The timeout for appending entries. openraft's own timeout is one heartbeat interval, which is shorter than an fsync
 /// on a busy disk. Heartbeats keep openraft's timeout.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout for a vote request. A voter persists its vote before it answers, which on a slow disk takes longer than
+/// the election timeout that openraft suggests. Waiting blocks nothing: any seed may start another election meanwhile.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for one snapshot fragment. For the last fragment it includes installing the snapshot.
 const SNAPSHOT_FRAGMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,8 +52,6 @@ pub(super) struct Server {
     partial_snapshots: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
     /// The latest term and leader from which this process has received entries, a heartbeat or a snapshot.
     latest_leader: watch::Sender<Option<(u64, SeedId)>>,
-    /// Signals each time Raft accepts an append or a heartbeat from a leader.
-    leader_contact: watch::Sender<()>,
     /// The term whose leader is known to have crashed, or 0.
     crashed_term: Arc<AtomicU64>,
 }
@@ -62,7 +62,6 @@ impl Server {
             raft,
             partial_snapshots: Arc::default(),
             latest_leader: watch::Sender::new(None),
-            leader_contact: watch::Sender::new(()),
             crashed_term: Arc::default(),
         }
     }
@@ -75,11 +74,6 @@ impl Server {
     /// Subscribes to the latest term and leader from which this process has received a message.
     pub(super) fn latest_leader(&self) -> watch::Receiver<Option<(u64, SeedId)>> {
         self.latest_leader.subscribe()
-    }
-
-    /// Subscribes to a signal that fires each time Raft accepts an append or a heartbeat.
-    pub(super) fn leader_contact(&self) -> watch::Receiver<()> {
-        self.leader_contact.subscribe()
     }
 
     /// Records a message from the leader that `vote` names.
@@ -112,23 +106,16 @@ impl Server {
             Request::Append(request) => {
                 let request = AppendEntriesRequest::from(request);
                 self.record_leader(&request.vote);
-                let response = raft.append_entries(request).await.map_err(text)?;
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    self.leader_contact.send_replace(());
-                }
-                Ok(Reply::Append(response.into()))
+                let last = request.last_log_id();
+                let result = raft.append_entries(request).await.map_err(text)?;
+                Ok(Reply::Append(AppendReply::new(&result, last)))
             }
-            Request::Vote(request) => {
-                let mut request = VoteRequest::from(request);
-                // openraft rejects votes for one election timeout after a leader's message, except in a leadership
-                // transfer. Skip that wait if the leader has crashed. This is safe because no read relies on a leader
-                // lease.
-                let term = raft.metrics().borrow_watched().current_term;
-                request.leadership_transfer |= term != 0 && self.crashed_term.load(Ordering::Relaxed) == term;
-                Ok(Reply::Vote(raft.vote(request).await.map_err(text)?.into()))
+            Request::Vote(candidacy) => {
+                let replaced = self.replaceable_leader(&candidacy).await?;
+                Ok(Reply::Vote(raft.vote(candidacy.into_request(replaced)).await.map_err(text)?.into()))
             }
-            Request::PreVote(request) => {
-                Ok(Reply::Vote(raft.pre_vote(request.into()).await.map_err(text)?.into()))
+            Request::PreVote(candidacy) => {
+                Ok(Reply::Vote(raft.pre_vote(candidacy.into_request(None)).await.map_err(text)?.into()))
             }
             Request::Transfer(request) => {
                 let response = raft.handle_transfer_leader(request.into()).await.map_err(text)?;
@@ -149,6 +136,19 @@ impl Server {
                 Ok(Reply::ReadIndex(linearizer.ok().map(|l| l.read_log_id().index())))
             }
         }
+    }
+
+    /// Returns the vote of this seed's leader if `candidacy` may replace that leader at once.
+    ///
+    /// openraft rejects votes for one election timeout after a leader's message, unless the request names that leader.
+    /// This seed skips the wait in a transfer and after the leader's crash, which is safe because no read relies on a
+    /// leader lease. A delayed transfer cannot depose a later leader, because its term is not above that leader's.
+    async fn replaceable_leader(&self, candidacy: &Candidacy) -> Result<Option<Vote>, String> {
+        // The metrics show a vote only after it is persisted.
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(text)?;
+        let term = vote.leader_id.term;
+        let has_crashed = term != 0 && self.crashed_term.load(Ordering::Relaxed) == term;
+        Ok((candidacy.is_transfer || has_crashed).then_some(vote))
     }
 
     /// Appends a snapshot fragment. Returns the whole snapshot after the last one.
@@ -187,7 +187,7 @@ pub(super) struct RaftNetwork {
     pub(super) transport: Arc<dyn Transport>,
 }
 
-/// An RPC client for one other seed.
+/// An RPC client for one other seed. openraft waits for every RPC to end, so each has a timeout here.
 pub struct Client {
     me: SeedId,
     to: SeedId,
@@ -260,11 +260,12 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let time_limit = option.hard_ttl().max(self.append_timeout);
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         match self.send_request(RPCTypes::AppendEntries, &Request::Append(request.into()), time_limit).await?
         {
-            Reply::Append(reply) => Ok(reply.into()),
+            Reply::Append(reply) => reply.into_result(previous, last).ok_or_else(unexpected),
             _ => Err(unexpected()),
         }
     }
@@ -285,7 +286,10 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.send_request(RPCTypes::Vote, &Request::PreVote(request.into()), option.hard_ttl()).await? {
+        match self
+            .send_request(RPCTypes::PreVote, &Request::PreVote(request.into()), option.hard_ttl())
+            .await?
+        {
             Reply::Vote(reply) => Ok(reply.into()),
             _ => Err(unexpected()),
         }

@@ -19,7 +19,6 @@ const RUNNERS: &[(&str, &str)] = &[
     ("cargo install --locked cargo-deb --version 3.8.0", "cargo install --locked cargo-deb --version 3.8.0"),
     ("cargo install --locked --path cli", "cargo install --locked --path cli"),
     ("cargo install --locked --path testing/", "cargo install --locked --path testing/"),
-    ("cargo update -p base2histogram", "cargo update -p base2histogram"),
     ("cargo package", "cargo package --quiet"),
     ("cargo run -p coterie --example chat", "chat_example_delivers_messages_and_changes"),
     ("cargo run -p coterie --example fenced_store", "fenced_store_rejects_former_leader"),

@@ -83,19 +83,12 @@ fn libraries_stay_in_their_modules() {
     }
 }
 
-/// An application does not get this workspace's lock file, and a pre-release of openraft accepts later releases of its
-/// parts.
+/// An application gets neither this workspace's lock file nor its patches, and patch releases of openraft change its API.
 #[test]
-fn every_part_of_openraft_is_pinned() {
-    let [lock, workspace, seed] =
-        ["Cargo.lock", "Cargo.toml", "seed/Cargo.toml"].map(|file| read(&root().join(file)));
-    let names = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
-    let parts: Vec<&str> = names.filter(|name| name.starts_with("openraft")).collect();
-    assert!(!parts.is_empty());
-    for part in parts {
-        assert!(workspace.contains(&format!("\n{part} = {{ version = \"=")), "{part} has no exact version");
-        assert!(seed.contains(&format!("\"dep:{part}\"")), "the seed does not depend on {part}");
-    }
+fn applications_get_the_tested_openraft() {
+    let workspace = read(&root().join("Cargo.toml"));
+    assert!(workspace.contains("\nopenraft = { version = \"="), "openraft has no exact version");
+    assert!(!workspace.contains("\n[patch"), "the workspace patches a dependency");
 }
 
 /// Without its `serde` feature, no type of openraft can reach the wire or the disk.

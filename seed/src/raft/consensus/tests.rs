@@ -1,8 +1,12 @@
+use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_test_support::DEADLINE;
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::core::entry::Body;
+use crate::raft::Vote;
+use crate::raft::encoding::rpc::{AppendReply, Reply, Request};
 
 /// A network on which no other seed answers.
 struct Unreachable;
@@ -13,8 +17,12 @@ impl Transport for Unreachable {
     }
 }
 
-/// Starts Raft with a single voter, and waits until it leads.
-async fn single_voter(directory: &std::path::Path) -> Consensus {
+/// Starts Raft on seed 0, with an owner that acknowledges everything.
+async fn start(
+    directory: &std::path::Path,
+    options: &Options,
+    initial_voters: Option<Vec<SeedId>>,
+) -> Consensus {
     let (owner, mut requests) = mpsc::channel(16);
     let (notices, mut notified) = mpsc::channel(16);
     tokio::spawn(async move {
@@ -31,12 +39,13 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
         }
     });
     let store = Store::open(directory).unwrap();
-    let options = Options::new(crate::raft::HEARTBEAT);
-    let initial_voters = Some(vec![SeedId(0)]);
     let owner = Owner { requests: owner, notices };
-    let log = Consensus::start(SeedId(0), &options, store, owner, Arc::new(Unreachable), initial_voters)
-        .await
-        .unwrap();
+    Consensus::start(SeedId(0), options, store, owner, Arc::new(Unreachable), initial_voters).await.unwrap()
+}
+
+/// Starts Raft with a single voter, and waits until it leads.
+async fn single_voter(directory: &std::path::Path) -> Consensus {
+    let log = start(directory, &Options::default(), Some(vec![SeedId(0)])).await;
     assert!(timeout(DEADLINE, log.leadership.wait_until_elected()).await.unwrap());
     commit(&log).await;
     log
@@ -76,7 +85,7 @@ async fn stale_learner_is_removed() {
     }
     let has_learners = async |expected: &[u64]| {
         let has = |now: &RaftMetrics<Types>| {
-            now.membership_config.membership().learner_ids().eq(expected.iter().copied())
+            now.membership_config.membership().non_write_voter_ids().eq(expected.iter().copied())
         };
         log.raft.wait(Some(DEADLINE)).metrics(has, "").await.unwrap();
     };
@@ -95,4 +104,58 @@ fn rejected_voter_change_names_its_cause() {
     };
     assert!(describe(ForwardReason::LeaseExpired).contains("has not answered the latest heartbeats"));
     assert_eq!(describe(ForwardReason::NotLeader), "the leader is changing");
+}
+
+/// The term in which seed 1 leads the `follower`.
+const TERM: u64 = 4;
+
+async fn call(log: &Consensus, request: Request) -> Reply {
+    from_bytes(&log.handle_request(to_bytes(&request).into()).await).unwrap()
+}
+
+/// Starts a seed that has just received a heartbeat. The leader's lease outlasts the test.
+async fn follower(directory: &std::path::Path) -> Consensus {
+    let log = start(directory, &Options::new(Duration::from_secs(3_600)), None).await;
+    let vote = Vote::new_committed(TERM, 1);
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    assert!(matches!(
+        call(&log, Request::Append(heartbeat.into())).await,
+        Reply::Append(AppendReply::Success)
+    ));
+    log
+}
+
+/// Requests a vote for seed 2 in `term`, and returns whether it is granted.
+async fn request_vote(log: &Consensus, term: u64, leadership_transfer_from: Option<Vote>) -> bool {
+    let request = VoteRequest { vote: Vote::new(term, 2), last_log_id: None, leadership_transfer_from };
+    let Reply::Vote(reply) = call(log, Request::Vote(request.into())).await else {
+        panic!("the vote failed")
+    };
+    VoteResponse::from(reply).vote_granted
+}
+
+#[tokio::test]
+async fn transfer_overrides_leader_lease() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = follower(directory.path()).await;
+    assert!(!request_vote(&log, TERM + 1, None).await);
+    assert!(request_vote(&log, TERM + 1, Some(Vote::new_committed(TERM, 1))).await);
+}
+
+#[tokio::test]
+async fn delayed_transfer_spares_later_leader() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = follower(directory.path()).await;
+    assert!(!request_vote(&log, TERM, Some(Vote::new_committed(TERM - 1, 3))).await);
+}
+
+#[tokio::test]
+async fn crash_overrides_only_that_leaders_lease() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = follower(directory.path()).await;
+    log.ignore_leader(TERM - 1);
+    assert!(!request_vote(&log, TERM + 1, None).await);
+    log.ignore_leader(TERM);
+    assert!(request_vote(&log, TERM + 1, None).await);
 }

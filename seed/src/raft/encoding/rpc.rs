@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{LogEntry, LogId, SnapshotMeta, Vote};
-use crate::raft::Types;
+use crate::raft::{self, Types};
 
 /// A Raft request between seeds.
 #[derive(Serialize, Deserialize)]
@@ -80,24 +80,34 @@ pub(in crate::raft) enum AppendReply {
     HigherVote(Vote),
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendReply {
-    fn from(response: AppendEntriesResponse<Types>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl AppendReply {
+    /// Encodes the result of a request that ends at the entry `last`.
+    ///
+    /// The reply has no room for openraft's hint about a conflict. The leader finds the common entry by binary search.
+    pub(in crate::raft) fn new(result: &AppendResult<Types>, last: Option<raft::LogId>) -> Self {
+        match *result {
+            Ok(accepted) if accepted == last => Self::Success,
+            Ok(accepted) => Self::PartialSuccess(accepted.map(Into::into)),
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
-}
 
-impl From<AppendReply> for AppendEntriesResponse<Types> {
-    fn from(reply: AppendReply) -> Self {
-        match reply {
-            AppendReply::Success => Self::Success,
-            AppendReply::PartialSuccess(last) => Self::PartialSuccess(last.map(Into::into)),
-            AppendReply::Conflict => Self::Conflict,
-            AppendReply::HigherVote(vote) => Self::HigherVote(vote.into()),
+    /// Decodes the reply to a request with the entries after `previous`, up to `last`. Returns `None` if the reply is
+    /// impossible for that request.
+    pub(in crate::raft) fn into_result(
+        self,
+        previous: Option<raft::LogId>,
+        last: Option<raft::LogId>,
+    ) -> Option<AppendResult<Types>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::PartialSuccess(accepted) => {
+                let accepted = accepted.map(Into::into);
+                (previous..=last).contains(&accepted).then_some(Ok(accepted))
+            }
+            Self::Conflict => previous.map(|log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote.into()))),
         }
     }
 }
@@ -109,18 +119,28 @@ pub(in crate::raft) struct Candidacy {
     /// The candidate's last entry.
     last: Option<LogId>,
     /// Whether the leader asked the candidate to take over. A voter then does not wait for the leader's silence.
-    is_transfer: bool,
+    pub(in crate::raft) is_transfer: bool,
 }
 
 impl From<VoteRequest<Types>> for Candidacy {
-    fn from(VoteRequest { vote, last_log_id, leadership_transfer }: VoteRequest<Types>) -> Self {
-        Candidacy { vote: vote.into(), last: last_log_id.map(Into::into), is_transfer: leadership_transfer }
+    fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<Types>) -> Self {
+        Candidacy {
+            vote: vote.into(),
+            last: last_log_id.map(Into::into),
+            is_transfer: leadership_transfer_from.is_some(),
+        }
     }
 }
 
-impl From<Candidacy> for VoteRequest<Types> {
-    fn from(Candidacy { vote, last, is_transfer }: Candidacy) -> Self {
-        Self { vote: vote.into(), last_log_id: last.map(Into::into), leadership_transfer: is_transfer }
+impl Candidacy {
+    /// Converts to openraft's request, which overrides the lease of the leader `replaced`. The message does not name
+    /// that leader, so the voter supplies it.
+    pub(in crate::raft) fn into_request(self, replaced: Option<raft::Vote>) -> VoteRequest<Types> {
+        VoteRequest {
+            vote: self.vote.into(),
+            last_log_id: self.last.map(Into::into),
+            leadership_transfer_from: replaced,
+        }
     }
 }
 

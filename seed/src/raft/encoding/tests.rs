@@ -11,14 +11,14 @@ use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::log_event::hex;
 use coterie_common::message::SeedId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::rpc::{Reply, Request};
+use super::rpc::{AppendReply, Candidacy, Reply, Request};
 use super::{Row, decode_row, encode_row};
 use crate::core::Entry;
 use crate::core::entry::Body;
@@ -48,10 +48,10 @@ fn requests() -> Vec<(&'static str, Request)> {
     let append = |prev_log_id, entries, leader_commit| {
         Request::Append(AppendEntriesRequest { vote: leader(), prev_log_id, entries, leader_commit }.into())
     };
-    let vote = |leadership_transfer| VoteRequest {
+    let vote = |is_transfer: bool| VoteRequest {
         vote: Vote::new(5, 1),
         last_log_id: Some(log_id(13)),
-        leadership_transfer,
+        leadership_transfer_from: is_transfer.then(leader),
     };
     let meta = SnapshotMeta {
         last_log_id: Some(log_id(5_000)),
@@ -81,20 +81,27 @@ fn requests() -> Vec<(&'static str, Request)> {
     ]
 }
 
+/// Returns the last entry of the request that the sample replies answer.
+fn last_sent() -> Option<LogId> {
+    Some(LogId::new_term_index(301, 1 << 41))
+}
+
+fn append_reply(result: &AppendResult<Types>) -> Reply {
+    Reply::Append(AppendReply::new(result, last_sent()))
+}
+
+fn conflict(hint: Option<ConflictHint<Types>>) -> AppendResult<Types> {
+    Err(AppendError::Conflict { log_id: log_id(10), hint })
+}
+
 fn replies() -> Vec<(&'static str, Reply)> {
     let vote_changed = TransferLeaderError::VoteChanged { expected: leader(), actual: Vote::new(5, 1) };
     let not_flushed = TransferLeaderError::LogNotFlushed { expected: Some(log_id(13)), actual: None };
     vec![
-        ("reply.append_success", Reply::Append(AppendEntriesResponse::Success.into())),
-        (
-            "reply.append_partial",
-            Reply::Append(AppendEntriesResponse::PartialSuccess(Some(log_id(12))).into()),
-        ),
-        ("reply.append_conflict", Reply::Append(AppendEntriesResponse::Conflict.into())),
-        (
-            "reply.append_higher_vote",
-            Reply::Append(AppendEntriesResponse::HigherVote(Vote::new(5, 1)).into()),
-        ),
+        ("reply.append_success", append_reply(&Ok(last_sent()))),
+        ("reply.append_partial", append_reply(&Ok(Some(log_id(12))))),
+        ("reply.append_conflict", append_reply(&conflict(None))),
+        ("reply.append_higher_vote", append_reply(&Err(AppendError::HigherVote(Vote::new(5, 1))))),
         ("reply.vote", Reply::Vote(VoteResponse::new(Vote::new(5, 1), Some(log_id(12)), true).into())),
         ("reply.transfer", Reply::Transfer(Ok(()))),
         ("reply.transfer_vote_changed", Reply::Transfer(Err(vote_changed.into()))),
@@ -140,8 +147,13 @@ fn other_requests() -> Vec<(&'static str, Request)> {
             AppendEntriesRequest { vote: wide_vote(), prev_log_id, entries, leader_commit }.into(),
         )
     };
-    let vote = |last_log_id, leadership_transfer| {
-        VoteRequest { vote: Vote::new(70_000, 0), last_log_id, leadership_transfer }.into()
+    let vote = |last_log_id, is_transfer: bool| {
+        VoteRequest {
+            vote: Vote::new(70_000, 0),
+            last_log_id,
+            leadership_transfer_from: is_transfer.then(leader),
+        }
+        .into()
     };
     let transfer = |last| Request::Transfer(TransferLeaderRequest::new(wide_vote(), 1_007, last).into());
     let snapshot = |meta: SnapshotMeta, offset, fragment, last| Request::Snapshot {
@@ -171,17 +183,16 @@ fn other_requests() -> Vec<(&'static str, Request)> {
 
 /// Returns the replies with the values that `replies` lacks.
 fn other_replies() -> Vec<(&'static str, Reply)> {
-    let append = |response: AppendEntriesResponse<Types>| Reply::Append(response.into());
     let vote = |last, granted| Reply::Vote(VoteResponse::new(wide_vote(), last, granted).into());
     let refused = |error: TransferLeaderError<Types>| Reply::Transfer(Err(error.into()));
     let not_flushed = |expected, actual| refused(TransferLeaderError::LogNotFlushed { expected, actual });
     let vote_changed = TransferLeaderError::VoteChanged { expected: Vote::new(5, 1), actual: wide_vote() };
     vec![
-        ("reply.append_success", append(AppendEntriesResponse::Success)),
-        ("reply.append_partial", append(AppendEntriesResponse::PartialSuccess(Some(wide_log_id())))),
-        ("reply.append_partial_nothing", append(AppendEntriesResponse::PartialSuccess(None))),
-        ("reply.append_conflict", append(AppendEntriesResponse::Conflict)),
-        ("reply.append_higher_vote", append(AppendEntriesResponse::HigherVote(wide_vote()))),
+        ("reply.append_success", append_reply(&Ok(last_sent()))),
+        ("reply.append_partial", append_reply(&Ok(Some(wide_log_id())))),
+        ("reply.append_partial_nothing", append_reply(&Ok(None))),
+        ("reply.append_conflict", append_reply(&conflict(Some(ConflictHint::new(vec![log_id(7)]))))),
+        ("reply.append_higher_vote", append_reply(&Err(AppendError::HigherVote(wide_vote())))),
         ("reply.vote_refused", vote(Some(wide_log_id()), false)),
         ("reply.vote_granted_empty_log", vote(None, true)),
         ("reply.transfer", Reply::Transfer(Ok(()))),
@@ -222,11 +233,16 @@ fn via<T: From<E> + Into<E>, E>(value: E) -> E {
     T::from(value).into()
 }
 
+fn candidacy_via_openraft(candidacy: Candidacy) -> Candidacy {
+    let replaced = candidacy.is_transfer.then(leader);
+    candidacy.into_request(replaced).into()
+}
+
 fn request_via_openraft(request: Request) -> Request {
     match request {
         Request::Append(append) => Request::Append(via::<AppendEntriesRequest<Types>, _>(append)),
-        Request::Vote(candidacy) => Request::Vote(via::<VoteRequest<Types>, _>(candidacy)),
-        Request::PreVote(candidacy) => Request::PreVote(via::<VoteRequest<Types>, _>(candidacy)),
+        Request::Vote(candidacy) => Request::Vote(candidacy_via_openraft(candidacy)),
+        Request::PreVote(candidacy) => Request::PreVote(candidacy_via_openraft(candidacy)),
         Request::Transfer(transfer) => Request::Transfer(via::<TransferLeaderRequest<Types>, _>(transfer)),
         Request::Snapshot { vote, meta, offset, fragment, last } => {
             let (vote, meta) = (via::<Vote, _>(vote), via::<SnapshotMeta, _>(meta));
@@ -238,7 +254,10 @@ fn request_via_openraft(request: Request) -> Request {
 
 fn reply_via_openraft(reply: Reply) -> Reply {
     match reply {
-        Reply::Append(reply) => Reply::Append(via::<AppendEntriesResponse<Types>, _>(reply)),
+        Reply::Append(reply) => {
+            let previous = matches!(reply, AppendReply::Conflict).then(|| log_id(10));
+            append_reply(&reply.into_result(previous, last_sent()).unwrap())
+        }
         Reply::Vote(reply) => Reply::Vote(via::<VoteResponse<Types>, _>(reply)),
         Reply::Transfer(result) => Reply::Transfer(result.map_err(via::<TransferLeaderError<Types>, _>)),
         Reply::Snapshot(vote) => Reply::Snapshot(via::<Vote, _>(vote)),
@@ -275,4 +294,20 @@ fn raft_rows_and_edge_cases_keep_their_released_bytes() {
 fn vote_without_a_seed_is_an_error() {
     let error = decode_row::<Vote>(&[5, 0, 1]).unwrap_err().to_string();
     assert!(error.contains("the vote names no seed"), "{error}");
+}
+
+#[test]
+fn append_reply_takes_positions_from_its_request() {
+    let decode = |reply: AppendReply| reply.into_result(Some(log_id(10)), Some(log_id(13)));
+    assert_eq!(decode(AppendReply::Success), Some(Ok(Some(log_id(13)))));
+    assert_eq!(decode(AppendReply::Conflict), Some(conflict(None)));
+}
+
+#[test]
+fn impossible_append_reply_is_rejected() {
+    assert_eq!(AppendReply::Conflict.into_result(None, Some(log_id(13))), None);
+    for outside in [9, 14] {
+        let reply = AppendReply::PartialSuccess(Some(log_id(outside).into()));
+        assert_eq!(reply.into_result(Some(log_id(10)), Some(log_id(13))), None);
+    }
 }
