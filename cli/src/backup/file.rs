@@ -175,7 +175,7 @@ fn check_version(version: Version) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    const SAMPLE: &[u8] = include_bytes!("../../tests/backups/format-1-version-2.backup");
+    const SAMPLE: &[u8] = include_bytes!("../../tests/recovery/backups/format-1-version-2.backup");
 
     fn origin(version: Version) -> Origin {
         Origin { saved_at: Timestamp::default(), seed: "s1:1".to_owned(), is_stale: false, version }

@@ -1,10 +1,13 @@
 //! Tests of the command line: output, error messages and exit codes.
 
 mod bench;
+mod causes;
 mod diagnostics;
 mod inspection;
+mod member_text;
 mod message_order;
 mod nodes;
+mod notify;
 mod operator;
 mod output;
 mod seed_list;

@@ -2,8 +2,10 @@
 
 mod access;
 mod leases;
+mod library;
 mod peers;
 mod quorum;
 pub(crate) mod secure;
+mod seed_changes;
 mod seeds;
 mod tokens;

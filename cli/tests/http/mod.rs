@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 mod candidates;
 mod elections;
+mod foreign_files;
 mod hooks;
 mod listeners;
 mod metrics;

@@ -3,8 +3,11 @@
 pub(crate) mod backend;
 mod changes;
 mod checks;
+#[cfg(feature = "dns")]
+mod dns_limits;
 mod instances;
 mod outages;
+pub(crate) mod wrapped;
 
 use std::process::Output;
 

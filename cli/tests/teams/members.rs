@@ -10,7 +10,7 @@ use coterie_local_cluster::directory::seed_list_path;
 use super::write_scoped_token;
 use crate::common::backup::{lose_seeds, restore, save};
 use crate::common::{LONG_TIMEOUTS, TestCluster, became_true, run, wait_for_success};
-use crate::library_elections::with_deadline;
+use crate::elections::library::with_deadline;
 
 /// Returns the scope of team b: the names `b-*`, the fixed tag `team=b`, and any `zone`.
 pub(super) fn team_b() -> Scope {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, run, wait_until};
-use crate::library_elections::{join, lead, queue, with_deadline};
+use crate::elections::library::{join, lead, queue, with_deadline};
 
 /// Relays connections to `seed` while `is_open` is true. Returns the relay's address.
 async fn relay(seed: SocketAddr, is_open: watch::Receiver<bool>) -> SocketAddr {

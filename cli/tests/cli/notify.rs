@@ -269,7 +269,7 @@ fn embedded_node_sends_nothing() {
     let manager = Manager::new();
     let mut application = manager.manage(Command::new(std::env::current_exe().unwrap()));
     let output = application
-        .args(["--exact", "library_elections::killed_leader_is_succeeded_and_queues_last_after_its_restart"])
+        .args(["--exact", "elections::library::killed_leader_is_succeeded_and_queues_last_after_its_restart"])
         .stdout(Stdio::piped())
         .output()
         .unwrap();

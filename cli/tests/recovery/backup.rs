@@ -248,7 +248,7 @@ fn large_backup_arrives_in_several_parts() {
 
 /// Returns the path of a frozen file. The files in `backups/` are never rewritten.
 fn sample(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backups").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/backups").join(name)
 }
 
 #[test]

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::{Wrapper, form, operate};
 use crate::common::http::{get, http_address, http_request};
 use crate::common::{ClusterLogs, run, wait_until};
-use crate::wrapped::WORKER;
+use crate::services::wrapped::WORKER;
 
 #[test]
 fn drain_moves_the_leadership_only_on_request_and_after_the_work() {

@@ -131,7 +131,7 @@ impl Wrapper {
         let has_run = became_true(|| self.runs().len() > index);
         assert!(has_run, "no run {index}: {}\nstderr: {}", self.read("log"), self.read("stderr"));
         let run = self.runs()[index];
-        crate::wrapped::wait_for_traps(run.grandchild);
+        crate::services::wrapped::wait_for_traps(run.grandchild);
         run
     }
 

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use coterie_local_cluster::directory::seed_list_path;
 
+use super::directories::copy_dir;
 use crate::common::http::{get, http_address, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
-use crate::directories::copy_dir;
 
 #[test]
 fn peers_and_readers_follow_restored_seeds() {

@@ -1,0 +1,8 @@
+//! Tests of backups, of damaged or rolled-back data directories, and of recovery from the loss of seeds.
+
+mod backup;
+mod backup_streams;
+mod directories;
+mod first_epoch;
+mod force_new_cluster;
+mod restore;
