@@ -17,14 +17,13 @@ use std::time::Duration;
 use clap::Args;
 use coterie_common::clock::Clock;
 use coterie_common::message::{Answer, Candidate};
+use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::options::parse_duration;
-use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RunId, Timeouts, Version};
-use coterie_seed::raft;
-use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_common::{Address, Instant, RunId};
+use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 
 use super::nodes::seed_entry;
 use super::stub_peer::StubPeer;
@@ -154,35 +153,17 @@ fn start_seeds(directory: &Path, probe_mode: ProbeMode) -> Result<Vec<Handle>, F
     let list: Vec<SeedEntry> = addresses.iter().copied().map(seed_entry).collect();
     let mut seeds = Vec::new();
     for (socket, address) in sockets.into_iter().zip(addresses) {
+        let data = directory.join(format!("data-{}", address.port()));
+        let event_log = EventLogOptions {
+            files: vec![directory.join("{role}_{port}.txt").display().to_string()],
+            format: Format::Text,
+            events: if probe_mode == ProbeMode::Sockets { Events::All } else { Events::None },
+            stdout: false,
+        };
         let options = Options {
-            own: seed_entry(address),
-            address,
-            list: list.clone(),
             config: "bench".to_owned(),
-            http: None,
-            http_monitor: None,
-            dns: None,
-            consul: None,
-            data: directory.join(format!("data-{}", address.port())),
-            journal: EventLogOptions {
-                files: vec![directory.join("{role}_{port}.txt").display().to_string()],
-                format: Format::Text,
-                events: if probe_mode == ProbeMode::Sockets { Events::All } else { Events::None },
-                stdout: false,
-            },
-            patience: Timeouts::default(),
-            lease: Duration::ZERO,
-            raft: raft::Options::default(),
             probe_mode,
-            max_version: Version::LATEST,
-            first_epoch: None,
-            bootstrap_without: Vec::new(),
-            directories: Vec::new(),
-            force_new_cluster: None,
-            changes_from: ChangesFrom::Host,
-            requires_tokens: false,
-            key: None,
-            auth: Authenticator::default(),
+            ..Options::new(seed_entry(address), address, list.clone(), data, event_log)
         };
         seeds.push(start(socket, options)?.0);
     }

@@ -12,9 +12,9 @@ use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::own_address::Listening;
 use coterie_common::net::startup::Startup;
 use coterie_common::network::NetworkKind;
-use coterie_common::{Address, Epoch, Role, Version};
+use coterie_common::{Address, Epoch, Role};
 use coterie_seed::raft;
-use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start_listening};
+use coterie_seed::tokio_shell::{Handle, Options, start_listening};
 use tokio::sync::{oneshot, watch};
 
 use crate::error::Error;
@@ -177,30 +177,16 @@ impl StartSeed {
                 auth.set_key(key);
             }
             let default_dir = || PathBuf::from(format!("coterie_data_{}_{}", own.host, own.port));
+            let data = self.data.unwrap_or_else(default_dir);
             let options = Options {
-                data: self.data.unwrap_or_else(default_dir),
-                own,
-                address,
-                list,
                 config,
-                http: None,
-                http_monitor: None,
-                dns: None,
-                consul: None,
-                journal: event_log,
                 patience: self.network.patience(),
                 lease: self.lease,
                 raft: raft::Options::from_timeouts(self.network.patience()),
-                probe_mode: ProbeMode::Sockets,
-                max_version: Version::LATEST,
                 first_epoch: self.first_epoch,
-                bootstrap_without: Vec::new(),
-                directories: Vec::new(),
-                force_new_cluster: None,
-                changes_from: ChangesFrom::Host,
-                requires_tokens: true,
                 key,
                 auth,
+                ..Options::new(own, address, list, data, event_log)
             };
             let listeners = std::iter::once(listener).chain(others).collect();
             let (handle, running) =

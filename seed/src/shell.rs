@@ -4,13 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use coterie_common::message::{Answer, Candidate, SeedId};
 use coterie_common::net::tcp::Bound;
-use coterie_common::net::{Authenticator, EventLogOptions, Failure};
+use coterie_common::net::{EventLogOptions, Failure};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Timeouts, Version};
+use coterie_common::{Address, Timeouts};
 use tokio::task::JoinHandle;
 
 use crate::core::Registry;
@@ -53,29 +52,12 @@ impl Options {
             ));
         }
         Ok(tokio_shell::Options {
-            own: self.own,
-            address: self.address,
-            list: self.list,
             config: self.config,
-            http: None,
-            http_monitor: None,
-            dns: None,
-            consul: None,
-            data: self.data,
-            journal: self.journal,
             patience: self.patience,
-            lease: Duration::ZERO,
-            max_version: Version::LATEST,
-            first_epoch: None,
             raft: self.raft,
             probe_mode: self.probing,
-            bootstrap_without: Vec::new(),
-            directories: Vec::new(),
-            force_new_cluster: None,
             changes_from: ChangesFrom::Anywhere,
-            requires_tokens: false,
-            key: None,
-            auth: Authenticator::default(),
+            ..tokio_shell::Options::new(self.own, self.address, self.list, self.data, self.journal)
         })
     }
 }

@@ -2,20 +2,19 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use coterie_common::clock::Clock;
 use coterie_common::limits::OLDER_RUN_TIME_MAX;
 use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
-use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, ports, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RejectReason, RunId, Timeouts, Version};
+use coterie_common::{Address, Instant, RejectReason, RunId};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::store::Identity;
 use coterie_seed::raft::{self, Store};
-use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 use coterie_test_support::{DEADLINE, POLL_INTERVAL, eventually};
 use tokio::runtime::{Builder, Runtime};
 
@@ -79,35 +78,18 @@ impl Seeds {
     }
 
     fn options(&self, index: usize) -> Options {
+        let event_log =
+            EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false };
         Options {
-            own: Self::entry(self.addresses[index]),
-            address: self.addresses[index],
-            list: self.addresses.iter().map(|address| Self::entry(*address)).collect(),
-            config: "test".to_owned(),
-            http: None,
-            http_monitor: None,
-            dns: None,
-            consul: None,
-            data: self.data(index),
-            journal: EventLogOptions {
-                files: vec![],
-                format: Format::Text,
-                events: Events::None,
-                stdout: false,
-            },
-            patience: Timeouts::default(),
-            lease: Duration::ZERO,
             raft: raft::Options { snapshot_every: self.snapshot_every, ..raft::Options::default() },
             probe_mode: ProbeMode::Assumed,
-            max_version: Version::LATEST,
-            first_epoch: None,
-            changes_from: ChangesFrom::Host,
-            requires_tokens: false,
-            key: None,
-            auth: Authenticator::default(),
-            bootstrap_without: Vec::new(),
-            directories: Vec::new(),
-            force_new_cluster: None,
+            ..Options::new(
+                Self::entry(self.addresses[index]),
+                self.addresses[index],
+                self.addresses.iter().map(|address| Self::entry(*address)).collect(),
+                self.data(index),
+                event_log,
+            )
         }
     }
 

@@ -9,9 +9,9 @@ use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Instant, RunId, Timeouts, Version};
+use coterie_common::{Address, Instant, RunId};
 use coterie_seed::raft;
-use coterie_seed::tokio_shell::{ChangesFrom, Handle, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 use coterie_test_support::DEADLINE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -74,29 +74,15 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
         let event_log =
             EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false };
         let options = Options {
-            own: entry(address),
-            address: *address,
-            list: addresses.iter().map(entry).collect(),
-            config: "test".to_owned(),
-            http: None,
-            http_monitor: None,
-            dns: None,
-            consul: None,
-            data: directory.path().join(address.port().to_string()),
-            journal: event_log,
-            patience: Timeouts::default(),
-            lease: Duration::ZERO,
             raft: raft::Options::new(heartbeat),
             probe_mode: ProbeMode::Assumed,
-            max_version: Version::LATEST,
-            first_epoch: None,
-            changes_from: ChangesFrom::Host,
-            requires_tokens: false,
-            key: None,
-            auth: Authenticator::default(),
-            bootstrap_without: Vec::new(),
-            directories: Vec::new(),
-            force_new_cluster: None,
+            ..Options::new(
+                entry(address),
+                *address,
+                addresses.iter().map(entry).collect(),
+                directory.path().join(address.port().to_string()),
+                event_log,
+            )
         };
         seeds.push((start(socket, options).unwrap().0, *address));
     }

@@ -1,7 +1,6 @@
 //! A cluster gains elections with `coterie upgrade`, and keeps them across a restart from a snapshot.
 
 use std::path::Path;
-use std::time::Duration;
 
 use coterie_common::message::SessionMessage;
 use coterie_common::net::event_log::{Events, Format};
@@ -9,10 +8,10 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::network::NetworkKind;
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Leaders, Version};
+use coterie_common::{Address, Leaders};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::{self, Store};
-use coterie_seed::tokio_shell::{ChangesFrom, Options, ProbeMode, start};
+use coterie_seed::tokio_shell::{Options, start};
 
 use crate::common::{
     ClusterLogs, DEADLINE, LONG_TIMEOUTS, POLL_INTERVAL, TestCluster, status, wait_for_success, wait_until,
@@ -22,30 +21,12 @@ use crate::common::{
 /// program takes one only after 5,000 entries. Returns the snapshot that the store then holds.
 fn take_snapshot(address: Address, data: &Path) -> Option<Registry> {
     let own = SeedEntry { host: address.ip().to_string(), port: address.port(), key: None };
+    let event_log =
+        EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false };
     let options = Options {
-        own: own.clone(),
-        address,
-        list: vec![own],
-        config: "test".to_owned(),
-        http: None,
-        http_monitor: None,
-        dns: None,
-        consul: None,
-        data: data.to_owned(),
-        journal: EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false },
         patience: NetworkKind::Wan.patience(),
-        lease: Duration::ZERO,
         raft: raft::Options { snapshot_every: 1, ..raft::Options::default() },
-        probe_mode: ProbeMode::Sockets,
-        max_version: Version::LATEST,
-        first_epoch: None,
-        changes_from: ChangesFrom::Host,
-        requires_tokens: false,
-        key: None,
-        auth: Authenticator::default(),
-        bootstrap_without: Vec::new(),
-        directories: Vec::new(),
-        force_new_cluster: None,
+        ..Options::new(own.clone(), address, vec![own], data.to_owned(), event_log)
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {

@@ -87,6 +87,43 @@ pub struct Options {
     pub auth: Authenticator,
 }
 
+impl Options {
+    /// Creates the options of a seed without a key or leases, and with the default timeouts.
+    pub fn new(
+        own: SeedEntry,
+        address: Address,
+        list: Vec<SeedEntry>,
+        data: PathBuf,
+        journal: EventLogOptions,
+    ) -> Self {
+        Options {
+            own,
+            address,
+            list,
+            data,
+            journal,
+            config: String::new(),
+            http: None,
+            http_monitor: None,
+            dns: None,
+            consul: None,
+            patience: Timeouts::default(),
+            lease: Duration::ZERO,
+            max_version: Version::LATEST,
+            first_epoch: None,
+            raft: raft::Options::default(),
+            probe_mode: ProbeMode::Sockets,
+            bootstrap_without: Vec::new(),
+            directories: Vec::new(),
+            force_new_cluster: None,
+            changes_from: ChangesFrom::Host,
+            requires_tokens: true,
+            key: None,
+            auth: Authenticator::default(),
+        }
+    }
+}
+
 /// Builds the core's configuration from the options and the store. Request IDs start at `requests_from`.
 pub(super) fn core_config(
     options: &Options,

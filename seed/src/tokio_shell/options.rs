@@ -23,7 +23,7 @@ use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
 use coterie_integrations::{IntegrationArgs, SeedTopics};
 
 use super::api::SeedApi;
-use super::config::{ChangesFrom, Options, ProbeMode};
+use super::config::{ChangesFrom, Options};
 use super::node::{clear_copy_mark, open_and_recover, spawn_node};
 use crate::raft;
 
@@ -304,20 +304,10 @@ impl SeedArgs {
         }
         let timeouts = self.node.timeouts();
         let options = Options {
-            own,
-            address,
             config: self.node.config_name(),
-            http: None,
-            http_monitor: None,
-            dns: None,
-            consul: None,
-            list: list.seeds,
-            data: PathBuf::from(data),
-            journal: self.node.event_log(),
             patience: timeouts,
             lease: self.lease.unwrap_or_default(),
             raft: raft::Options::from_timeouts(timeouts),
-            probe_mode: ProbeMode::Sockets,
             max_version: self.max_cluster_version.map_or(Version::LATEST, Version),
             first_epoch: self.first_epoch.map(Epoch),
             bootstrap_without,
@@ -327,6 +317,7 @@ impl SeedArgs {
             requires_tokens: self.admit == AdmitPolicy::Token,
             auth: auth.clone(),
             key,
+            ..Options::new(own, address, list.seeds, PathBuf::from(data), self.node.event_log())
         };
         if let Some(run) = self.clear_copy_mark {
             clear_copy_mark(&options, run)?;

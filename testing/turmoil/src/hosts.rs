@@ -13,10 +13,10 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, RejectReason, Timeouts, Version};
+use coterie_common::{Address, RejectReason};
 use coterie_peer::tokio_shell as peer;
 use coterie_seed::raft::{self, Store};
-use coterie_seed::tokio_shell::{self as seed, ChangesFrom, ProbeMode};
+use coterie_seed::tokio_shell::{self as seed, ChangesFrom};
 use tokio::time::{sleep, timeout};
 
 use super::disk::Disk;
@@ -172,29 +172,11 @@ async fn run_seed(host: Host, schedule: &Schedule, common: &Common) -> Result<()
     }
     let store = Store::open_on(common.disks[&host].open())?;
     let options = seed::Options {
-        own,
-        address: host.address(),
-        list: all,
         config: "simulated".to_owned(),
-        http: None,
-        http_monitor: None,
-        dns: None,
-        consul: None,
-        data: "simulated".into(),
-        journal: event_log_options(),
-        patience: Timeouts::default(),
         lease: schedule.lease,
         raft: raft::Options { snapshot_every: schedule.snapshot_every, ..raft::Options::default() },
-        probe_mode: ProbeMode::Sockets,
-        max_version: Version::LATEST,
-        first_epoch: None,
-        bootstrap_without: Vec::new(),
-        force_new_cluster: None,
         changes_from: ChangesFrom::Anywhere,
-        requires_tokens: false,
-        key: None,
-        auth: Authenticator::default(),
-        directories: Vec::new(),
+        ..seed::Options::new(own, host.address(), all, "simulated".into(), event_log_options())
     };
     let (_handle, running) = seed::start_on(store, tcp::bind(host.address().socket())?, options)?;
     running.await?
