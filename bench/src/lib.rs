@@ -27,6 +27,7 @@ mod form;
 mod held_process;
 mod idle;
 mod instructions;
+mod light_member;
 pub mod logs;
 #[cfg(feature = "dns")]
 mod lookup;

@@ -76,7 +76,7 @@ fn measure(cluster: &mut Cluster, args: &ReturnArgs, runtime: &Runtime) -> Resul
     let seeds: Arc<[Address]> = all[up.clone()].into();
     let before = runtime.block_on(wait_for_status(&seeds, |status| status.leader.is_some()))?;
     let stubs = runtime.block_on(async { StubPeers::bind_any_port() })?;
-    let crowd = StubMembers::new(runtime, args.members, &seeds, stubs.port());
+    let crowd = StubMembers::start(runtime, args.members, &seeds, stubs.port());
     let began = clock.now();
     runtime.block_on(crowd.wait_for_served(2 * args.members, "all members to join"))?;
     let took = clock.now().since(began).as_secs_f64();
@@ -92,8 +92,7 @@ fn measure(cluster: &mut Cluster, args: &ReturnArgs, runtime: &Runtime) -> Resul
     let has_all = |status: &SeedStatus| status.leader.is_some() && status.members == expected;
     let restarted = runtime.block_on(wait_for_status(&seeds, has_all))?;
     results.print_line("killed and restarted all seeds; they recovered every member from the Raft log");
-    let began = clock.now();
-    let _ = crowd.returned.send(Some(began));
+    crowd.reconnect();
     runtime.block_on(crowd.wait_for_served(2 * args.members, "all sessions to be served again"))?;
     let served = Series::new(crowd.reconnect_times());
     let line = format_args!("members reconnect over {RETURN_WITHIN:?}; time until served again: {served}");

@@ -19,9 +19,9 @@ use coterie_common::{Address, Message, RunId, Wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
 
+use super::light_member::connect_from;
 use super::nodes::{seed_addresses, with_cluster};
 use super::processes::{CpuTime, CpuTracker, resident_memory};
-use super::stub_members::connect_from;
 use super::stub_peer::StubPeer;
 use super::{Results, ResultsArgs, Series};
 use coterie_local_cluster::{Cluster, Layout};

@@ -20,9 +20,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{LocalSet, spawn_local};
 
 use super::member::{self, Action, Progress, Shared};
-use super::socket::Socket;
 use crate::election::candidate::stdin_lines;
-use crate::stub_members::address_of;
+use crate::light_member::{Socket, address_of};
 
 /// The maximum number of one process's concurrent registrations.
 const CONCURRENT_JOINS_MAX: usize = 10;

@@ -4,13 +4,11 @@
 //! processes (`host`). Those stand in for other machines, so they run at a low priority.
 
 mod canary;
-mod decode;
 pub(crate) mod host;
 mod member;
 mod nodes;
 mod phases;
 mod plain_loop;
-mod socket;
 mod usage;
 mod workload;
 

@@ -15,7 +15,7 @@ use super::nodes::{Fleet, HOSTS};
 use super::usage::{Meter, Usage, highest};
 use super::workload::CANARY;
 use super::{FleetArgs, plain_loop};
-use crate::stub_members::address_of;
+use crate::light_member::address_of;
 use crate::{Results, Series};
 
 const HEALTH_CHANGES_PER_SECOND: u32 = 50;

@@ -21,7 +21,7 @@ const COMPACT_CHANGES: u8 = 68;
 
 /// What a message means for one member.
 #[derive(Debug, PartialEq)]
-pub(super) enum Received {
+pub(crate) enum Received {
     Admitted(Incarnation, Epoch),
     /// The sequence number of the member's own services, if the catalog has them.
     Catalog(Option<u64>),
@@ -111,15 +111,14 @@ mod tests {
     use coterie_common::message::{CompactChange, Registration, Roster, SessionMessage};
     use coterie_common::{Advertisement, CatalogUpdate, Change, Event, Member, ServiceUpdate};
 
-    use super::super::workload::tags;
     use super::*;
 
     #[test]
     fn borrowed_types_match_the_protocol() {
         let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(3) };
         let (previous, epoch) = (Epoch(4), Epoch(900));
-        let member =
-            Arc::new(Member { id, life: RunId(7), wire: Wire::Native, tags: tags(1), updated: epoch });
+        let tags = [("role".to_owned(), "web".to_owned()), ("build".to_owned(), "1".repeat(200))].into();
+        let member = Arc::new(Member { id, life: RunId(7), wire: Wire::Native, tags, updated: epoch });
         let events = [
             Event::Joined(member.clone()),
             Event::Replaced { old: id, new: member.clone() },

@@ -1,0 +1,208 @@
+//! A light member: it uses the seeds as a peer does, but has no overlay and stores no view.
+//!
+//! It registers, keeps sessions with a quorum of the seeds, pings them and decodes every message. Each member has a
+//! number, which selects its loopback address. A stub peer must answer the probes of that address.
+
+mod decode;
+mod socket;
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coterie_common::clock::Clock;
+use coterie_common::message::{Candidate, ClusterId, Links, Registration, SessionMessage};
+use coterie_common::net::observer::PING_EVERY;
+use coterie_common::{
+    Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Version,
+    majority,
+};
+use tokio::time::sleep;
+
+pub(crate) use decode::Received;
+pub(crate) use socket::{Socket, address_of, connect_from};
+
+/// The pause before a member repeats a registration that failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+pub(crate) struct Session {
+    pub(crate) socket: Socket,
+    ping_every: Duration,
+    next_ping: Instant,
+    /// Whether the seed had a quorum at its last answer.
+    is_ready: bool,
+}
+
+/// The settings of one member.
+pub(crate) struct Config<'a> {
+    pub(crate) number: u32,
+    pub(crate) port: u16,
+    pub(crate) run_id: RunId,
+    pub(crate) seeds: &'a [Address],
+    /// The links that the member reports. Without any, the seeds would keep repairing the overlay.
+    pub(crate) links: &'a [Address],
+    pub(crate) reads_services: bool,
+    pub(crate) clock: Clock,
+}
+
+/// One member and its sessions. Each of its errors continues a sentence that starts with the member.
+pub(crate) struct LightMember<'a> {
+    config: Config<'a>,
+    pub(crate) id: MemberId,
+    cluster: Option<ClusterId>,
+    pub(crate) epoch: Epoch,
+    pub(crate) sessions: Vec<Session>,
+    /// Selects the seed of the next dial.
+    dials: usize,
+}
+
+impl<'a> LightMember<'a> {
+    pub(crate) fn new(config: Config<'a>) -> Self {
+        let address = Address::new(address_of(config.number).into(), config.port);
+        LightMember {
+            id: MemberId { address, incarnation: Incarnation::NONE },
+            cluster: None,
+            epoch: Epoch(0),
+            sessions: Vec::new(),
+            dials: config.number as usize,
+            config,
+        }
+    }
+
+    /// Opens a session with the next seed that has none, and sends `first` after the handshake.
+    async fn dial(&mut self, first: SessionMessage) -> Result<(), String> {
+        let mut problem = String::new();
+        for _ in self.config.seeds {
+            self.dials += 1;
+            let seed = self.config.seeds[self.dials % self.config.seeds.len()];
+            if self.sessions.iter().any(|session| session.socket.remote == seed) {
+                continue;
+            }
+            match Socket::connect(self.config.number, seed).await {
+                Ok(mut socket) => {
+                    socket.send(&Message::Versions(Build::own(Version::LATEST)));
+                    let reads = SessionMessage::ReadsServices(self.config.reads_services);
+                    for message in [SessionMessage::Cluster(self.cluster), reads, first] {
+                        socket.send(&Message::Session(message));
+                    }
+                    self.sessions.push(Session {
+                        socket,
+                        ping_every: PING_EVERY,
+                        next_ping: Instant::START,
+                        is_ready: false,
+                    });
+                    return Ok(());
+                }
+                Err(error) => problem = format!("cannot connect to {seed}: {error}"),
+            }
+        }
+        Err(problem)
+    }
+
+    /// Registers the member, and keeps the session on which the seed admitted it.
+    pub(crate) async fn join(&mut self, tags: Tags) -> Result<(), String> {
+        let candidate = Candidate { tags, ..Candidate::new(self.id.address, self.config.run_id) };
+        loop {
+            self.dial(SessionMessage::Register(candidate.clone())).await?;
+            while !self.sessions.is_empty() {
+                self.next().await?;
+                if self.id.incarnation != Incarnation::NONE {
+                    return Ok(());
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    pub(crate) async fn open_missing_sessions(&mut self) -> Result<(), String> {
+        while self.sessions.len() < majority(self.config.seeds.len()) {
+            self.dial(SessionMessage::Open {
+                member: self.id,
+                run_id: self.config.run_id,
+                epoch: self.epoch,
+            })
+            .await?;
+            self.send_to_all(SessionMessage::Neighbours(Links { number: 1, to: self.config.links.to_vec() }));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of sessions whose seed had a quorum at its last answer.
+    pub(crate) fn ready_sessions(&self) -> usize {
+        self.sessions.iter().filter(|session| session.is_ready).count()
+    }
+
+    /// Sends the pings that are due, and returns the time of the next.
+    pub(crate) fn poll_pings(&mut self) -> Instant {
+        let now = self.config.clock.now();
+        for session in self.sessions.iter_mut().filter(|session| session.next_ping <= now) {
+            session.socket.send(&Message::Ping { nonce: now.as_nanos() });
+            session.next_ping = now + session.ping_every;
+        }
+        self.sessions.iter().map(|session| session.next_ping).min().unwrap_or(now)
+    }
+
+    pub(crate) fn send_to_all(&mut self, message: SessionMessage) {
+        let message = Message::Session(message);
+        self.sessions.iter_mut().for_each(|session| session.socket.send(&message));
+    }
+
+    /// Handles and returns the next message, or returns `None` if a session has ended. It is safe to cancel.
+    pub(crate) async fn next(&mut self) -> Result<Option<Received>, String> {
+        let (index, payload) = receive(&mut self.sessions).await;
+        let Some(payload) = payload? else {
+            self.sessions.remove(index);
+            return Ok(None);
+        };
+        let received =
+            decode::decode(&payload, self.id).map_err(|error| format!("cannot decode a message: {error}"))?;
+        match received {
+            Received::Admitted(incarnation, epoch) => {
+                (self.id.incarnation, self.epoch) = (incarnation, epoch);
+            }
+            Received::Changes { previous, .. } if previous > self.epoch => {
+                return Err(format!("missed the changes from epoch {} to {previous}", self.epoch));
+            }
+            Received::Changes { epoch, .. } => self.epoch = self.epoch.max(epoch),
+            Received::Other(Some(ref message)) => self.handle_message(index, message)?,
+            Received::Catalog(_) | Received::Other(None) => {}
+        }
+        Ok(Some(received))
+    }
+
+    fn handle_message(&mut self, index: usize, message: &Message) -> Result<(), String> {
+        match message {
+            Message::Pong { ready, .. } => self.sessions[index].is_ready = *ready,
+            Message::Session(message) => match message {
+                SessionMessage::Cluster(cluster) => self.cluster = *cluster,
+                SessionMessage::PingEvery(time) => self.sessions[index].ping_every = PING_EVERY.max(*time),
+                SessionMessage::Registered(Registration::Rejected(rejection))
+                    if rejection.reason.may_retry() && rejection.reason != RejectReason::Limit =>
+                {
+                    self.sessions.remove(index);
+                }
+                SessionMessage::Registered(Registration::Rejected(rejection))
+                | SessionMessage::ServicesRejected { rejection, .. } => {
+                    return Err(format!("was rejected: {rejection}"));
+                }
+                SessionMessage::Whole { roster, .. } => self.epoch = self.epoch.max(roster.epoch),
+                _ => {}
+            },
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Waits for the next result of [`Socket::poll_next`] on any session, and returns it with the session's index.
+async fn receive(sessions: &mut [Session]) -> (usize, Result<Option<Bytes>, String>) {
+    poll_fn(|cx| {
+        let mut polls = sessions
+            .iter_mut()
+            .enumerate()
+            .map(|(index, it)| it.socket.poll_next(cx).map(|next| (index, next)));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
+}
