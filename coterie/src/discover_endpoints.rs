@@ -1,21 +1,18 @@
 //! All endpoints of a service, including registered instances, for a tower load balancer.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use coterie_common::{Endpoint, MemberId, check_service_name};
+use coterie_common::{Catalog, Endpoint, MemberId};
 use futures_core::Stream;
 use tower::discover::Change;
 
-use crate::{CatalogChanges, Error, LocalMember};
-
-/// An endpoint's member and instance ID.
-type Key = (MemberId, String);
+use crate::balancer_changes::{BalancerChanges, Target};
+use crate::{Error, LocalMember};
 
 impl LocalMember {
-    /// Returns the [available endpoints](crate::Catalog::available_endpoints) of `service` as a
+    /// Returns the [available endpoints](Catalog::available_endpoints) of `service` as a
     /// [`tower::discover::Discover`]. Requires the `tower` feature.
     ///
     /// It works like [`discover`](Self::discover). If an endpoint changes in any way, the stream removes it and inserts it
@@ -29,14 +26,7 @@ impl LocalMember {
         service: &str,
         make_service: F,
     ) -> Result<DiscoverEndpoints<F>, Error> {
-        check_service_name(service).map_err(|error| Error::Usage(error.to_string()))?;
-        Ok(DiscoverEndpoints {
-            service: service.to_owned(),
-            catalogs: self.catalog_changes(),
-            inserted: BTreeMap::new(),
-            planned: VecDeque::new(),
-            make_service,
-        })
+        Ok(DiscoverEndpoints { changes: BalancerChanges::new(self, service)?, make_service })
     }
 }
 
@@ -45,12 +35,7 @@ impl LocalMember {
 /// Its key is the member and the instance's ID. It skips states and ends as [`Discover`](crate::Discover) does.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct DiscoverEndpoints<F> {
-    service: String,
-    catalogs: CatalogChanges,
-    /// The endpoints that were inserted and not removed since.
-    inserted: BTreeMap<Key, Endpoint>,
-    /// The changes that turn `inserted` into the available endpoints, removals first.
-    planned: VecDeque<Change<Key, Endpoint>>,
+    changes: BalancerChanges<Endpoint>,
     make_service: F,
 }
 
@@ -59,44 +44,27 @@ impl<F> Unpin for DiscoverEndpoints<F> {}
 
 impl<F> fmt::Debug for DiscoverEndpoints<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DiscoverEndpoints").field("service", &self.service).finish_non_exhaustive()
-    }
-}
-
-impl<F> DiscoverEndpoints<F> {
-    /// Replaces the planned changes with those that lead to `available`.
-    fn plan(&mut self, available: &[Endpoint]) {
-        let wanted: BTreeMap<Key, &Endpoint> =
-            available.iter().map(|it| ((it.member, it.instance.id.clone()), it)).collect();
-        let removed = self.inserted.iter().filter(|(key, old)| wanted.get(*key) != Some(old));
-        let added = wanted.iter().filter(|(key, new)| self.inserted.get(*key) != Some(**new));
-        let removals = removed.map(|(key, _)| Change::Remove(key.clone()));
-        self.planned = removals
-            .chain(added.map(|(key, new)| Change::Insert(key.clone(), Endpoint::clone(new))))
-            .collect();
+        f.debug_struct("DiscoverEndpoints").field("changes", &self.changes).finish_non_exhaustive()
     }
 }
 
 impl<S, F: FnMut(Endpoint) -> S> Stream for DiscoverEndpoints<F> {
-    type Item = Result<Change<Key, S>, Error>;
+    type Item = Result<Change<(MemberId, String), S>, Error>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        while let Poll::Ready(catalog) = Pin::new(&mut this.catalogs).poll_next(cx) {
-            let Some(catalog) = catalog else { return Poll::Ready(Some(Err(Error::Ended))) };
-            this.plan(catalog.available_endpoints(&this.service));
-        }
-        let change = match this.planned.pop_front() {
-            Some(Change::Insert(key, endpoint)) => {
-                this.inserted.insert(key.clone(), endpoint.clone());
-                Change::Insert(key, (this.make_service)(endpoint))
-            }
-            Some(Change::Remove(key)) => {
-                this.inserted.remove(&key);
-                Change::Remove(key)
-            }
-            None => return Poll::Pending,
-        };
-        Poll::Ready(Some(Ok(change)))
+        this.changes.poll(cx, &mut this.make_service).map(Some)
+    }
+}
+
+impl Target for Endpoint {
+    type Key = (MemberId, String);
+
+    fn key(&self) -> Self::Key {
+        (self.member, self.instance.id.clone())
+    }
+
+    fn available<'a>(catalog: &'a Catalog, service: &str) -> &'a [Self] {
+        catalog.available_endpoints(service)
     }
 }

@@ -1,5 +1,7 @@
 #![doc = include_str!("../README.md")]
 
+#[cfg(feature = "tower")]
+mod balancer_changes;
 mod changes;
 mod death_cursor;
 mod deaths;
