@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie::{Instance, LocalMember};
+use coterie::{LocalMember, ServiceInstance};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{interval, timeout};
@@ -13,11 +13,11 @@ use tower::{BoxError, ServiceExt, service_fn};
 const SERVICE: &str = "greeter";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Advertises the service, and answers each connection with a greeting.
+/// Registers an instance, and answers each connection with a greeting.
 async fn backend(member: LocalMember) -> Result<(), BoxError> {
     let listener = TcpListener::bind((member.address().ip(), 0)).await?;
     let address = listener.local_addr()?;
-    member.advertise(SERVICE, address.port()).await?;
+    member.register(ServiceInstance::new(SERVICE, address.port())).await?;
     println!("listening on {address}");
     loop {
         let (mut connection, client) = listener.accept().await?;
@@ -27,16 +27,18 @@ async fn backend(member: LocalMember) -> Result<(), BoxError> {
     }
 }
 
-async fn request_greeting(instance: Instance) -> std::io::Result<String> {
+async fn request_greeting(address: String) -> std::io::Result<String> {
     let mut greeting = String::new();
-    TcpStream::connect(instance.address()).await?.read_to_string(&mut greeting).await?;
+    TcpStream::connect(address).await?.read_to_string(&mut greeting).await?;
     Ok(greeting)
 }
 
 /// Sends each request to the less loaded of two random instances.
 async fn client(member: LocalMember) -> Result<(), BoxError> {
-    let instances = member.discover(SERVICE, |instance| service_fn(move |()| request_greeting(instance)))?;
-    let mut balancer = Balance::new(PendingRequestsDiscover::new(instances, CompleteOnResponse::default()));
+    let endpoints = member.discover_endpoints(SERVICE, |endpoint| {
+        service_fn(move |()| request_greeting(endpoint.authority()))
+    })?;
+    let mut balancer = Balance::new(PendingRequestsDiscover::new(endpoints, CompleteOnResponse::default()));
     let mut ticks = interval(Duration::from_millis(100));
     loop {
         ticks.tick().await;

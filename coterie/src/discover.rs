@@ -1,4 +1,4 @@
-//! The instances of a service as the endpoints of a tower load balancer.
+//! One instance of a service per member, for a tower load balancer. `discover_endpoints` supersedes it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,28 +12,11 @@ use crate::balancer_changes::{BalancerChanges, Target};
 use crate::{Error, LocalMember};
 
 impl LocalMember {
-    /// Returns the available instances of `service` as a [`tower::discover::Discover`]. Requires the `tower` feature.
+    /// Returns at most one available instance of `service` per member, as a [`tower::discover::Discover`]. Requires the
+    /// `tower` feature.
     ///
-    /// An instance is available if it is healthy and its member is not draining. Each time an instance becomes
-    /// available, `make_service` creates the client for it. That function runs while the balancer is polled, so it must
-    /// not block. The call itself sends nothing.
-    ///
-    /// The stream has one [instance](Catalog::instances) per member. For all registered instances, use
-    /// [`discover_endpoints`](Self::discover_endpoints).
-    ///
-    /// ```no_run
-    /// use tower::balance::p2c::Balance;
-    /// use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
-    /// use tower::{ServiceExt, service_fn};
-    ///
-    /// # async fn example(member: coterie::LocalMember) -> Result<(), tower::BoxError> {
-    /// let instances = member.discover("web", |instance| {
-    ///     service_fn(move |()| tokio::net::TcpStream::connect(instance.address()))
-    /// })?;
-    /// let mut balancer = Balance::new(PendingRequestsDiscover::new(instances, CompleteOnResponse::default()));
-    /// let connection = (&mut balancer).oneshot(()).await?;
-    /// # Ok(()) }
-    /// ```
+    /// **Superseded** by [`discover_endpoints`](Self::discover_endpoints). It works in the same way, but omits a member's
+    /// further instances and those at other addresses.
     ///
     /// # Errors
     ///
@@ -49,12 +32,8 @@ impl LocalMember {
 
 /// A stream of the changes to a service's available instances, returned by [`LocalMember::discover`].
 ///
-/// Each poll compares the newest catalog with the instances that the stream has already inserted. A reader that lags
-/// therefore skips intermediate states, and a rejoin or a reset of the epochs needs no handling. If an instance changes
-/// its port, the stream removes it and inserts it again.
-///
-/// The stream does not keep the member running. After the member has stopped, every poll yields [`Error::Ended`]. The
-/// stream never ends, because a balancer would then keep its last endpoints forever.
+/// It is superseded by [`DiscoverEndpoints`](crate::DiscoverEndpoints), and skips states and fails in the same way. Its
+/// key is the member. If an instance changes its port, the stream removes it and inserts it again.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct Discover<F> {
     changes: BalancerChanges<Instance>,

@@ -15,8 +15,23 @@ impl LocalMember {
     /// Returns the [available endpoints](Catalog::available_endpoints) of `service` as a
     /// [`tower::discover::Discover`]. Requires the `tower` feature.
     ///
-    /// It works like [`discover`](Self::discover). If an endpoint changes in any way, the stream removes it and inserts it
-    /// again, so `make_service` may depend on its tags or its weight.
+    /// Each time an endpoint becomes available, `make_service` creates the client for it. That function runs while the
+    /// balancer is polled, so it must not block. If an endpoint changes in any way, the stream removes it and inserts it
+    /// again, so the client may depend on its tags or its weight.
+    ///
+    /// ```no_run
+    /// use tower::balance::p2c::Balance;
+    /// use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
+    /// use tower::{ServiceExt, service_fn};
+    ///
+    /// # async fn example(member: coterie::LocalMember) -> Result<(), tower::BoxError> {
+    /// let endpoints = member.discover_endpoints("web", |endpoint| {
+    ///     service_fn(move |()| tokio::net::TcpStream::connect(endpoint.authority()))
+    /// })?;
+    /// let mut balancer = Balance::new(PendingRequestsDiscover::new(endpoints, CompleteOnResponse::default()));
+    /// let connection = (&mut balancer).oneshot(()).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
@@ -32,7 +47,13 @@ impl LocalMember {
 
 /// A stream of the changes to a service's available endpoints, returned by [`LocalMember::discover_endpoints`].
 ///
-/// Its key is the member and the instance's ID. It skips states and ends as [`Discover`](crate::Discover) does.
+/// Its key is the member and the instance's ID.
+///
+/// Each poll compares the newest catalog with the endpoints that the stream has already inserted. A reader that lags
+/// therefore skips intermediate states, and a rejoin or a reset of the epochs needs no handling.
+///
+/// The stream does not keep the member running. After the member has stopped, every poll yields [`Error::Ended`]. The
+/// stream never ends, because a balancer would then keep its last endpoints forever.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct DiscoverEndpoints<F> {
     changes: BalancerChanges<Endpoint>,

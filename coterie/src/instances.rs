@@ -9,9 +9,10 @@ use crate::services::to_error;
 impl LocalMember {
     /// Registers `instance`. It replaces any instance of this member with the same ID.
     ///
-    /// Unlike [`advertise`](Self::advertise), this allows several instances of a service, also at other addresses. The
-    /// seeds remove them together with this member, and the member registers them again whenever it rejoins. The call
-    /// waits until this member's [`catalog`](Self::catalog) shows the change, for at most 10 s.
+    /// Other members find it with [`Catalog::available_endpoints`](crate::Catalog::available_endpoints). A member may have
+    /// several instances of a service, also at other addresses. The seeds remove them together with this member, and the
+    /// member registers them again whenever it rejoins. The call waits until this member's [`catalog`](Self::catalog) shows
+    /// the change, for at most 10 s.
     ///
     /// ```no_run
     /// # async fn example(member: coterie::LocalMember) -> Result<(), coterie::Error> {
@@ -59,6 +60,8 @@ impl LocalMember {
     }
 
     /// Sets the health of this member's registered instance `id`. A call that changes nothing sends nothing.
+    ///
+    /// Health never affects membership. Each change is a Raft log entry, so damp a check that may flap.
     ///
     /// The call waits, and can be cancelled, as [`register`](Self::register) describes.
     ///

@@ -19,6 +19,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 impl LocalMember {
     /// Returns the services of all members, as this member last received them.
     ///
+    /// Publish a service with [`register`](Self::register), and find it with [`Catalog::available_endpoints`].
+    ///
     /// The catalog is an immutable snapshot, and the call only clones an `Arc`. It is never older than
     /// [`view`](Self::view), so it has no instance of a member whose departure the view shows. While the seeds have no
     /// quorum, the member keeps its last catalog.
@@ -41,6 +43,8 @@ impl LocalMember {
 
     /// Advertises a healthy service called `name` at `port` of this member's IP address. It replaces any service of
     /// this member with that name.
+    ///
+    /// **Superseded** by [`register`](Self::register), unless the cluster version is still 4.
     ///
     /// A name has 1 to 63 lower-case ASCII letters, digits and `-`, and starts and ends with a letter or a digit. The
     /// call waits until this member's [`catalog`](Self::catalog) shows the change, for at most 10 s. The member
@@ -79,7 +83,9 @@ impl LocalMember {
     }
 
     /// Marks this member's service `name` as healthy or unhealthy. An unhealthy service stays in the catalog, but is
-    /// not [available](Catalog::available). Health never affects membership.
+    /// not [available](Catalog::available_endpoints). Health never affects membership.
+    ///
+    /// **Superseded** by [`set_instance_health`](Self::set_instance_health). It applies only to advertised services.
     ///
     /// Each change is a Raft log entry, so damp a check that may flap. A call that changes nothing sends nothing. The
     /// call waits, and can be cancelled, as [`advertise`](Self::advertise) describes.
@@ -102,6 +108,8 @@ impl LocalMember {
 
     /// Stops advertising the service `name`. It is not an error if this member has no such service.
     ///
+    /// **Superseded** by [`deregister`](Self::deregister). It applies only to advertised services.
+    ///
     /// The call waits, and can be cancelled, as [`advertise`](Self::advertise) describes.
     ///
     /// # Errors
@@ -112,7 +120,7 @@ impl LocalMember {
     }
 
     /// Starts or ends maintenance mode. While a member is draining, none of its services is
-    /// [available](Catalog::available). It stays a member, and keeps its leaderships and hashed shards. It hands the
+    /// [available](Catalog::available_endpoints). It stays a member, and keeps its leaderships and hashed shards. It hands the
     /// shards of its [groups](crate::ShardGroup) over, but the call does not wait for that.
     ///
     /// The call waits, and can be cancelled, as [`advertise`](Self::advertise) describes. Other members may learn of

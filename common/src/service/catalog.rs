@@ -9,6 +9,8 @@ use super::{Advertisement, CatalogUpdate, Endpoint, ServiceInstance};
 use crate::{Change, Epoch, Event, MemberId, View};
 
 /// One member's instance of a service.
+///
+/// **Superseded** by [`Endpoint`], which can describe every instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instance {
     /// The member that advertises the service.
@@ -170,6 +172,9 @@ impl Catalog {
     }
 
     /// Returns the names of the services that have an [instance](Self::instances), in alphabetical order.
+    ///
+    /// **Superseded** by [`endpoint_names`](Self::endpoint_names), which also lists the services that run only at other
+    /// addresses.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.endpoint_names().filter(|name| self.instances(name).next().is_some())
     }
@@ -208,13 +213,18 @@ impl Catalog {
     }
 
     /// Returns one instance of `service` per member, whatever its health, ordered by member.
-    /// [`endpoints`](Self::endpoints) also lists a member's further instances, and those at other addresses.
+    ///
+    /// **Superseded** by [`endpoints`](Self::endpoints), which also lists a member's further instances and those at
+    /// other addresses.
     pub fn instances(&self, service: &str) -> impl Iterator<Item = Instance> + use<'_> {
         self.listed(service).into_iter().flat_map(|instances| instances.all.iter().copied())
     }
 
     /// Returns those [`instances`](Self::instances) of `service` that are healthy and not draining, ordered by member. The
     /// call reads an index, and does not scan the instances.
+    ///
+    /// **Superseded** by [`available_endpoints`](Self::available_endpoints), which also lists a member's further
+    /// instances and those at other addresses.
     pub fn available(&self, service: &str) -> &[Instance] {
         self.listed(service).map_or(&[], |instances| &instances.available)
     }
@@ -236,6 +246,9 @@ impl Catalog {
     }
 
     /// Returns the advertisement of `member`, or `None` if it has no [instance](Self::instances) and is not draining.
+    ///
+    /// **Superseded** by [`endpoints_of`](Self::endpoints_of), which also lists the member's further instances and
+    /// those at other addresses.
     pub fn of(&self, member: MemberId) -> Option<&Advertisement> {
         self.members.get(member).map(|services| services.advertisement()).filter(|it| !it.is_empty())
     }
