@@ -514,7 +514,7 @@ impl Command {
 }
 
 fn change(seed: AnySeed, change: SeedChange) -> Result<(), Failure> {
-    block_on(seed_client::change_seeds(seed, change))
+    block_on(crate::change_seeds::run(seed, change))
 }
 
 #[cfg(test)]

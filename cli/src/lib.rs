@@ -5,6 +5,7 @@
 mod availability;
 pub mod backup;
 pub mod change_member;
+mod change_seeds;
 pub mod command;
 pub mod doctor;
 pub mod elections;

@@ -9,7 +9,7 @@ use serde_json::Number;
 use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
-use crate::node::NodeFuture;
+use crate::node_future::NodeFuture;
 
 /// What a candidate competes for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,6 +21,7 @@ mod hooks;
 mod http;
 mod known;
 mod node;
+mod node_future;
 #[cfg(any(feature = "consul", feature = "dns"))]
 mod node_names;
 mod options;
@@ -47,7 +48,8 @@ pub use http::services::ServicesJson;
 pub use http::shard_groups::{ShardGroupJson, ShardGroupsJson, shard_groups_unsupported};
 pub use http::shard_owners::{ShardOwnersJson, ShardSelection};
 pub use known::KnownMembers;
-pub use node::{KnownTopic, NodeApi, NodeFuture};
+pub use node::{KnownTopic, NodeApi};
+pub use node_future::NodeFuture;
 pub use options::{IntegrationArgs, parse_listen_address};
 pub use registrations::{InstanceHost, Registrations, RegistrationsFile};
 pub use runtime::Integrations;

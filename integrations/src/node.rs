@@ -1,9 +1,7 @@
 //! The interface through which the HTTP server and the hooks query a seed or peer.
 
 use std::fmt;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,10 +13,8 @@ use tokio::sync::watch;
 use crate::Metric;
 use crate::candidates::CandidateApi;
 use crate::known::KnownMembers;
+use crate::node_future::NodeFuture;
 use crate::registrations::Registrations;
-
-/// A boxed future with a node's answer.
-pub type NodeFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The state of a topic, the reason why the node cannot follow it, or `None` until the node knows either.
 pub type KnownTopic = Option<Result<Arc<TopicState>, Rejection>>;

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::net::Failure;
 use coterie_common::{Backoff, Health, Instant};
 use coterie_supervision::{CheckFailure, HealthChange, HealthTracker, spawn_checks_thread};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout_at};
 
+use super::InstanceHost;
 use super::check::Probe;
 use super::file::{RegistrationsFile, SaveProgress};
 use super::store::Registrations;
@@ -24,10 +26,20 @@ const SAVE_RETRY: Duration = Duration::from_secs(1);
 /// The HTTP status by which an instance reports that it is degraded.
 const TOO_MANY_REQUESTS: u16 = 429;
 
+impl Registrations {
+    /// Publishes the instances in `file`, and starts their checks. Call it on the peer's runtime, after the peer has
+    /// published the services of its command line.
+    pub fn start(host: Arc<dyn InstanceHost>, mut file: Option<RegistrationsFile>) -> Result<Self, Failure> {
+        let store = Registrations::restore(host, file.as_mut())?;
+        tokio::spawn(start(store.clone(), file));
+        Ok(store)
+    }
+}
+
 /// Starts the driver at the first registration, so that a peer without any needs no further thread.
 ///
 /// It runs on the peer's own thread until then, because a new thread inherits the priority of the one that starts it.
-pub(super) async fn start(store: Registrations, file: Option<RegistrationsFile>) {
+async fn start(store: Registrations, file: Option<RegistrationsFile>) {
     // The first revision is the first registration.
     let _ = store.changes().wait_for(|()| store.table().revision > 0).await;
     let runtime = spawn_checks_thread().unwrap_or_else(|error| {

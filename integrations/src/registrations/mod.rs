@@ -22,7 +22,7 @@ use std::fmt;
 
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 
-use crate::node::NodeFuture;
+use crate::node_future::NodeFuture;
 
 pub use file::RegistrationsFile;
 pub use store::Registrations;

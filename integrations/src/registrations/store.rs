@@ -12,7 +12,6 @@ use tokio::time::timeout;
 
 use super::InstanceHost;
 use super::definition::Definition;
-use super::driver;
 use super::error::{RegistrationError, WAIT_TIME_MAX};
 use super::file::{RegistrationsFile, SaveProgress};
 use super::table::{OtherChecks, Registration, Table};
@@ -37,9 +36,11 @@ pub(super) struct Shared {
 }
 
 impl Registrations {
-    /// Publishes the instances in `file`, and starts their checks. Call it on the peer's runtime, after the peer has
-    /// published the services of its command line.
-    pub fn start(host: Arc<dyn InstanceHost>, mut file: Option<RegistrationsFile>) -> Result<Self, Failure> {
+    /// Publishes the instances in `file`. Their checks do not run yet.
+    pub(super) fn restore(
+        host: Arc<dyn InstanceHost>,
+        mut file: Option<&mut RegistrationsFile>,
+    ) -> Result<Self, Failure> {
         let clock = Clock::start();
         let mut table = Table::new(Arc::clone(&host));
         if let Some(file) = &mut file {
@@ -52,9 +53,7 @@ impl Registrations {
         let progress = SaveProgress { revision: table.revision, error: None, failures: 0 };
         let saved = file.is_some().then(|| watch::Sender::new(progress));
         let changes = watch::Sender::new(());
-        let store = Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved }));
-        tokio::spawn(driver::start(store.clone(), file));
-        Ok(store)
+        Ok(Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved })))
     }
 
     /// Marks every registered instance unhealthy, and rejects all further changes. The file keeps the registrations.

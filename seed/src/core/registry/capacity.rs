@@ -5,16 +5,13 @@
 //!
 //! The view and the catalog fit the messages of every release, until an operator enables large views.
 
-use coterie_common::limits::{
-    ALL_INSTANCE_BYTES_MAX, ALL_TAGS_BYTES_MAX, INSTANCES_MAX, LARGE_ALL_INSTANCE_BYTES_MAX,
-    LARGE_INSTANCES_MAX, LARGE_VIEW_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES,
-    VIEW_BYTES_MAX,
-};
+use coterie_common::limits::{ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES};
 use coterie_common::message::{Capacity, ResourceUse};
 use coterie_common::{Address, Member, RejectReason, Rejection, Tags, Version, tag_bytes};
 
 use super::Registry;
 use super::instances::Usage;
+use super::limits::Limits;
 
 /// The longest encoding of a member with an IPv4 address and of its degree, without tags.
 const IPV4_MEMBER_BYTES: usize = 42;
@@ -24,48 +21,6 @@ const IPV6_MEMBER_BYTES: usize = 54;
 
 /// The shortest length whose encoding takes three bytes instead of one.
 const LONG_LENGTH: usize = 251;
-
-/// The limits that large views raise.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
-    view_bytes: usize,
-    pub(super) instances: usize,
-    pub(super) instance_bytes: usize,
-    /// Whether an operator can enable large views now.
-    can_be_raised: bool,
-}
-
-impl Limits {
-    pub(super) const STANDARD: Limits = Limits {
-        view_bytes: VIEW_BYTES_MAX,
-        instances: INSTANCES_MAX,
-        instance_bytes: ALL_INSTANCE_BYTES_MAX,
-        can_be_raised: true,
-    };
-
-    const LARGE: Limits = Limits {
-        view_bytes: LARGE_VIEW_BYTES_MAX,
-        instances: LARGE_INSTANCES_MAX,
-        instance_bytes: LARGE_ALL_INSTANCE_BYTES_MAX,
-        can_be_raised: false,
-    };
-
-    pub(super) fn too_many_instances(self) -> Rejection {
-        self.exceeded(self.instances, "service instances")
-    }
-
-    pub(super) fn too_many_instance_bytes(self) -> Rejection {
-        self.exceeded(self.instance_bytes, "bytes for all instances")
-    }
-
-    fn exceeded(self, limit: usize, unit: &str) -> Rejection {
-        let remedy = if self.can_be_raised { "; `coterie upgrade --large-views` raises it" } else { "" };
-        Rejection::new(
-            RejectReason::Limit,
-            format!("the cluster would exceed the limit of {limit} {unit}{remedy}"),
-        )
-    }
-}
 
 /// The bytes that one member, or all of them, count against the limits of version 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

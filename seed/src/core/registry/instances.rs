@@ -9,9 +9,9 @@ use coterie_common::record::Refusals;
 use coterie_common::{Epoch, Health, MemberId, MemberInstances, Quota, Rejection, Scope, ServiceInstance};
 use serde::{Deserialize, Serialize};
 
-use super::capacity::Limits;
 use super::known_tokens::Bounds;
-use super::records::RecordStore;
+use super::limits::Limits;
+use super::record_store::RecordStore;
 
 /// The replicated state of the registered instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

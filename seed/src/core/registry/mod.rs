@@ -19,6 +19,8 @@ mod elections;
 mod encoding;
 mod instances;
 mod known_tokens;
+mod limits;
+mod record_store;
 mod records;
 mod reusable;
 mod revocations;

@@ -13,8 +13,8 @@ use coterie_common::{
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
-use super::capacity::Limits;
 use super::instances::{Instances, is_same_target};
+use super::limits::Limits;
 use crate::core::entry::Applied;
 
 /// The replicated state of the services.

@@ -15,7 +15,7 @@ use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Re
 use serde::{Deserialize, Serialize};
 
 use super::known_tokens::Bounds;
-use super::records::RecordStore;
+use super::record_store::RecordStore;
 use group::Group;
 
 /// The replicated state of all shard groups.

@@ -7,8 +7,8 @@ use coterie_common::codec::{
     decode, encode, encode_extended, from_large_bytes, from_trusted_bytes, to_bytes,
 };
 use coterie_common::limits::{
-    BACKUP_BYTES_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX,
-    TAG_BYTES_MAX, TOMBSTONES_KEPT,
+    BACKUP_BYTES_MAX, LARGE_ALL_INSTANCE_BYTES_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX,
+    OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX, TAG_BYTES_MAX, TOMBSTONES_KEPT, VIEW_BYTES_MAX,
 };
 use coterie_common::message::{
     Candidate, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,

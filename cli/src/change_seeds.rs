@@ -1,0 +1,65 @@
+//! `coterie seed-add`, `seed-remove` and `seed-replace`.
+
+use coterie_common::RejectReason;
+use coterie_common::message::{SeedChange, SessionMessage};
+use coterie_common::net::{Failure, diagnostics};
+
+use crate::seed_client::{AnySeed, Attempts, print, wait_for_change};
+use crate::tokens::advice::before_seed_removal;
+
+/// Changes the seed set of a running cluster, and prints the operator's next step.
+pub(crate) async fn run(seed: AnySeed, mut change: SeedChange) -> Result<(), Failure> {
+    if let SeedChange::Add { address, key: key @ None } = &mut change {
+        let mut listed = seed.secure_list().into_iter().flat_map(|list| &list.seeds);
+        *key = listed.find(|entry| entry.to_string() == *address).and_then(|entry| entry.key);
+    }
+    if let SeedChange::Remove(address) = &change {
+        for line in before_seed_removal(&seed, address).await {
+            diagnostics::print_line(&line);
+        }
+    }
+    request_change(&seed, &change).await?;
+    if matches!(change, SeedChange::Remove(_)) && seed.secure_list().is_some() {
+        diagnostics::print_line(&format!(
+            "the join tokens that {} signed admit no new addresses now, and its read-only tokens allow no reads; replace \
+             them with `coterie token` and the key of a remaining seed",
+            change.address()
+        ));
+    }
+    print(&match change {
+        SeedChange::Add { address, .. } => {
+            format!("added seed {address}; it becomes a voter once it is running")
+        }
+        SeedChange::Remove(address) => format!("removed seed {address}; it shuts down if it is running"),
+        SeedChange::Replace { address, .. } => {
+            format!("replaced seed {address}; start it with an empty data directory to make it a voter again")
+        }
+    })
+    .map(drop)
+}
+
+/// Sends `change` to the first reachable seed. Skips the seed that the change affects, unless `--seed` names it.
+///
+/// If a seed does not accept changes from this host, it has done nothing, so the next seed is tried.
+async fn request_change(seed: &AnySeed, change: &SeedChange) -> Result<(), Failure> {
+    let target = change.address();
+    let is_named = !seed.has_list();
+    let mut attempts = Attempts::default();
+    for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
+        let Some(mut session) = attempts.connect(seed, name).await? else { continue };
+        session.send(SessionMessage::ChangeSeeds(change.clone()));
+        let is_answer = |message| match message {
+            SessionMessage::SeedsChanged(answer) => Some(answer),
+            _ => None,
+        };
+        match wait_for_change(&mut session, is_answer).await? {
+            Err(rejection) if rejection.reason == RejectReason::NotAllowed => {
+                attempts.record(session.failure(&rejection.to_string()));
+            }
+            answer => return answer.map_err(|rejection| session.failure(&rejection.to_string())),
+        }
+    }
+    let no_other_seed =
+        || Failure::usage(format!("the seed list names only {target}; pass another seed with --seed"));
+    Err(attempts.into_error().unwrap_or_else(no_other_seed))
+}
