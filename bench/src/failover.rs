@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::clock::{Clock, entropy};
-use coterie_common::message::{Candidate, Registration, SessionMessage};
+use coterie_common::message::{Joiner, Registration, SessionMessage};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Failure, Identity, Stream};
 use coterie_common::{Address, Message, Role, RunId, Wire};
@@ -147,8 +147,8 @@ async fn register(session: &mut Stream, me: Address, run_id: RunId) -> Result<()
     let handshake = Message::Session(SessionMessage::Cluster(None));
     session.send_message(&handshake, Wire::Native, me).await?;
     loop {
-        let candidate = Message::Session(SessionMessage::Register(Candidate::new(me, run_id)));
-        session.send_message(&candidate, Wire::Native, me).await?;
+        let joiner = Message::Session(SessionMessage::Register(Joiner::new(me, run_id)));
+        session.send_message(&joiner, Wire::Native, me).await?;
         let answer = |message| match message {
             Message::Session(SessionMessage::Registered(answer)) => Some(answer),
             _ => None,

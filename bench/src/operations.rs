@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use coterie_common::codec::{decode, encode};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SeedRecord,
+    BallotId, ClusterId, Joiner, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SeedRecord,
     SessionMessage, Subject, Vote,
 };
 use coterie_common::{
@@ -136,10 +136,10 @@ fn join(times: usize) {
     for number in 1..=times {
         let ballot = BallotId { term: 1, number: number as u64 };
         let replaces = Incarnation::NONE;
-        let candidate = Candidate::new(id(number as u32).address, RunId(number as u64));
-        let subject = Subject::admission(&candidate, replaces);
+        let joiner = Joiner::new(id(number as u32).address, RunId(number as u64));
+        let subject = Subject::admission(&joiner, replaces);
         let votes = vec![Vote::new(SeedId(0), ballot, subject, Finding::Alive)];
-        let entry = Entry::new(Body::Join { ballot, candidate, replaces, votes });
+        let entry = Entry::new(Body::Join { ballot, joiner, replaces, votes });
         registry.apply(number as u64 + 1, &entry);
     }
     assert_eq!(registry.members().len(), times, "the registry did not apply every join");

@@ -2,7 +2,7 @@
 //!
 //! Three seeds run in this process, with real sockets and durable Raft logs. There are two modes:
 //!
-//! - *commit path*: every ballot, vote, log entry and fsync is real, but probes of the candidate are answered in
+//! - *commit path*: every ballot, vote, log entry and fsync is real, but probes of the joiner are answered in
 //!   process;
 //! - *complete*: every seed also probes over a socket and writes its event log.
 //!
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::clock::Clock;
-use coterie_common::message::{Answer, Candidate};
+use coterie_common::message::{Answer, Joiner};
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::options::parse_duration;
@@ -130,8 +130,8 @@ impl LoadClient {
         let until: Instant = clock.now() + BOOTSTRAP_TIMEOUT;
         let address = self.stub.address();
         loop {
-            let candidate = Candidate::new(address, run_id);
-            match seed.register(candidate).await {
+            let joiner = Joiner::new(address, run_id);
+            match seed.register(joiner).await {
                 Some(Answer::Admitted { .. }) => return Ok(()),
                 Some(Answer::Rejected(rejection)) if clock.now() >= until => {
                     return Err(Failure::running(rejection));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::clock::Clock;
-use coterie_common::message::{Candidate, Registration, SessionMessage};
+use coterie_common::message::{Joiner, Registration, SessionMessage};
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::{Authenticator, Failure};
@@ -203,8 +203,8 @@ impl Joiners {
         self.stubs.push(stub);
         let mut session = Observer::open(&Authenticator::default(), &self.seed.to_string()).await?;
         loop {
-            let candidate = Candidate::new(address, run_id);
-            let answered = session.request(SessionMessage::Register(candidate), |message| match message {
+            let joiner = Joiner::new(address, run_id);
+            let answered = session.request(SessionMessage::Register(joiner), |message| match message {
                 SessionMessage::Registered(answer) => Some(answer),
                 _ => None,
             });

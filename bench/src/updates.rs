@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, OwnAction, OwnRequest, SeedId, SeedRecord, Subject, TagUpdate, Vote,
+    BallotId, ClusterId, Joiner, OwnAction, OwnRequest, SeedId, SeedRecord, Subject, TagUpdate, Vote,
 };
 use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::shard_group::Candidacy;
@@ -155,15 +155,15 @@ fn join(
     number: u8,
 ) -> MemberId {
     let address = Address::new([10, 1, 0, number].into(), 7_000);
-    let candidate = Candidate {
+    let joiner = Joiner {
         tags: team_tags(),
         token: Some(Box::new(token.clone())),
-        ..Candidate::new(address, key.public().run_id(address))
+        ..Joiner::new(address, key.public().run_id(address))
     };
     let (ballot, replaces) = (BallotId { term: 1, number: number.into() }, Incarnation::NONE);
-    let vote = Vote::new(SeedId(0), ballot, Subject::admission(&candidate, replaces), Finding::Alive);
+    let vote = Vote::new(SeedId(0), ballot, Subject::admission(&joiner, replaces), Finding::Alive);
     let votes = vec![vote.signed(CLUSTER, seed_key)];
-    match apply(registry, &Entry::new(Body::Join { ballot, candidate, replaces, votes })) {
+    match apply(registry, &Entry::new(Body::Join { ballot, joiner, replaces, votes })) {
         Applied::Joined(incarnation) => MemberId { address, incarnation },
         other => panic!("the registry did not admit {address}: {other:?}"),
     }

@@ -13,7 +13,7 @@ pub enum RejectReason {
     BadRequest,
     /// A live member with another run ID has the address.
     AddressInUse,
-    /// The candidate did not answer a seed's probe with its run ID.
+    /// The joiner did not answer a seed's probe with its run ID.
     NotAnswering,
     /// The sender exceeded a rate limit.
     TooOften,
@@ -66,7 +66,7 @@ impl RejectReason {
         }
     }
 
-    /// Returns whether a retry by the same candidate can succeed.
+    /// Returns whether a retry by the same joiner can succeed.
     pub fn may_retry(self) -> bool {
         match self {
             RejectReason::BadRequest | RejectReason::AddressInUse | RejectReason::NotAllowed => false,

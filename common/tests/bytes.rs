@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials,
-    DeathProposal, DeathReport, DirectoryState, Evidence, ForwardedRequest, History, JurorVote, Lapse,
+    Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
+    DeathReport, DirectoryState, Evidence, ForwardedRequest, History, Joiner, JurorVote, Lapse,
     LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
     MemberProgress, MemberReport, MeshMessage, Outages, OwnAction, OwnRequest, ProbeCapacity,
     RegisterProposal, Registration, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange,
@@ -57,10 +57,10 @@ fn own(action: OwnAction) -> OwnRequest {
     OwnRequest::new(&SecretKey::from_bytes([9; 32]), action)
 }
 
-fn candidate() -> Candidate {
+fn joiner() -> Joiner {
     let token = Token::signed(&SecretKey::from_bytes([1; 32]), 9, Timestamp::from_micros(5), 3);
     let token = Some(Box::new(token));
-    Candidate { wire: Wire::Json, tags: tags(), token, ..Candidate::new(at(6001), RunId(7)) }
+    Joiner { wire: Wire::Json, tags: tags(), token, ..Joiner::new(at(6001), RunId(7)) }
 }
 
 fn rejection() -> Rejection {
@@ -184,7 +184,7 @@ fn sessions() -> Vec<SessionMessage> {
     let voters = vec![BTreeSet::from([SeedId(1)])];
     let change = |event| Change { epoch: Epoch(9), event };
     vec![
-        SessionMessage::Register(candidate()),
+        SessionMessage::Register(joiner()),
         SessionMessage::Registered(Registration::Admitted { incarnation: Incarnation(3), roster: roster() }),
         SessionMessage::Registered(Registration::Rejected(rejection())),
         SessionMessage::Open { member: id(6001), run_id: RunId(7), epoch: Epoch(9) },
@@ -287,13 +287,13 @@ fn mesh() -> Vec<MeshMessage> {
             .rotated(SecretKey::from_bytes([2; 32]))
             .changes,
     };
-    let admission = Subject::admission(&candidate(), Incarnation(2));
+    let admission = Subject::admission(&joiner(), Incarnation(2));
     let request = |forwarded| MeshMessage::Request { number: 4, forwarded };
     let reply = |answer| MeshMessage::Reply { number: 4, answer };
     let no = VoteReply { vote: vote(Subject::Death(id(6001))), rejection: Some(rejection()), age_ms: 0 };
     vec![
         MeshMessage::Hello(Box::new(hello)),
-        request(ForwardedRequest::Register(candidate())),
+        request(ForwardedRequest::Register(joiner())),
         request(ForwardedRequest::Own(own(OwnAction::Leave(id(6001))))),
         request(ForwardedRequest::Own(own(OwnAction::Update(update())))),
         request(ForwardedRequest::Report { report: report(), reporter: id(6002) }),
@@ -307,7 +307,7 @@ fn mesh() -> Vec<MeshMessage> {
         reply(Answer::Rejected(rejection())),
         MeshMessage::RegisterProposal(RegisterProposal {
             ballot: ballot(),
-            candidate: candidate(),
+            joiner: joiner(),
             replaces: Incarnation(2),
             commit: 9,
         }),

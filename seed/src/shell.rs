@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::net::tcp::Bound;
 use coterie_common::net::{EventLogOptions, Failure};
 use coterie_common::seed_list::SeedEntry;
@@ -67,9 +67,9 @@ impl Options {
 pub struct Handle(tokio_shell::Handle);
 
 impl Handle {
-    /// Registers a candidate without a session. Returns `None` if the seed has stopped.
-    pub async fn register(&self, candidate: Candidate) -> Option<Answer> {
-        self.0.register(candidate).await
+    /// Registers a joiner without a session. Returns `None` if the seed has stopped.
+    pub async fn register(&self, joiner: Joiner) -> Option<Answer> {
+        self.0.register(joiner).await
     }
 
     /// Returns a copy of the registry, the known leader and the counters, or `None` if the seed has stopped.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use coterie_common::clock::Clock;
 use coterie_common::limits::OLDER_RUN_TIME_MAX;
-use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{EventLogOptions, ports, tcp};
@@ -136,8 +136,8 @@ impl Seeds {
         let clock = Clock::start();
         loop {
             let address = Address::new([127, 0, 0, 9].into(), port);
-            let candidate = Candidate::new(address, RunId(run_id));
-            match self.handle(index).register(candidate).await {
+            let joiner = Joiner::new(address, RunId(run_id));
+            match self.handle(index).register(joiner).await {
                 Some(Answer::Admitted { incarnation, .. }) => return incarnation.0,
                 other => assert!(clock.now() < Instant::START + DEADLINE, "{other:?}"),
             }
@@ -301,9 +301,9 @@ async fn many_members_restart_from_a_snapshot() {
         registering.spawn(async move {
             for number in 0..per_client {
                 let address = Address::new([127, 1, 0, 1].into(), block * per_client + number + 1);
-                let candidate = Candidate::new(address, RunId(1));
+                let joiner = Joiner::new(address, RunId(1));
                 let clock = Clock::start();
-                while !matches!(handle.register(candidate.clone()).await, Some(Answer::Admitted { .. })) {
+                while !matches!(handle.register(joiner.clone()).await, Some(Answer::Admitted { .. })) {
                     assert!(clock.now() < Instant::START + DEADLINE, "{address} is not admitted");
                 }
             }
@@ -338,8 +338,8 @@ async fn registration_without_quorum_writes_nothing() {
     seeds.kill(leader);
     seeds.kill((leader + 2) % 3);
     let address = Address::new([127, 0, 0, 9].into(), 2);
-    let candidate = Candidate::new(address, RunId(1));
-    let answer = seeds.handle(survivor).register(candidate).await;
+    let joiner = Joiner::new(address, RunId(1));
+    let answer = seeds.handle(survivor).register(joiner).await;
     assert!(
         matches!(&answer, Some(Answer::Rejected(rejection)) if rejection.reason == RejectReason::NoQuorum),
         "{answer:?}"

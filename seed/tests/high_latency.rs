@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::message::{Answer, Candidate};
+use coterie_common::message::{Answer, Joiner};
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
@@ -91,8 +91,8 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
 
 async fn register(seed: &Handle, run_id: u64) -> Option<Answer> {
     let address = Address::new([127, 0, 0, 9].into(), 1);
-    let candidate = Candidate::new(address, RunId(run_id));
-    seed.register(candidate).await
+    let joiner = Joiner::new(address, RunId(run_id));
+    seed.register(joiner).await
 }
 
 /// Registers until the member is admitted. [`DEADLINE`] allows three attempts that each time out after 10 s.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, DeathProposal, DeathReport, ForwardedRequest, MeshMessage, SeedId,
+    BallotId, Cause, ClusterId, DeathProposal, DeathReport, ForwardedRequest, Joiner, MeshMessage, SeedId,
     SeedRecord, SessionMessage, Subject, Vote, VoteReply,
 };
 use coterie_common::{
@@ -40,10 +40,10 @@ fn leader() -> Seed {
         let run_id = RunId(1);
         let replaces = Incarnation::NONE;
         let ballot = BallotId { term: 1, number };
-        let candidate = Candidate::new(address, run_id);
-        let subject = Subject::admission(&candidate, replaces);
+        let joiner = Joiner::new(address, run_id);
+        let subject = Subject::admission(&joiner, replaces);
         let votes = [0, 1].map(|seed| vote(seed, ballot, &subject, Finding::Alive)).to_vec();
-        registry.apply(number + 2, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
+        registry.apply(number + 2, &Entry::new(Body::Join { ballot, joiner, replaces, votes }));
     }
     let config = Config {
         id: SeedId(0),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::clock::Clock;
-use coterie_common::message::{Candidate, ClusterId, Links, Registration, SessionMessage};
+use coterie_common::message::{ClusterId, Joiner, Links, Registration, SessionMessage};
 use coterie_common::net::observer::PING_EVERY;
 use coterie_common::{
     Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Version,
@@ -102,9 +102,9 @@ impl<'a> LightMember<'a> {
 
     /// Registers the member, and keeps the session on which the seed admitted it.
     pub(crate) async fn join(&mut self, tags: Tags) -> Result<(), String> {
-        let candidate = Candidate { tags, ..Candidate::new(self.id.address, self.config.run_id) };
+        let joiner = Joiner { tags, ..Joiner::new(self.id.address, self.config.run_id) };
         loop {
-            self.dial(SessionMessage::Register(candidate.clone())).await?;
+            self.dial(SessionMessage::Register(joiner.clone())).await?;
             while !self.sessions.is_empty() {
                 self.next().await?;
                 if self.id.incarnation != Incarnation::NONE {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::clock::Clock;
 use coterie_common::limits::RELEASES_PER_UPDATE_MAX;
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, OwnAction, OwnRequest, SeedId, SeedRecord, Stages, Subject, Vote,
+    BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, SeedId, SeedRecord, Stages, Subject, Vote,
 };
 use coterie_common::net::Failure;
 use coterie_common::record::{Record, RecordKind, RecordUpdate};
@@ -77,9 +77,9 @@ impl BalancedGroup {
 
     fn add_candidate(&mut self, port: u16) {
         let (address, ballot) = (Address::new([127, 0, 0, 1].into(), port), self.next_ballot());
-        let (candidate, replaces) = (Candidate::new(address, RunId(port.into())), Incarnation::NONE);
-        let votes = vec![Vote::new(SEED, ballot, Subject::admission(&candidate, replaces), Finding::Alive)];
-        self.apply(Body::Join { ballot, candidate, replaces, votes });
+        let (joiner, replaces) = (Joiner::new(address, RunId(port.into())), Incarnation::NONE);
+        let votes = vec![Vote::new(SEED, ballot, Subject::admission(&joiner, replaces), Finding::Alive)];
+        self.apply(Body::Join { ballot, joiner, replaces, votes });
         let member = MemberId { address, incarnation: Incarnation(self.registry.applied()) };
         self.members.push(member);
         self.update_record(member, Vec::new());

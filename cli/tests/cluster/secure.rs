@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use coterie_common::codec::encode;
 use coterie_common::limits::HANDSHAKES_MAX;
-use coterie_common::message::{Candidate, SessionMessage};
+use coterie_common::message::{Joiner, SessionMessage};
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Identity};
@@ -176,7 +176,7 @@ impl NonMember {
         let cluster = SessionMessage::Cluster(Some(cluster));
         let member = MemberId { address: member, incarnation };
         let open = SessionMessage::Open { member, run_id, epoch: Epoch(0) };
-        let register = SessionMessage::Register(Candidate::new(member.address, run_id));
+        let register = SessionMessage::Register(Joiner::new(member.address, run_id));
         let is_accepted = |message| {
             self.accepts_messages(seed, &[&cluster, &message].map(|it| Message::Session(it.clone())))
         };

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 
 use coterie_bench::stub_peer::StubPeer;
 use coterie_common::RunId;
-use coterie_common::message::{Candidate, Registration, SessionMessage};
+use coterie_common::message::{Joiner, Registration, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use serde_json::Value;
@@ -28,14 +28,14 @@ async fn change_members(cluster: &TestCluster) {
     let stub = StubPeer::bind((cluster.ip, 0).into()).unwrap();
     for run in [RunId(1), RunId(2)] {
         stub.set_run_id(run);
-        let mut candidate = Candidate::new(stub.address(), run);
-        candidate.tags.insert("name".to_owned(), "c".to_owned());
+        let mut joiner = Joiner::new(stub.address(), run);
+        joiner.tags.insert("name".to_owned(), "c".to_owned());
         let is_admitted = |message| match message {
             SessionMessage::Registered(answer) => Some(matches!(answer, Registration::Admitted { .. })),
             _ => None,
         };
         let mut session = Observer::open(&Authenticator::default(), &seed).await.unwrap();
-        while !session.request(SessionMessage::Register(candidate.clone()), is_admitted).await.unwrap() {}
+        while !session.request(SessionMessage::Register(joiner.clone()), is_admitted).await.unwrap() {}
     }
     member.leave().await;
 }

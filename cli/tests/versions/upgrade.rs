@@ -7,7 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use coterie_common::codec::{decode, encode};
-use coterie_common::message::{Candidate, SessionMessage, ViewDigest};
+use coterie_common::message::{Joiner, SessionMessage, ViewDigest};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_common::{Address, Epoch, Message, RunId, Wire};
@@ -80,7 +80,7 @@ impl OlderMember {
         let address = listener.local_addr().unwrap().into();
         let session = TcpStream::connect(cluster.socket(seed)).unwrap();
         let mut member = OlderMember { address, listener, probes: Vec::new(), session };
-        member.send(&Message::Session(SessionMessage::Register(Candidate::new(address, Self::RUN_ID))));
+        member.send(&Message::Session(SessionMessage::Register(Joiner::new(address, Self::RUN_ID))));
         member
     }
 

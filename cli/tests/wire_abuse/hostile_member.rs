@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use coterie_common::clock::entropy;
 use coterie_common::message::{
-    Candidate, Cause, ClusterId, DeathReport, JurorVote, LinkMessage, Registration, Rumor, RumorId,
+    Cause, ClusterId, DeathReport, Joiner, JurorVote, LinkMessage, Registration, Rumor, RumorId,
     SessionMessage,
 };
 use coterie_common::net::probe::read_message;
@@ -62,8 +62,8 @@ impl HostileMember {
             };
             send(&mut session, me, SessionMessage::Cluster(None)).await;
             let cluster = read_message(&mut session, named).await.unwrap().unwrap();
-            let candidate = Candidate { token: Some(Box::new(token)), ..Candidate::new(me, run_id) };
-            send(&mut session, me, SessionMessage::Register(candidate)).await;
+            let joiner = Joiner { token: Some(Box::new(token)), ..Joiner::new(me, run_id) };
+            send(&mut session, me, SessionMessage::Register(joiner)).await;
             let admitted = |message| match message {
                 Message::Session(SessionMessage::Registered(Registration::Admitted {
                     incarnation,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::clock::wall;
 use coterie_common::message::{
-    Answer, BallotId, Candidate, ForwardedRequest, MeshMessage, RegisterProposal, SeedId, SessionMessage,
+    Answer, BallotId, ForwardedRequest, Joiner, MeshMessage, RegisterProposal, SeedId, SessionMessage,
     Subject, Vote, VoteReply,
 };
 use coterie_common::net::key_file::read_key;
@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::hostile_seed::HostileSeed;
-use super::scoped_client::{Joiner, ScopedClient, holdings_at, tags};
+use super::scoped_client::{ScopedClient, StubPeer, holdings_at, tags};
 use super::shared::assert_no_panics;
 use crate::cluster::secure::key_of;
 use crate::common::{DEADLINE, LONG_TIMEOUTS, TestCluster};
@@ -72,13 +72,13 @@ fn not_allowed(detail: &str) -> Rejection {
     Rejection::new(RejectReason::NotAllowed, detail)
 }
 
-/// Returns the candidates that no seed may admit, each with its rejection.
-fn invalid_candidates(joiner: &Joiner, token: &Token) -> Vec<(Candidate, Rejection)> {
-    let with_token = |token: Token| joiner.candidate(Some(&token), tags(&[]));
-    let with_tag = |key, value| joiner.candidate(Some(token), tags(&[(key, value)]));
+/// Returns the joiners that no seed may admit, each with its rejection.
+fn invalid_joiners(stub: &StubPeer, token: &Token) -> Vec<(Joiner, Rejection)> {
+    let with_token = |token: Token| stub.joiner(Some(&token), tags(&[]));
+    let with_tag = |key, value| stub.joiner(Some(token), tags(&[(key, value)]));
     let own_key = SecretKey::from_bytes([7; 32]);
     vec![
-        (joiner.candidate(None, tags(&[])), not_allowed(NO_TOKEN)),
+        (stub.joiner(None, tags(&[])), not_allowed(NO_TOKEN)),
         (with_token(Token { restriction: None, ..token.clone() }), not_allowed(NOT_SIGNED)),
         (
             with_token(Token { restriction: Some(Arc::new(widened())), ..token.clone() }),
@@ -173,12 +173,12 @@ fn hostile_member_cannot_leave_its_scope() {
     let token = team_token(&cluster);
     Runtime::new().unwrap().block_on(async {
         let seed = cluster.address(0);
-        let [first, second, third] = [(); 3].map(|()| Joiner::start(&cluster));
-        let valid = |joiner: &Joiner| joiner.candidate(Some(&token), tags(&[]));
+        let [first, second, third] = [(); 3].map(|()| StubPeer::start(&cluster));
+        let valid = |stub: &StubPeer| stub.joiner(Some(&token), tags(&[]));
         let mut member = first.join(seed, Version::LATEST, valid(&first)).await.unwrap();
         // The seeds know the token now, which must not make them accept a changed copy.
-        for (candidate, rejection) in invalid_candidates(&second, &token) {
-            assert_eq!(second.join(seed, Version::LATEST, candidate).await.err(), Some(rejection));
+        for (joiner, rejection) in invalid_joiners(&second, &token) {
+            assert_eq!(second.join(seed, Version::LATEST, joiner).await.err(), Some(rejection));
         }
         let mut old = second.join(seed, Version::FOURTH, valid(&second)).await.unwrap();
         let rejection = third.join(seed, Version::LATEST, valid(&third)).await.err();
@@ -233,11 +233,11 @@ impl Accomplice {
         tokio::time::timeout(DEADLINE, answer).await.expect("an answer before the deadline")
     }
 
-    /// Opens a ballot on `candidate` as a leader does, and returns the votes of the honest seeds.
-    async fn collect_votes(&mut self, number: u64, candidate: &Candidate) -> Vec<VoteReply> {
+    /// Opens a ballot on `joiner` as a leader does, and returns the votes of the honest seeds.
+    async fn collect_votes(&mut self, number: u64, joiner: &Joiner) -> Vec<VoteReply> {
         let ballot = BallotId { term: self.seed.honest_hello.directory.term, number };
         let proposal =
-            RegisterProposal { ballot, candidate: candidate.clone(), replaces: Incarnation::NONE, commit: 0 };
+            RegisterProposal { ballot, joiner: joiner.clone(), replaces: Incarnation::NONE, commit: 0 };
         let honest: Vec<SeedId> = self.seed.others.iter().map(|(id, _)| *id).collect();
         let mut replies = Vec::new();
         for voter in honest {
@@ -263,9 +263,9 @@ impl Accomplice {
         self.request(leader, MeshMessage::Request { number, forwarded }, answer).await
     }
 
-    /// Returns what an honest seed of this cluster does with an entry that admits `candidate` with `votes` and this
+    /// Returns what an honest seed of this cluster does with an entry that admits `joiner` with `votes` and this
     /// seed's own vote.
-    fn apply_join(&self, candidate: &Candidate, mut votes: Vec<Vote>) -> Applied {
+    fn apply_join(&self, joiner: &Joiner, mut votes: Vec<Vote>) -> Applied {
         let history = self.seed.honest_hello.history.as_ref().unwrap();
         let seeds = history.seeds.clone();
         let mut registry = Registry::default();
@@ -273,37 +273,37 @@ impl Accomplice {
         let bootstrap = Entry::new(Body::Bootstrap { cluster: history.cluster, seeds });
         registry.apply(1, &Entry { version: Version::LATEST, ..bootstrap });
         let (ballot, replaces) = (votes[0].ballot, Incarnation::NONE);
-        let own = Vote::new(self.seed.id, ballot, Subject::admission(candidate, replaces), votes[0].finding);
+        let own = Vote::new(self.seed.id, ballot, Subject::admission(joiner, replaces), votes[0].finding);
         votes.push(own.signed(history.cluster, &self.seed.key));
-        let join = Body::Join { ballot, candidate: candidate.clone(), replaces, votes };
+        let join = Body::Join { ballot, joiner: joiner.clone(), replaces, votes };
         registry.apply(2, &Entry::new(join)).applied
     }
 }
 
 /// Checks that the honest seeds sign no vote for an invalid joiner, and that their votes admit no other token.
-async fn forge_joins(hostile: &mut Accomplice, joiner: &Joiner, token: &Token) {
+async fn forge_joins(hostile: &mut Accomplice, stub: &StubPeer, token: &Token) {
     let bad_votes = Applied::Rejected(RejectReason::BadVotes.into());
-    let invalid = invalid_candidates(joiner, token);
-    for ((candidate, rejection), number) in invalid.iter().zip(1_000..) {
-        let replies = hostile.collect_votes(number, candidate).await;
+    let invalid = invalid_joiners(stub, token);
+    for ((joiner, rejection), number) in invalid.iter().zip(1_000..) {
+        let replies = hostile.collect_votes(number, joiner).await;
         assert!(replies.iter().all(|reply| reply.rejection.as_ref() == Some(rejection)), "{replies:?}");
         let votes = replies.into_iter().map(|reply| reply.vote).collect();
-        assert_eq!(hostile.apply_join(candidate, votes), bad_votes);
+        assert_eq!(hostile.apply_join(joiner, votes), bad_votes);
     }
 
-    let valid = joiner.candidate(Some(token), tags(&[]));
+    let valid = stub.joiner(Some(token), tags(&[]));
     let replies = hostile.collect_votes(2_000, &valid).await;
     let votes: Vec<Vote> = replies.into_iter().map(|reply| reply.vote).collect();
     assert_eq!(hostile.apply_join(&valid, votes.clone()), Applied::Joined(Incarnation(2)));
     // The hostile seed can sign valid tokens, but the votes were not given for them.
     let unrestricted = Token::signed(&hostile.seed.key, token.number, token.until, token.uses);
     let swapped = [unrestricted.clone(), unrestricted.restricted(&hostile.seed.key, widened())];
-    let swapped = swapped.map(|token| joiner.candidate(Some(&token), tags(&[])));
-    for candidate in invalid.into_iter().map(|(candidate, _)| candidate).chain(swapped) {
-        assert_eq!(hostile.apply_join(&candidate, votes.clone()), bad_votes);
-        let subject = Subject::admission(&candidate, Incarnation::NONE);
+    let swapped = swapped.map(|token| stub.joiner(Some(&token), tags(&[])));
+    for joiner in invalid.into_iter().map(|(joiner, _)| joiner).chain(swapped) {
+        assert_eq!(hostile.apply_join(&joiner, votes.clone()), bad_votes);
+        let subject = Subject::admission(&joiner, Incarnation::NONE);
         let relabelled = votes.iter().map(|vote| Vote { subject: subject.clone(), ..vote.clone() }).collect();
-        assert_eq!(hostile.apply_join(&candidate, relabelled), bad_votes);
+        assert_eq!(hostile.apply_join(&joiner, relabelled), bad_votes);
     }
 }
 
@@ -318,11 +318,11 @@ fn hostile_seed_cannot_free_a_member_from_its_scope() {
     Runtime::new().unwrap().block_on(async {
         let hostile = HostileSeed::handshake(&cluster, seed).await;
         let mut hostile = Accomplice { inbox: hostile.listen(), seed: hostile };
-        let joiner = Joiner::start(&cluster);
-        forge_joins(&mut hostile, &joiner, &token).await;
+        let stub = StubPeer::start(&cluster);
+        forge_joins(&mut hostile, &stub, &token).await;
 
-        let candidate = joiner.candidate(Some(&token), tags(&[]));
-        let mut member = joiner.join(leader, Version::LATEST, candidate).await.unwrap();
+        let joiner = stub.joiner(Some(&token), tags(&[]));
+        let mut member = stub.join(leader, Version::LATEST, joiner).await.unwrap();
         let request = ForwardedRequest::Own(member.tag_update(tags(&[("team", "b")])));
         assert_eq!(hostile.forward(leader, 0, request).await, Answer::Rejected(not_allowed(FIXED_TAG)));
         let requests = [

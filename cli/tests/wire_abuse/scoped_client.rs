@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use coterie_common::clock::entropy;
 use coterie_common::message::{
-    Candidate, Credentials, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate,
+    Credentials, Joiner, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate,
 };
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Identity, tcp};
@@ -24,13 +24,13 @@ pub(super) fn tags(pairs: &[(&str, &str)]) -> Tags {
 }
 
 /// A process that answers the seeds' probes, and is not a member yet.
-pub(super) struct Joiner {
+pub(super) struct StubPeer {
     auth: Authenticator,
     key: SecretKey,
     address: Address,
 }
 
-impl Joiner {
+impl StubPeer {
     /// Starts to listen. It must be called within a runtime.
     pub(super) fn start(cluster: &TestCluster) -> Self {
         let key = SecretKey::from_bytes(entropy());
@@ -42,12 +42,12 @@ impl Joiner {
         let address = Address::from(socket.local_addr().unwrap());
         let run_id = key.public().run_id(address);
         tokio::spawn(answer(tcp::adopt(socket).unwrap(), auth.clone(), address, run_id));
-        Joiner { auth, key, address }
+        StubPeer { auth, key, address }
     }
 
-    pub(super) fn candidate(&self, token: Option<&Token>, tags: Tags) -> Candidate {
+    pub(super) fn joiner(&self, token: Option<&Token>, tags: Tags) -> Joiner {
         let run_id = self.key.public().run_id(self.address);
-        Candidate { token: token.cloned().map(Box::new), tags, ..Candidate::new(self.address, run_id) }
+        Joiner { token: token.cloned().map(Box::new), tags, ..Joiner::new(self.address, run_id) }
     }
 
     /// Opens a session that states `version` as its highest.
@@ -61,15 +61,15 @@ impl Joiner {
         session
     }
 
-    /// Registers as `candidate` on a new session of `version`.
+    /// Registers as `joiner` on a new session of `version`.
     pub(super) async fn join(
         &self,
         seed: Address,
         version: Version,
-        candidate: Candidate,
+        joiner: Joiner,
     ) -> Result<ScopedClient, Rejection> {
         let mut session = self.connect(seed, version).await;
-        session.send(Message::Session(SessionMessage::Register(candidate))).await;
+        session.send(Message::Session(SessionMessage::Register(joiner))).await;
         let registration = |message| match message {
             SessionMessage::Registered(registration) => Some(registration),
             _ => None,
@@ -158,7 +158,7 @@ impl ScopedClient {
 
 /// Returns everything that `member` holds according to a linearizable read at `seed`, as sorted lines.
 pub(super) async fn holdings_at(cluster: &TestCluster, seed: usize, member: MemberId) -> Vec<String> {
-    let mut session = Joiner::start(cluster).connect(cluster.address(seed), Version::LATEST).await;
+    let mut session = StubPeer::start(cluster).connect(cluster.address(seed), Version::LATEST).await;
     let token = Some(read_token(&cluster.path().join("join.token")).unwrap());
     let credentials = Box::new(Credentials { member: None, token });
     session.send(Message::Session(SessionMessage::Authorize(credentials))).await;

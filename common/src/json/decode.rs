@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fields::{address, invalid_value};
 use super::{Json, JsonError, extension};
-use crate::message::{Candidate, Cause, DeathReport, LinkMessage, Rumor, RumorId, SessionMessage};
+use crate::message::{Cause, DeathReport, Joiner, LinkMessage, Rumor, RumorId, SessionMessage};
 use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Version, VersionRange, Wire};
 
 /// Decodes a JSON payload. The message is `None` for a type that nodes ignore.
@@ -20,11 +20,11 @@ fn basic(json: Json) -> Result<Option<Message>, JsonError> {
     let link = |message| Some(Message::Link(message));
     Ok(match json {
         Json::RegisterRequest { ip, port, life: run_id, token } => {
-            session(SessionMessage::Register(Candidate {
+            session(SessionMessage::Register(Joiner {
                 wire: Wire::Json,
                 // Treat a malformed token as missing. The seeds then reply that a token is required.
                 token: token.and_then(|token| token.parse().ok()).map(Box::new),
-                ..Candidate::new(address("ip", &ip, port)?, RunId(run_id.unwrap_or(0)))
+                ..Joiner::new(address("ip", &ip, port)?, RunId(run_id.unwrap_or(0)))
             }))
         }
         Json::PeerListRequest { ip, port } => {
@@ -131,10 +131,10 @@ mod tests {
         for key in ["life", "run_id"] {
             let request = format!(r#"{{"type":"REGISTER_REQUEST","ip":"10.0.0.1","port":1,"{key}":7}}"#);
             let request = decode(request.as_bytes()).unwrap().1;
-            let Some(Message::Session(SessionMessage::Register(candidate))) = request else {
+            let Some(Message::Session(SessionMessage::Register(joiner))) = request else {
                 panic!("expected a registration with the key {key}");
             };
-            assert_eq!(candidate.run_id, RunId(7), "{key}");
+            assert_eq!(joiner.run_id, RunId(7), "{key}");
 
             let pong = format!(r#"{{"type":"PONG","from_ip":"10.0.0.1","from_port":1,"{key}":7}}"#);
             let pong = decode(pong.as_bytes()).unwrap().1;

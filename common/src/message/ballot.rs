@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Candidate, Cause, ClusterId, SeedId};
+use super::{Cause, ClusterId, Joiner, SeedId};
 use crate::binary::to_bytes;
 use crate::{
     Address, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey, Signature,
@@ -30,14 +30,14 @@ impl fmt::Display for BallotId {
     }
 }
 
-/// The leader's request for votes on admitting a candidate.
+/// The leader's request for votes on admitting a joiner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterProposal {
     /// The ID of the ballot.
     pub ballot: BallotId,
     /// The peer that requests admission.
-    pub candidate: Candidate,
-    /// The incarnation that has the candidate's address now, and that the admission would remove.
+    pub joiner: Joiner,
+    /// The incarnation that has the joiner's address now, and that the admission would remove.
     pub replaces: Incarnation,
     /// The leader's commit index. A seed votes only on a registry that is at least this recent.
     pub commit: u64,
@@ -82,17 +82,17 @@ pub struct LapseProposal {
 /// The subject of a ballot, which every vote repeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
-    /// The admission of a candidate, which may replace the member at its address.
+    /// The admission of a joiner, which may replace the member at its address.
     Admission {
-        /// The candidate's address.
+        /// The joiner's address.
         address: Address,
-        /// The candidate's run ID.
+        /// The joiner's run ID.
         run_id: RunId,
         /// The incarnation that the admission removes, or 0 if the address is free.
         replaces: Incarnation,
-        /// The SHA-256 hash of the whole candidate. It keeps the leader from committing tags that the seeds did not
+        /// The SHA-256 hash of the whole joiner. It keeps the leader from committing tags that the seeds did not
         /// see.
-        candidate_hash: [u8; 32],
+        joiner_hash: [u8; 32],
     },
     /// The death of a member.
     Death(MemberId),
@@ -111,15 +111,10 @@ impl Subject {
         }
     }
 
-    /// Returns the subject for admitting `candidate` in place of the incarnation `replaces`.
-    pub fn admission(candidate: &Candidate, replaces: Incarnation) -> Self {
-        let Candidate { address, run_id, .. } = *candidate;
-        Subject::Admission {
-            address,
-            run_id,
-            replaces,
-            candidate_hash: Sha256::digest(to_bytes(candidate)).into(),
-        }
+    /// Returns the subject for admitting `joiner` in place of the incarnation `replaces`.
+    pub fn admission(joiner: &Joiner, replaces: Incarnation) -> Self {
+        let Joiner { address, run_id, .. } = *joiner;
+        Subject::Admission { address, run_id, replaces, joiner_hash: Sha256::digest(to_bytes(joiner)).into() }
     }
 }
 

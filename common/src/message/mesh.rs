@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{
-    Candidate, DeathProposal, DeathReport, LapseProposal, OwnRequest, RegisterProposal, Revocation,
-    SoftState, VoteReply,
+    DeathProposal, DeathReport, Joiner, LapseProposal, OwnRequest, RegisterProposal, Revocation, SoftState,
+    VoteReply,
 };
 use crate::log_event::hex;
 use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Version};
@@ -315,7 +315,7 @@ impl MeshMessage {
             | MeshMessage::NoVotePending { .. } => Version::FIRST,
             MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
-            MeshMessage::RegisterProposal(proposal) => proposal.candidate.version(),
+            MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),
         }
     }
@@ -324,8 +324,8 @@ impl MeshMessage {
 /// A request that a seed forwards to the leader for one of its sessions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ForwardedRequest {
-    /// A candidate's request for admission.
-    Register(Candidate),
+    /// A joiner's request for admission.
+    Register(Joiner),
     /// A member's request to leave or to change its tags.
     Own(OwnRequest),
     /// A report of a suspected death.
@@ -359,7 +359,7 @@ impl ForwardedRequest {
             ForwardedRequest::LargeViews => Version::FIFTH,
             ForwardedRequest::Own(request) => request.version(),
             ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
-            ForwardedRequest::Register(candidate) => candidate.version(),
+            ForwardedRequest::Register(joiner) => joiner.version(),
             ForwardedRequest::Report { .. } | ForwardedRequest::Seeds { .. } => Version::FIRST,
         }
     }

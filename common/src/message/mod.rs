@@ -50,13 +50,17 @@ pub use own_request::{OwnAction, OwnRequest, TagUpdate};
 pub use revocation::{Revocation, Revoked};
 pub use roster::{Roster, SharedRoster};
 pub use session::{
-    Candidate, Credentials, DeathReport, JurorVote, Links, MemberProgress, Outages, Registration,
-    SeedMetrics, SeedStatus, SessionMessage,
+    Credentials, DeathReport, Joiner, JurorVote, Links, MemberProgress, Outages, Registration, SeedMetrics,
+    SeedStatus, SessionMessage,
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 
 use crate::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
+
+/// The earlier name of [`Joiner`].
+#[deprecated = "use `Joiner`"]
+pub type Candidate = Joiner;
 
 /// Any message that a frame can carry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

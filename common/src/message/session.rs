@@ -8,7 +8,7 @@
 //!   | <---------------- SilenceMax(timeout) |   the peer sends at least three times per timeout
 //!   | <--------------------- Leads(whether) |   the peer sends reports directly to the leader
 //!   | <-------------------- PingEvery(time) |   a seed with thousands of sessions slows the pings
-//!   | Register(candidate) ----------------> |   the seeds hold a ballot and commit an entry
+//!   | Register(joiner) -------------------> |   the seeds hold a ballot and commit an entry
 //!   | <---- Registered(incarnation, roster) |
 //!   | Open(member, epoch) ----------------> |   at the other seeds, and after a broken session
 //!   | <------- Changes(previous, epoch, ..) |   pushed: one frame in flight, the rest coalesced
@@ -45,7 +45,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SessionMessage {
     /// Peer: requests admission.
-    Register(Candidate),
+    Register(Joiner),
     /// Seed: answers `Register`.
     Registered(Registration),
     /// Peer: opens a session as an existing member.
@@ -418,7 +418,7 @@ pub struct Credentials {
 
 /// A peer that requests admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Candidate {
+pub struct Joiner {
     /// The peer's address.
     pub address: Address,
     /// The peer's run ID, or [`RunId::NONE`] if a JSON client omits it.
@@ -431,23 +431,23 @@ pub struct Candidate {
     pub token: Option<Box<Token>>,
 }
 
-impl Candidate {
-    /// Creates a native candidate without tags or a token.
+impl Joiner {
+    /// Creates a native joiner without tags or a token.
     pub fn new(address: Address, run_id: RunId) -> Self {
-        Candidate { address, run_id, wire: Wire::Native, tags: Tags::new(), token: None }
+        Joiner { address, run_id, wire: Wire::Native, tags: Tags::new(), token: None }
     }
 
-    /// Returns the scope of the candidate's token, if it has one.
+    /// Returns the scope of the joiner's token, if it has one.
     pub fn scope(&self) -> Option<&Arc<Scope>> {
         self.token.as_ref()?.scope()
     }
 
-    /// Returns the tags that the candidate would have as a member: its own, and those that its token fixes.
+    /// Returns the tags that the joiner would have as a member: its own, and those that its token fixes.
     pub fn member_tags(&self) -> Cow<'_, Tags> {
         self.scope().map_or(Cow::Borrowed(&self.tags), |scope| Cow::Owned(scope.with_fixed_tags(&self.tags)))
     }
 
-    /// Returns the cluster version that the candidate's admission needs.
+    /// Returns the cluster version that the joiner's admission needs.
     ///
     /// `Register` itself belongs to the first version, because a JSON client of any version sends its token as text.
     pub fn version(&self) -> Version {

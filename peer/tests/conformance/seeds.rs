@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::message::{
-    Candidate, CloseReason, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics, SeedStatus,
+    CloseReason, Joiner, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics, SeedStatus,
     SessionMessage,
 };
 use coterie_common::rejoin::REJOIN_WARNING;
@@ -217,7 +217,7 @@ impl Seeds {
                 self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::List(log.roster().into())]);
             }
             _ if !self.seed(slot).has_quorum => {}
-            SessionMessage::Register(candidate) => self.handle_register(slot, &candidate),
+            SessionMessage::Register(joiner) => self.handle_register(slot, &joiner),
             SessionMessage::Confirm(member) => self.handle_read(slot, member),
             SessionMessage::Own(request) if log.get(request.member()).is_some() => {
                 self.handle_own_request(slot, request.action);
@@ -236,14 +236,14 @@ impl Seeds {
         self.push(slot);
     }
 
-    fn handle_register(&mut self, slot: SeedSlot, candidate: &Candidate) {
-        let (log, port) = (self.log(slot), candidate.address.port());
-        if log.ended_runs.contains(&(port, candidate.run_id)) {
+    fn handle_register(&mut self, slot: SeedSlot, joiner: &Joiner) {
+        let (log, port) = (self.log(slot), joiner.address.port());
+        if log.ended_runs.contains(&(port, joiner.run_id)) {
             let ended = Registration::Rejected(RejectReason::Ended.into());
             return self.send(slot, [SessionMessage::Registered(ended)]);
         }
-        if log.members.get(&port).is_none_or(|member| member.life != candidate.run_id) {
-            log.join(port, candidate.run_id);
+        if log.members.get(&port).is_none_or(|member| member.life != joiner.run_id) {
+            log.join(port, joiner.run_id);
             self.push_all();
         }
         let log = self.log(slot).clone();

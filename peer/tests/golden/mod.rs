@@ -157,10 +157,10 @@ impl Player {
                     }
                     Effect::SendToSeed {
                         seed,
-                        message: Message::Session(SessionMessage::Register(candidate)),
+                        message: Message::Session(SessionMessage::Register(joiner)),
                     } => {
                         let own = members.last_mut().unwrap_or_else(|| panic!("no members"));
-                        Arc::make_mut(own).life = candidate.run_id;
+                        Arc::make_mut(own).life = joiner.run_id;
                         let roster =
                             Roster { epoch, members: members.iter().map(|m| (m.clone(), 0)).collect() };
                         let registration = Registration::Admitted { incarnation, roster: roster.into() };

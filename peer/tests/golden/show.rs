@@ -155,15 +155,15 @@ impl Player {
 
     fn show_session(&self, message: &SessionMessage) -> String {
         match message {
-            SessionMessage::Register(candidate) => {
-                let tags: Vec<String> = candidate.tags.iter().map(|(k, v)| format!(" {k}={v}")).collect();
+            SessionMessage::Register(joiner) => {
+                let tags: Vec<String> = joiner.tags.iter().map(|(k, v)| format!(" {k}={v}")).collect();
                 let token =
-                    candidate.token.as_ref().map(|it| format!(" token={}", it.number)).unwrap_or_default();
+                    joiner.token.as_ref().map(|it| format!(" token={}", it.number)).unwrap_or_default();
                 format!(
                     "register {} run_id={} {}{}{token}",
-                    candidate.address,
-                    self.show_run_id(candidate.run_id),
-                    show_wire(candidate.wire),
+                    joiner.address,
+                    self.show_run_id(joiner.run_id),
+                    show_wire(joiner.wire),
                     tags.concat()
                 )
             }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::message::{
-    Answer, Candidate, CloseReason, ClusterId, Lease, LogPosition, MeshMessage, SeedId,
+    Answer, CloseReason, ClusterId, Joiner, Lease, LogPosition, MeshMessage, SeedId,
 };
 use coterie_common::{
     EventLine, Finding, HostEvidence, KeyChange, Message, ProbeOrder, Version, VersionRange, Wire,
@@ -182,7 +182,7 @@ pub enum Input {
         /// The ID that `Effect::Reply` repeats.
         request: u64,
         /// The joiner.
-        candidate: Candidate,
+        joiner: Joiner,
     },
     /// Shut down gracefully. The shell stops Raft afterwards, so entries may still be applied.
     Stop,

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, SeedId,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, SeedId,
     SeedRecord, Stages, Vote,
 };
 use coterie_common::{
@@ -63,7 +63,7 @@ pub enum Body {
         /// The ballot that passed.
         ballot: BallotId,
         /// The joiner.
-        candidate: Candidate,
+        joiner: Joiner,
         /// The incarnation that the joiner replaces, or 0 for none. Naming it keeps the join from removing a member
         /// that was admitted during the ballot.
         replaces: Incarnation,
@@ -122,7 +122,7 @@ impl Body {
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
-            Body::Join { candidate, .. } => candidate.version(),
+            Body::Join { joiner, .. } => joiner.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
             Body::Revoke(revocation) => revocation.revoked.version(),
@@ -220,7 +220,7 @@ impl fmt::Display for Entry {
             Body::SeedAdd { address, replaces: Some(old), .. } => write!(f, "SeedAdd {address} for {old}"),
             Body::SeedAdd { address, replaces: None, .. } => write!(f, "SeedAdd {address}"),
             Body::SeedRemove(seed) => write!(f, "SeedRemove {seed}"),
-            Body::Join { candidate, replaces, .. } => write!(f, "Join {} for #{replaces}", candidate.address),
+            Body::Join { joiner, replaces, .. } => write!(f, "Join {} for #{replaces}", joiner.address),
             Body::Own(OwnRequest { action: OwnAction::Leave(id), .. }) => write!(f, "Leave {id}"),
             Body::Own(OwnRequest { action: OwnAction::Update(update), .. }) => {
                 write!(f, "Update {} after {}", update.member, update.after)

@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coterie_common::codec::to_bytes;
-use coterie_common::message::{Candidate, History, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
+use coterie_common::message::{History, Joiner, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
 use coterie_common::{Histogram, Version, tag_bytes};
 pub use file::is_damaged;
 use openraft::EntryPayload;
@@ -326,7 +326,7 @@ fn size(entry: &LogEntry) -> usize {
                 action: OwnAction::Campaigns(_) | OwnAction::Services(_) | OwnAction::Record(_),
                 ..
             }) => to_bytes(e).len(),
-            Body::Join { candidate: Candidate { tags, .. }, .. }
+            Body::Join { joiner: Joiner { tags, .. }, .. }
             | Body::Own(OwnRequest { action: OwnAction::Update(TagUpdate { tags, .. }), .. }) => {
                 256 + tag_bytes(tags)
             }

@@ -63,7 +63,7 @@ impl Player {
             "register" => {
                 let wire_words: Vec<&str> =
                     if is_json { [rest.0, &["json"]].concat() } else { rest.0.to_vec() };
-                SessionMessage::Register(candidate(Words(&wire_words)))
+                SessionMessage::Register(joiner(Words(&wire_words)))
             }
             "open" => {
                 let member = member(rest.at(0));
@@ -230,7 +230,7 @@ impl Player {
         match words.at(0) {
             "register" => MeshMessage::RegisterProposal(RegisterProposal {
                 ballot: id,
-                candidate: candidate(words.from(2)),
+                joiner: joiner(words.from(2)),
                 replaces: Incarnation(words.number("replaces").unwrap_or(0)),
                 commit,
             }),
@@ -288,7 +288,7 @@ impl Player {
                 let votes = rest.list("votes").into_iter().map(yes).collect();
                 Entry::new(Body::Lapse { ballot: FOREIGN_BALLOT, lapse, votes })
             }
-            "join" => self.join(candidate(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
+            "join" => self.join(joiner(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
             "leave" | "update" | "campaigns" | "services" => {
                 Entry::new(Body::Own(own_request(words.from(1))))
             }

@@ -53,7 +53,7 @@ use std::time::Duration;
 
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Lapse,
+    Answer, BallotId, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Joiner, Lapse,
     LapseProposal, Links, LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal,
     Revocation, Revoked, SeedChange, SeedId, SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote,
     VoteReply,
@@ -196,9 +196,9 @@ impl Player {
             Commit { index: 2, payload: Payload::Entry(Entry { version, ..Entry::new(bootstrap) }) },
         ];
         for member in &members {
-            let plain = Candidate::new(member.id.address, member.life);
-            let candidate = Candidate { wire: member.wire, tags: member.tags.clone(), ..plain };
-            let entry = Payload::Entry(self.join(candidate, Incarnation::NONE));
+            let plain = Joiner::new(member.id.address, member.life);
+            let joiner = Joiner { wire: member.wire, tags: member.tags.clone(), ..plain };
+            let entry = Payload::Entry(self.join(joiner, Incarnation::NONE));
             log.push(Commit { index: member.id.incarnation.0, payload: entry });
         }
         if let Some(lease) = lease {
@@ -261,10 +261,10 @@ impl Player {
             Wire::Native => {
                 SessionMessage::Open { member: id, run_id: member.life, epoch: self.core.registry().epoch() }
             }
-            Wire::Json => SessionMessage::Register(Candidate {
+            Wire::Json => SessionMessage::Register(Joiner {
                 wire: Wire::Json,
                 tags: member.tags.clone(),
-                ..Candidate::new(id.address, RunId::NONE)
+                ..Joiner::new(id.address, RunId::NONE)
             }),
         };
         let effects = self.core.step(
@@ -291,10 +291,10 @@ impl Player {
         self.core.step(self.now, Input::Session { session, wire: Wire::Native, message: handshake });
     }
 
-    fn join(&self, candidate: Candidate, replaces: Incarnation) -> Entry {
-        let subject = Subject::admission(&candidate, replaces);
+    fn join(&self, joiner: Joiner, replaces: Incarnation) -> Entry {
+        let subject = Subject::admission(&joiner, replaces);
         let votes = [0, 1].map(|seed| vote(seed, FOREIGN_BALLOT, &subject, Finding::Alive)).into();
-        Entry::new(Body::Join { ballot: FOREIGN_BALLOT, candidate, replaces, votes })
+        Entry::new(Body::Join { ballot: FOREIGN_BALLOT, joiner, replaces, votes })
     }
 
     /// Advances the clock to `end`. Wakes the core at each of its deadlines and delivers the keepalives.
@@ -382,7 +382,7 @@ impl Player {
 
     fn note_ballot(&mut self, message: &MeshMessage) {
         let (ballot, subject) = match message {
-            MeshMessage::RegisterProposal(p) => (p.ballot, Subject::admission(&p.candidate, p.replaces)),
+            MeshMessage::RegisterProposal(p) => (p.ballot, Subject::admission(&p.joiner, p.replaces)),
             MeshMessage::DeathProposal(p) => (p.ballot, Subject::Death(p.dead)),
             MeshMessage::LapseProposal(p) => (p.ballot, Subject::Lapse(p.lapse)),
             _ => return,
@@ -399,7 +399,7 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
         registry.at(address).map_or(non_member, |member| member.id)
     });
     match words.at(0) {
-        "register" => ForwardedRequest::Register(candidate(words.from(1))),
+        "register" => ForwardedRequest::Register(joiner(words.from(1))),
         "leave" | "update" | "campaigns" | "services" => ForwardedRequest::Own(input::own_request(words)),
         "report" => ForwardedRequest::Report { report: report(words.from(1)), reporter: by },
         "revoke-keeping-token" => {
@@ -499,7 +499,7 @@ impl script::Player for Player {
                 read: number(words.at(1)),
                 index: (words.at(2) == "ready").then(|| number(words.at(3))),
             },
-            "local" => Input::Register { request: number(words.at(1)), candidate: candidate(words.from(3)) },
+            "local" => Input::Register { request: number(words.at(1)), joiner: joiner(words.from(3)) },
             "stop" => Input::Stop,
             other => panic!("unknown command {other:?}"),
         };

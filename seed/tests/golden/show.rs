@@ -1,7 +1,7 @@
 //! Formats each effect of the seed as one line of a script.
 
 use coterie_common::message::{
-    Answer, Candidate, ForwardedRequest, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
+    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
     SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
@@ -123,14 +123,14 @@ fn show_rejection(rejection: &Rejection) -> String {
     format!("{rejection}{retry}")
 }
 
-fn show_candidate(candidate: &Candidate) -> String {
-    let wire = if candidate.wire == Wire::Json { " json" } else { "" };
-    format!("{} run_id={}{wire}", candidate.address, candidate.run_id)
+fn show_joiner(joiner: &Joiner) -> String {
+    let wire = if joiner.wire == Wire::Json { " json" } else { "" };
+    format!("{} run_id={}{wire}", joiner.address, joiner.run_id)
 }
 
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
-        ForwardedRequest::Register(candidate) => format!("register {}", show_candidate(candidate)),
+        ForwardedRequest::Register(joiner) => format!("register {}", show_joiner(joiner)),
         ForwardedRequest::LargeViews => "large-views".to_owned(),
         ForwardedRequest::Upgrade(version) => format!("upgrade {version}"),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
@@ -163,7 +163,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         }
         MeshMessage::Reply { number, answer } => format!("reply {number} {}", show_answer(answer)),
         MeshMessage::RegisterProposal(p) => {
-            let joiner = show_candidate(&p.candidate);
+            let joiner = show_joiner(&p.joiner);
             format!("proposes register {} {joiner} replaces={} commit={}", p.ballot, p.replaces, p.commit)
         }
         MeshMessage::DeathProposal(p) => {
@@ -238,10 +238,10 @@ pub(super) fn show_entry(entry: &Entry) -> String {
             format!("seed-add {address}{}", replaces.map_or(String::new(), |old| format!(" for s{old}")))
         }
         Body::SeedRemove(seed) => format!("seed-remove s{seed}"),
-        Body::Join { ballot, candidate, replaces, votes } => {
+        Body::Join { ballot, joiner, replaces, votes } => {
             format!(
                 "join {} replaces={replaces} ballot={ballot} votes={}",
-                show_candidate(candidate),
+                show_joiner(joiner),
                 show_votes(votes)
             )
         }

@@ -13,7 +13,7 @@ use coterie_common::{
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Effect, Entry, Input, Payload, Seed, SessionId};
 
-use super::{admission, candidate, leader, leave, member, registry, report};
+use super::{admission, joiner, leader, leave, member, registry, report};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -220,7 +220,7 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
     // A repeated registration needs no ballot.
     for number in 1..=6 {
         fleet.open(5_000 + number, Version::FIFTH);
-        fleet.send(5_000 + number, Message::Session(SessionMessage::Register(candidate(number, 20))));
+        fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
     }
     let answers = |fleet: &mut Fleet| -> Vec<String> {
         let describe = |(to, message): (Vec<SessionId>, _)| match message {

@@ -16,7 +16,7 @@ use coterie_common::limits::{
     TAG_BYTES_MAX, TAG_POOL_BYTES, VIA_BYTES_MAX,
 };
 use coterie_common::message::{
-    Answer, BallotId, Candidate, Cause, ClusterId, DeathReport, OwnAction, OwnRequest, SeedChange, SeedId,
+    Answer, BallotId, Cause, ClusterId, DeathReport, Joiner, OwnAction, OwnRequest, SeedChange, SeedId,
     SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{
@@ -35,10 +35,10 @@ fn leave(member: MemberId) -> OwnRequest {
     OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))
 }
 
-fn candidate(number: usize, tag_bytes: usize) -> Candidate {
+fn joiner(number: usize, tag_bytes: usize) -> Joiner {
     let tags: Tags =
         if tag_bytes > 0 { [("t".to_owned(), "x".repeat(tag_bytes - 3))].into() } else { Tags::new() };
-    Candidate { tags, ..Candidate::new(address(number), RunId(1)) }
+    Joiner { tags, ..Joiner::new(address(number), RunId(1)) }
 }
 
 /// Returns the registry of a cluster of `seeds` seeds, of which only the first votes.
@@ -72,14 +72,14 @@ fn registry(members: usize, tag_bytes: usize) -> Registry {
 
 /// Returns the entry that admits a member by the vote of the only seed.
 fn admission(number: usize, tag_bytes: usize) -> Body {
-    let candidate = candidate(number, tag_bytes);
+    let joiner = joiner(number, tag_bytes);
     let ballot = BallotId { term: 1, number: number as u64 };
     let replaces = Incarnation::NONE;
-    let subject = Subject::admission(&candidate, replaces);
+    let subject = Subject::admission(&joiner, replaces);
     let finding = Finding::Alive;
     let host = HostEvidence::Unknown;
     let votes = vec![Vote { seed: SeedId(0), ballot, subject, finding, host, signature: None }];
-    Body::Join { ballot, candidate, replaces, votes }
+    Body::Join { ballot, joiner, replaces, votes }
 }
 
 /// Returns the leader of a one-seed cluster.
@@ -107,8 +107,8 @@ fn leader_with(registry: Registry, timeouts: Timeouts) -> Seed {
     seed
 }
 
-fn register(seed: &mut Seed, request: u64, candidate: Candidate) -> Option<Answer> {
-    let effects = seed.step(Instant::START, Input::Register { request, candidate });
+fn register(seed: &mut Seed, request: u64, joiner: Joiner) -> Option<Answer> {
+    let effects = seed.step(Instant::START, Input::Register { request, joiner });
     effects.into_iter().find_map(|effect| match effect {
         Effect::Reply { answer, .. } => Some(answer),
         _ => None,
@@ -125,9 +125,9 @@ fn assert_limit(answer: Option<Answer>, named: usize) {
 fn ballot_over_limit_is_rejected() {
     let mut seed = leader(registry(0, 0));
     for number in 0..BALLOTS_MAX.get() {
-        assert_eq!(register(&mut seed, number as u64, candidate(number, 0)), None);
+        assert_eq!(register(&mut seed, number as u64, joiner(number, 0)), None);
     }
-    assert_limit(register(&mut seed, 9_999, candidate(BALLOTS_MAX.get(), 0)), BALLOTS_MAX.get());
+    assert_limit(register(&mut seed, 9_999, joiner(BALLOTS_MAX.get(), 0)), BALLOTS_MAX.get());
     let probed = Input::Probed {
         target: ProbeTarget { address: address(0), run_id: RunId(1) },
         finding: Finding::Alive,
@@ -143,17 +143,17 @@ fn ballot_over_limit_is_rejected() {
 #[test]
 fn full_cluster_accepts_only_replacements() {
     let mut seed = leader(registry(MEMBERS_MAX, 0));
-    assert_limit(register(&mut seed, 1, candidate(MEMBERS_MAX, 0)), MEMBERS_MAX);
-    let again = Candidate { run_id: RunId(2), ..candidate(0, 0) };
+    assert_limit(register(&mut seed, 1, joiner(MEMBERS_MAX, 0)), MEMBERS_MAX);
+    let again = Joiner { run_id: RunId(2), ..joiner(0, 0) };
     assert_eq!(register(&mut seed, 2, again), None, "the replacement is being probed");
 }
 
 #[test]
 fn tags_are_limited_per_member_and_total() {
     let mut seed = leader(registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX - 2));
-    assert_limit(register(&mut seed, 1, candidate(5_000, TAG_BYTES_MAX + 1)), TAG_BYTES_MAX);
-    assert_limit(register(&mut seed, 2, candidate(5_001, 200)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 3, candidate(5_002, 0)), None, "a joiner without tags is accepted");
+    assert_limit(register(&mut seed, 1, joiner(5_000, TAG_BYTES_MAX + 1)), TAG_BYTES_MAX);
+    assert_limit(register(&mut seed, 2, joiner(5_001, 200)), ALL_TAGS_BYTES_MAX);
+    assert_eq!(register(&mut seed, 3, joiner(5_002, 0)), None, "a joiner without tags is accepted");
 }
 
 fn member(number: usize) -> MemberId {
@@ -384,9 +384,9 @@ fn requests_waiting_for_leader_are_limited() {
     let mut seed = leader(registry(0, 0));
     seed.step(Instant::START, Input::Leader { leader: None, term: 1 });
     for number in 0..FORWARDED_MAX.get() {
-        assert_eq!(register(&mut seed, number as u64, candidate(number, 0)), None);
+        assert_eq!(register(&mut seed, number as u64, joiner(number, 0)), None);
     }
-    assert_limit(register(&mut seed, 99_999, candidate(FORWARDED_MAX.get(), 0)), FORWARDED_MAX.get());
+    assert_limit(register(&mut seed, 99_999, joiner(FORWARDED_MAX.get(), 0)), FORWARDED_MAX.get());
 }
 
 #[test]
@@ -407,10 +407,10 @@ fn concurrent_joiners_respect_total_tag_limit() {
     let max = ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX;
     assert!(max < JOINERS_PROBED_MAX.get(), "all joiners are proposed at once");
     for number in 0..max {
-        assert_eq!(register(&mut seed, number as u64, candidate(number, TAG_BYTES_MAX)), None);
+        assert_eq!(register(&mut seed, number as u64, joiner(number, TAG_BYTES_MAX)), None);
     }
-    assert_limit(register(&mut seed, 9_999, candidate(max, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
-    assert_eq!(register(&mut seed, 10_000, candidate(max, 0)), None, "a joiner without tags is accepted");
+    assert_limit(register(&mut seed, 9_999, joiner(max, TAG_BYTES_MAX)), ALL_TAGS_BYTES_MAX);
+    assert_eq!(register(&mut seed, 10_000, joiner(max, 0)), None, "a joiner without tags is accepted");
 }
 
 #[test]
@@ -418,9 +418,9 @@ fn voter_checks_the_pool_and_warns_that_it_is_full() {
     let mut registry = registry(ALL_TAGS_BYTES_MAX / TAG_BYTES_MAX, TAG_BYTES_MAX);
     registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::FIFTH)));
     let mut seed = leader(registry);
-    assert_limit(register(&mut seed, 1, candidate(5_000, TAG_BYTES_MAX)), TAG_POOL_BYTES);
+    assert_limit(register(&mut seed, 1, joiner(5_000, TAG_BYTES_MAX)), TAG_POOL_BYTES);
     for number in 5_001..5_050 {
-        assert_eq!(register(&mut seed, number as u64, candidate(number, TAG_ALLOWANCE_BYTES)), None);
+        assert_eq!(register(&mut seed, number as u64, joiner(number, TAG_ALLOWANCE_BYTES)), None);
     }
     for second in 1..8 {
         seed.step(Instant::START + Duration::from_secs(second), Input::Wake);

@@ -12,7 +12,7 @@ use coterie_common::{
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
 
-use super::{candidate, member};
+use super::{joiner, member};
 
 const MEMBERS: usize = MEMBERS_MAX;
 
@@ -37,10 +37,10 @@ pub(super) fn registry(members: usize) -> Registry {
     let bootstrap = Body::Bootstrap { cluster: ClusterId([1; 16]), seeds: (0..3).map(record).collect() };
     registry.apply(1, &Entry::new(bootstrap));
     for number in 0..members {
-        let candidate = candidate(number, 0);
+        let joiner = joiner(number, 0);
         let ballot = BallotId { term: 1, number: number as u64 };
         let replaces = Incarnation::NONE;
-        let subject = Subject::admission(&candidate, replaces);
+        let subject = Subject::admission(&joiner, replaces);
         let finding = Finding::Alive;
         let host = HostEvidence::Unknown;
         let votes = (0..2)
@@ -53,7 +53,7 @@ pub(super) fn registry(members: usize) -> Registry {
                 signature: None,
             })
             .collect();
-        registry.apply(number as u64 + 2, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
+        registry.apply(number as u64 + 2, &Entry::new(Body::Join { ballot, joiner, replaces, votes }));
     }
     assert_eq!(registry.members().len(), members);
     registry

@@ -9,7 +9,7 @@ use coterie_common::message::{
 use coterie_common::{Finding, HostEvidence, Incarnation, Instant, RejectReason, Rejection};
 use coterie_seed::core::{Effect, Input, Seed};
 
-use super::{address, bootstrapped, candidate, leader, member, registry};
+use super::{address, bootstrapped, joiner, leader, member, registry};
 
 /// The leader of three seeds queues joiners that exceed the probe capacity. The test records its proposals to seed 1.
 #[test]
@@ -31,12 +31,12 @@ fn joiners_queue_for_probe_capacity() {
     };
     let max = JOINERS_PROBED_MAX.get();
     for number in 0..max + 3 {
-        let input = Input::Register { request: number as u64, candidate: candidate(number, 0) };
+        let input = Input::Register { request: number as u64, joiner: joiner(number, 0) };
         step(&mut seed, Instant::START, input);
     }
     let (first, _) = step(&mut seed, Instant::START, Input::Wake);
     let addresses =
-        |proposed: &[RegisterProposal]| proposed.iter().map(|it| it.candidate.address).collect::<Vec<_>>();
+        |proposed: &[RegisterProposal]| proposed.iter().map(|it| it.joiner.address).collect::<Vec<_>>();
     assert_eq!(addresses(&first), (0..max).map(address).collect::<Vec<_>>());
     // Two seeds vote for the fourth joiner. Its entry is proposed, which frees a slot for the next joiner.
     for voter in [1, 2] {
@@ -59,7 +59,7 @@ fn joiners_queue_for_probe_capacity() {
 }
 
 fn vote(voter: u64, proposal: &RegisterProposal, rejection: Option<Rejection>) -> Input {
-    let subject = Subject::admission(&proposal.candidate, Incarnation::NONE);
+    let subject = Subject::admission(&proposal.joiner, Incarnation::NONE);
     let finding = if rejection.is_none() { Finding::Alive } else { Finding::Silent };
     let vote = Vote {
         seed: SeedId(voter),
@@ -99,8 +99,8 @@ fn voter_abstains_over_probe_limit() {
     }
     assert_eq!(propose(max), (false, Some(Finding::CannotProbe)));
     let ballot = BallotId { term: 2, number: 1 << 32 };
-    let candidate = candidate(max + 1, 0);
-    let proposal = RegisterProposal { ballot, candidate, replaces: Incarnation::NONE, commit: 0 };
+    let joiner = joiner(max + 1, 0);
+    let proposal = RegisterProposal { ballot, joiner, replaces: Incarnation::NONE, commit: 0 };
     let message = MeshMessage::RegisterProposal(proposal);
     let effects = seed.step(Instant::START, Input::Mesh { from: SeedId(1), message });
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Probe(_))), "{effects:?}");

@@ -52,10 +52,10 @@ fn restored_seed_waits_for_leases_and_rejoins() {
 fn restarted_seed_waits_only_within_a_minute_of_the_first_rejoin() {
     let mut restored = restored_from(registry(2, 0), record(), 100, time(0));
     let mut join = admission(0, 0);
-    let Body::Join { candidate, votes, .. } = &mut join else { panic!("not a join") };
-    candidate.run_id = RunId(2);
+    let Body::Join { joiner, votes, .. } = &mut join else { panic!("not a join") };
+    joiner.run_id = RunId(2);
     votes[0].seed = restored.voters()[0];
-    votes[0].subject = Subject::admission(candidate, Incarnation::NONE);
+    votes[0].subject = Subject::admission(joiner, Incarnation::NONE);
     restored.apply(101, &Entry::new(join).with_timestamp(time(1_000)));
     assert_eq!(restored.members().len(), 1);
     let waits = [1_059, 1_060].map(|started| seconds_without_view(restored.clone(), started, Duration::ZERO));

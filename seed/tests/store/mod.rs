@@ -184,7 +184,7 @@ fn snapshot_up_to(index: u64) -> openraft::alias::SnapshotMetaOf<Types> {
 
 /// Returns a registry with one seed and one member, applied up to entry 2.
 fn with_one_member() -> Registry {
-    use coterie_common::message::{BallotId, Candidate, ClusterId, SeedRecord, Subject, Vote};
+    use coterie_common::message::{BallotId, ClusterId, Joiner, SeedRecord, Subject, Vote};
     use coterie_common::{Finding, Incarnation, RunId};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
@@ -197,10 +197,10 @@ fn with_one_member() -> Registry {
     let run_id = RunId(1);
     let replaces = Incarnation::NONE;
     let ballot = BallotId { term: 1, number: 1 };
-    let candidate = Candidate::new(address, run_id);
-    let subject = Subject::admission(&candidate, replaces);
+    let joiner = Joiner::new(address, run_id);
+    let subject = Subject::admission(&joiner, replaces);
     let votes = vec![Vote::new(SeedId(0), ballot, subject, Finding::Alive)];
-    registry.apply(2, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
+    registry.apply(2, &Entry::new(Body::Join { ballot, joiner, replaces, votes }));
     assert_eq!(registry.members().len(), 1);
     registry
 }
@@ -233,7 +233,7 @@ async fn inconsistent_snapshot_is_rejected() {
 #[tokio::test]
 async fn replication_batch_is_limited_by_bytes() {
     use coterie_common::limits::APPEND_BYTES_MAX;
-    use coterie_common::message::{BallotId, Candidate, OwnAction, OwnRequest, TagUpdate};
+    use coterie_common::message::{BallotId, Joiner, OwnAction, OwnRequest, TagUpdate};
     use coterie_common::record::{Record, RecordUpdate};
     use coterie_common::shard_group::Candidacy;
     use coterie_common::{Epoch, Incarnation, MemberId, RunId, SecretKey, Tags};
@@ -253,7 +253,7 @@ async fn replication_batch_is_limited_by_bytes() {
     };
     let join = |index: u64| Body::Join {
         ballot: BallotId { term: 1, number: index },
-        candidate: Candidate { tags: tags(), ..Candidate::new(member.address, RunId(index)) },
+        joiner: Joiner { tags: tags(), ..Joiner::new(member.address, RunId(index)) },
         replaces: Incarnation::NONE,
         votes: Vec::new(),
     };

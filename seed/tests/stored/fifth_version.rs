@@ -24,16 +24,11 @@ fn scoped_join(port: u16) -> Entry {
     let restriction = Restriction { name: Some("a".to_owned()), rights: Rights::Scoped(Arc::new(scope)) };
     let token =
         Token::signed(&key, 9, Timestamp::from_micros(5), Token::REUSABLE).restricted(&key, restriction);
-    let candidate =
-        Candidate { token: Some(Box::new(token)), ..Candidate::new(at(port), key.public().run_id(at(port))) };
+    let joiner =
+        Joiner { token: Some(Box::new(token)), ..Joiner::new(at(port), key.public().run_id(at(port))) };
     let (ballot, replaces) = (BallotId { term: 2, number: 6 }, Incarnation(0));
-    let vote = Vote::new(SeedId(0), ballot, Subject::admission(&candidate, replaces), Finding::Alive);
-    Entry::new(Body::Join {
-        ballot,
-        candidate,
-        replaces,
-        votes: vec![vote.signed(ClusterId([0xab; 16]), &key)],
-    })
+    let vote = Vote::new(SeedId(0), ballot, Subject::admission(&joiner, replaces), Finding::Alive);
+    Entry::new(Body::Join { ballot, joiner, replaces, votes: vec![vote.signed(ClusterId([0xab; 16]), &key)] })
 }
 
 fn record(member: MemberId, record: Record) -> Entry {

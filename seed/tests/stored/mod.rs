@@ -13,8 +13,8 @@ use std::time::Duration;
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::log_event::hex;
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, Revoked,
-    SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, Revoked, SeedId,
+    SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
     Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
@@ -64,8 +64,7 @@ fn entries() -> Vec<Entry> {
     let record = SeedRecord { address: "s1:5001".to_owned(), directory_id: Some(77), key: None };
     let token = Token::signed(&SecretKey::from_bytes([1; 32]), 9, Timestamp::from_micros(5), 3);
     let token = Some(Box::new(token));
-    let candidate =
-        Candidate { wire: Wire::Json, tags: tags.clone(), token, ..Candidate::new(address, run_id) };
+    let joiner = Joiner { wire: Wire::Json, tags: tags.clone(), token, ..Joiner::new(address, run_id) };
     let secret = |number| SecretKey::from_bytes([number; 32]);
     let key = secret(1).public();
     let bodies = vec![
@@ -75,9 +74,9 @@ fn entries() -> Vec<Entry> {
         Body::SeedRemove(SeedId(3)),
         Body::Join {
             ballot,
-            candidate: candidate.clone(),
+            joiner: joiner.clone(),
             replaces,
-            votes: vec![vote(Subject::admission(&candidate, replaces))],
+            votes: vec![vote(Subject::admission(&joiner, replaces))],
         },
         own_request(OwnAction::Leave(id(6001))),
         Body::Deaths(vec![DeathRecord {
@@ -203,10 +202,10 @@ fn registry() -> Registry {
         signature: None,
     };
     let join = |port, run_id| {
-        let candidate = Candidate::new(at(port), run_id);
+        let joiner = Joiner::new(at(port), run_id);
         let replaces = Incarnation(0);
-        let subject = Subject::admission(&candidate, replaces);
-        Body::Join { ballot, candidate, replaces, votes: vec![vote(subject, Finding::Alive)] }
+        let subject = Subject::admission(&joiner, replaces);
+        Body::Join { ballot, joiner, replaces, votes: vec![vote(subject, Finding::Alive)] }
     };
     let member = |port, incarnation| MemberId { address: at(port), incarnation: Incarnation(incarnation) };
     let record = SeedRecord { address: "s0:5000".to_owned(), directory_id: Some(77), key: None };
@@ -281,10 +280,10 @@ fn fourth_version_snapshot_encoding_is_unchanged() {
     let key = SecretKey::from_bytes([1; 32]);
     let join = |port| {
         let token = Some(Box::new(Token::signed(&key, 9, Timestamp::from_micros(5), Token::REUSABLE)));
-        let candidate = Candidate { token, ..Candidate::new(at(port), RunId(10)) };
+        let joiner = Joiner { token, ..Joiner::new(at(port), RunId(10)) };
         let (ballot, replaces) = (BallotId { term: 2, number: 6 }, Incarnation(0));
-        let vote = Vote::new(SeedId(0), ballot, Subject::admission(&candidate, replaces), Finding::Alive);
-        Entry::new(Body::Join { ballot, candidate, replaces, votes: vec![vote] })
+        let vote = Vote::new(SeedId(0), ballot, Subject::admission(&joiner, replaces), Finding::Alive);
+        Entry::new(Body::Join { ballot, joiner, replaces, votes: vec![vote] })
     };
     let keys = registry.seeds().keys().zip(1..).map(|(id, n)| (*id, SecretKey::from_bytes([n; 32]).public()));
     let entries = [

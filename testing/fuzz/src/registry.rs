@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
+    BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
     Stages, Subject, Vote,
 };
 use coterie_common::record::{Topic, TopicChanges};
@@ -62,10 +62,10 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
         3 => Body::SeedRemove(SeedId(stream.below(5))),
         4 | 5 => {
             let run_id = RunId(stream.below(4));
-            let candidate = Candidate::new(member.address, run_id);
+            let joiner = Joiner::new(member.address, run_id);
             let replaces = if stream.below(2) == 0 { Incarnation::NONE } else { incarnation };
-            let subject = Subject::admission(&candidate, replaces);
-            Body::Join { ballot, candidate, replaces, votes: votes(stream, ballot, &subject) }
+            let subject = Subject::admission(&joiner, replaces);
+            Body::Join { ballot, joiner, replaces, votes: votes(stream, ballot, &subject) }
         }
         6 => Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(member))),
         7 => {
@@ -100,11 +100,11 @@ fn entry(stream: &mut Stream<'_>, index: u64) -> Option<Entry> {
 fn add_candidate(registry: &mut Registry, stream: &mut Stream<'_>, index: u64) -> u64 {
     let number = stream.below(6);
     let ballot = BallotId { term: 1, number: index };
-    let candidate = Candidate::new(address(number), RunId(index));
+    let joiner = Joiner::new(address(number), RunId(index));
     let replaces = Incarnation::NONE;
-    let vote = |seed| Vote::new(seed, ballot, Subject::admission(&candidate, replaces), Finding::Alive);
+    let vote = |seed| Vote::new(seed, ballot, Subject::admission(&joiner, replaces), Finding::Alive);
     let votes = registry.voters().into_iter().map(vote).collect();
-    registry.apply(index, &Entry::new(Body::Join { ballot, candidate, replaces, votes }));
+    registry.apply(index, &Entry::new(Body::Join { ballot, joiner, replaces, votes }));
     index + 1
 }
 

@@ -243,7 +243,7 @@ impl coterie_seed::tokio_shell::tap::Tap for SeedTap {
             }
             seed::Input::Session { session, message: Message::Session(message), .. } => {
                 let address = match message {
-                    SessionMessage::Register(candidate) => Some(candidate.address),
+                    SessionMessage::Register(joiner) => Some(joiner.address),
                     SessionMessage::Open { member, .. } => Some(member.address),
                     _ => None,
                 };

@@ -10,8 +10,8 @@ use crate::json::JsonError;
 use crate::json::fields::{address, invalid_value};
 use crate::log_event::unhex;
 use crate::message::{
-    Candidate, Cause, CloseReason, ClusterId, Credentials, DeathReport, OwnAction, OwnRequest,
-    SessionMessage, TagUpdate,
+    Cause, CloseReason, ClusterId, Credentials, DeathReport, Joiner, OwnAction, OwnRequest, SessionMessage,
+    TagUpdate,
 };
 use crate::record::{Record, RecordUpdate, Topic};
 use crate::{
@@ -120,7 +120,7 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
         Request::Close {} => return Ok(Some(Message::Close(CloseReason::ShuttingDown))),
         Request::Extend { version, release } => return Ok(Some(Message::Versions(build(version, release)?))),
         Request::Cluster { cluster } => SessionMessage::Cluster(cluster.map(cluster_id).transpose()?),
-        Request::Register { ip, port, life, tags, token } => SessionMessage::Register(Candidate {
+        Request::Register { ip, port, life, tags, token } => SessionMessage::Register(Joiner {
             address: address("ip", &ip, port)?,
             run_id: RunId(life),
             wire: Wire::Json,

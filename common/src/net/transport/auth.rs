@@ -25,7 +25,7 @@ use super::tls::{ProvenKey, Tls};
 use crate::clock::entropy;
 use crate::message::Credentials;
 #[cfg(feature = "tls")]
-use crate::message::{Candidate, LinkMessage, MeshMessage, SessionMessage};
+use crate::message::{Joiner, LinkMessage, MeshMessage, SessionMessage};
 #[cfg(feature = "tls")]
 use crate::net::lock;
 use crate::seed_list::{SeedEntry, parse_port, split_host_port};
@@ -226,7 +226,7 @@ impl Authenticator {
         let message = with_run_id(message, key);
         let is_authentic = match &message {
             Message::Link(LinkMessage::Hello { address, run_id, .. })
-            | Message::Session(SessionMessage::Register(Candidate { address, run_id, .. })) => {
+            | Message::Session(SessionMessage::Register(Joiner { address, run_id, .. })) => {
                 key.run_id(*address) == *run_id
             }
             Message::Session(SessionMessage::Open { member, run_id, .. }) => {
@@ -257,7 +257,7 @@ impl Authenticator {
 fn with_run_id(mut message: Message, key: PublicKey) -> Message {
     match &mut message {
         Message::Link(LinkMessage::Hello { address, run_id, .. })
-        | Message::Session(SessionMessage::Register(Candidate { address, run_id, .. }))
+        | Message::Session(SessionMessage::Register(Joiner { address, run_id, .. }))
             if *run_id == RunId::NONE =>
         {
             *run_id = key.run_id(*address);
@@ -371,7 +371,7 @@ mod tests {
         let cluster = Some(ClusterId([1; 16]));
         let member_messages = [
             Message::Link(LinkMessage::Hello { address, run_id, incarnation, is_repair: false, cluster }),
-            Message::Session(SessionMessage::Register(Candidate::new(address, run_id))),
+            Message::Session(SessionMessage::Register(Joiner::new(address, run_id))),
             Message::Session(SessionMessage::Open { member: id, run_id, epoch: Epoch(7) }),
         ];
         let hello = SeedHello {

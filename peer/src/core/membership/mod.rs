@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::message::{Candidate, ClusterId, Roster, TagUpdate};
+use coterie_common::message::{ClusterId, Joiner, Roster, TagUpdate};
 use coterie_common::{
     Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, Rejection,
     RunId, Scope, SecretKey, Tags, Tally, Token, View, Wire,
@@ -217,10 +217,10 @@ impl Membership {
     }
 
     /// Builds this peer's registration.
-    pub(crate) fn candidate(&self, token: Option<Token>) -> Candidate {
+    pub(crate) fn joiner(&self, token: Option<Token>) -> Joiner {
         let scope = token.as_ref().and_then(Token::scope).filter(|_| self.ever_joined);
         let tags = scope.map_or_else(|| self.tags.requested().clone(), |scope| self.tags.for_rejoin(scope));
-        Candidate { tags, token: token.map(Box::new), ..Candidate::new(self.me, self.identity.run_id()) }
+        Joiner { tags, token: token.map(Box::new), ..Joiner::new(self.me, self.identity.run_id()) }
     }
 
     /// Generates a new key and run ID. An ended run ID can never join again.

@@ -195,7 +195,7 @@ impl Peer {
             self.send_pass(seed);
             self.seeds.send(&mut self.cx, seed, Message::Session(missed));
         }
-        let register = SessionMessage::Register(self.membership.candidate(self.token.for_registration()));
+        let register = SessionMessage::Register(self.membership.joiner(self.token.for_registration()));
         self.seeds.send(&mut self.cx, seed, Message::Session(register));
     }
 

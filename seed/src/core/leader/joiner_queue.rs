@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::Candidate;
+use coterie_common::message::Joiner;
 use coterie_common::{Address, Instant, RunId};
 
 use crate::core::request::RequestId;
@@ -22,7 +22,7 @@ pub(super) struct JoinerQueue {
 
 #[derive(Clone, Debug)]
 struct Waiting {
-    joiner: Candidate,
+    joiner: Joiner,
     /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
     /// When the requests time out. A repeated request extends it.
@@ -31,7 +31,7 @@ struct Waiting {
 
 impl JoinerQueue {
     /// Appends a joiner that is not queued yet.
-    pub(super) fn push(&mut self, now: Instant, joiner: Candidate, requests: Vec<RequestId>) {
+    pub(super) fn push(&mut self, now: Instant, joiner: Joiner, requests: Vec<RequestId>) {
         let key = (joiner.address, joiner.run_id);
         let waiting = Waiting { joiner, requests, until: now + REGISTRATION_TIME_MAX.get() };
         let before = self.waiting.insert(key, waiting);
@@ -41,7 +41,7 @@ impl JoinerQueue {
 
     /// Adds requests to a queued joiner, which keeps its place and gets a new timeout. Returns `false` if the joiner is
     /// not queued.
-    pub(super) fn add_requests(&mut self, now: Instant, joiner: &Candidate, requests: &[RequestId]) -> bool {
+    pub(super) fn add_requests(&mut self, now: Instant, joiner: &Joiner, requests: &[RequestId]) -> bool {
         let Some(waiting) = self.waiting.get_mut(&(joiner.address, joiner.run_id)) else { return false };
         merge_requests(&mut waiting.requests, requests);
         waiting.until = now + REGISTRATION_TIME_MAX.get();
@@ -49,7 +49,7 @@ impl JoinerQueue {
     }
 
     /// Removes and returns the first joiner that has not timed out.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<(Candidate, Vec<RequestId>)> {
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(Joiner, Vec<RequestId>)> {
         loop {
             let waiting = self.waiting.remove(&self.order.pop_front()?);
             if let Some(Waiting { joiner, requests, .. }) = waiting.filter(|waiting| now < waiting.until) {
@@ -83,9 +83,9 @@ mod tests {
     use super::*;
     use coterie_common::message::SeedId;
 
-    fn joiner(port: u16) -> Candidate {
+    fn joiner(port: u16) -> Joiner {
         let address = Address::new([127, 0, 0, 1].into(), port);
-        Candidate::new(address, RunId(1))
+        Joiner::new(address, RunId(1))
     }
 
     fn request(number: u64) -> RequestId {

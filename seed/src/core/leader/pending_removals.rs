@@ -39,9 +39,8 @@ impl PendingRemovals {
                     self.ballots.remove(&(record.dead, record.ballot));
                 }
             }
-            Body::Join { ballot, candidate, replaces, .. } => {
-                self.ballots
-                    .remove(&(MemberId { address: candidate.address, incarnation: *replaces }, *ballot));
+            Body::Join { ballot, joiner, replaces, .. } => {
+                self.ballots.remove(&(MemberId { address: joiner.address, incarnation: *replaces }, *ballot));
             }
             Body::Revoke(Revocation { seed, revoked, .. }) => {
                 self.revocations.remove(&(*revoked, *seed));

@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX, JOINERS_PROBED_MAX};
-use coterie_common::message::{Answer, BallotId, Candidate, RegisterProposal, SeedId, Subject, VoteReply};
+use coterie_common::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId, Subject, VoteReply};
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
 use super::joiner_queue::{JoinerQueue, merge_requests};
@@ -52,7 +52,7 @@ pub(crate) struct Registrations {
 
 #[derive(Clone, Debug)]
 struct RegistrationBallot {
-    joiner: Candidate,
+    joiner: Joiner,
     /// The incarnation at the joiner's address when the ballot opened. The join removes it.
     replaces: Incarnation,
     ballot: Ballot,
@@ -73,8 +73,8 @@ enum Stage {
 
 impl RegistrationBallot {
     fn proposal(&self, registry: &Registry, ballot: BallotId) -> RegisterProposal {
-        let candidate = self.joiner.clone();
-        RegisterProposal { ballot, candidate, replaces: self.replaces, commit: registry.applied() }
+        let joiner = self.joiner.clone();
+        RegisterProposal { ballot, joiner, replaces: self.replaces, commit: registry.applied() }
     }
 }
 
@@ -97,7 +97,7 @@ pub(crate) enum RegistrationOutcome {
     /// The join was rejected. The caller answers these requests.
     Rejected(Vec<RequestId>, Rejection),
     /// The ballot is out of date. The caller registers the joiner again.
-    Outdated(Candidate, Vec<RequestId>),
+    Outdated(Joiner, Vec<RequestId>),
 }
 
 impl Registrations {
@@ -108,7 +108,7 @@ impl Registrations {
         cx: &Context,
         numbers: &mut BallotNumbers,
         registry: &Registry,
-        joiner: Candidate,
+        joiner: Joiner,
         requests: Vec<RequestId>,
     ) -> RegistrationStart {
         let key = (joiner.address, joiner.run_id);
@@ -156,7 +156,7 @@ impl Registrations {
 
     /// Checks that the joiner's tags fit together with those of all open ballots. Voters count only the tags of
     /// members. From version 5 on, the registry checks each join instead.
-    fn check_tags(&self, registry: &Registry, joiner: &Candidate) -> Result<(), Rejection> {
+    fn check_tags(&self, registry: &Registry, joiner: &Joiner) -> Result<(), Rejection> {
         let pending: usize = self.open.values().map(|open| tag_bytes(&open.joiner.member_tags())).sum();
         let own = tag_bytes(&joiner.member_tags());
         if pending == 0 || own == 0 { Ok(()) } else { registry.check_all_tags(pending + own) }
@@ -173,7 +173,7 @@ impl Registrations {
         cx: &Context,
         id: BallotId,
         registry: &Registry,
-        joiner: Candidate,
+        joiner: Joiner,
         requests: Vec<RequestId>,
     ) -> RegistrationStart {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
@@ -240,14 +240,13 @@ impl Registrations {
             Verdict::Passed => {
                 open.stage = Stage::Proposed;
                 self.voting -= 1;
-                let candidate = open.joiner.clone();
+                let joiner = open.joiner.clone();
                 let replaces = open.replaces;
                 let votes = open.ballot.votes();
                 if replaces != Incarnation::NONE {
-                    pending_removals
-                        .insert(MemberId { address: candidate.address, incarnation: replaces }, id);
+                    pending_removals.insert(MemberId { address: joiner.address, incarnation: replaces }, id);
                 }
-                cx.propose(Body::Join { ballot: id, candidate, replaces, votes });
+                cx.propose(Body::Join { ballot: id, joiner, replaces, votes });
                 RegistrationOutcome::Open
             }
             Verdict::Undecided(_) if open.ballot.waits_for_lease() => {
@@ -359,7 +358,7 @@ impl Registrations {
 }
 
 /// Returns the answer for a joiner that is already a member.
-fn answer_if_member(registry: &Registry, joiner: &Candidate) -> Option<Answer> {
+fn answer_if_member(registry: &Registry, joiner: &Joiner) -> Option<Answer> {
     let member = registry.at(joiner.address).filter(|member| member.life == joiner.run_id)?;
     let incarnation = member.id.incarnation;
     Some(Answer::Admitted { incarnation, index: incarnation.0 })

@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
+    BallotId, ClusterId, Joiner, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
     TagUpdate, Vote,
 };
 use coterie_common::record::{Record, RecordUpdate};
@@ -143,8 +143,8 @@ impl Registry {
                 applied
             }
             Body::Revoke(revocation) => revocations::apply(self, index, entry.at, revocation, &mut changes),
-            Body::Join { ballot, candidate, replaces, votes } => {
-                self.join(index, *ballot, candidate, *replaces, votes, &mut changes)
+            Body::Join { ballot, joiner, replaces, votes } => {
+                self.join(index, *ballot, joiner, *replaces, votes, &mut changes)
             }
             Body::Own(request) => self.apply_own_request(index, request, &mut changes),
             Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
@@ -204,18 +204,18 @@ impl Registry {
         &mut self,
         index: u64,
         ballot: BallotId,
-        candidate: &Candidate,
+        joiner: &Joiner,
         replaces: Incarnation,
         votes: &[Vote],
         changes: &mut Vec<Change>,
     ) -> Applied {
-        let address = candidate.address;
+        let address = joiner.address;
         let present = self.members.get(&address);
-        if let Some(member) = present.filter(|m| m.life == candidate.run_id) {
+        if let Some(member) = present.filter(|m| m.life == joiner.run_id) {
             // A duplicate join is idempotent.
             return Applied::AlreadyMember(member.id.incarnation);
         }
-        if self.is_ended(address, candidate.run_id) {
+        if self.is_ended(address, joiner.run_id) {
             return Applied::Rejected(RejectReason::Ended.into());
         }
         if present.map_or(Incarnation::NONE, |m| m.id.incarnation) != replaces {
@@ -224,29 +224,24 @@ impl Registry {
                 "the member at this address changed during the ballot",
             );
         }
-        if !self.is_valid_quorum(ballot, &Subject::admission(candidate, replaces), votes) {
+        if !self.is_valid_quorum(ballot, &Subject::admission(joiner, replaces), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
-        if let Some(token) = &candidate.token
+        if let Some(token) = &joiner.token
             && let Err(rejection) = self.check_uses(token, address)
         {
             return Applied::Rejected(rejection);
         }
-        if let Err(rejection) = self.check_restriction(candidate).and_then(|()| self.check_scope(candidate)) {
+        if let Err(rejection) = self.check_restriction(joiner).and_then(|()| self.check_scope(joiner)) {
             return Applied::Rejected(rejection);
         }
         let id = MemberId { address, incarnation: Incarnation(index) };
-        let tags = candidate.member_tags().into_owned();
+        let tags = joiner.member_tags().into_owned();
         if let Err(rejection) = self.check_view_size(address, &tags) {
             return Applied::Rejected(rejection);
         }
-        let new = Arc::new(Member {
-            id,
-            life: candidate.run_id,
-            wire: candidate.wire,
-            tags,
-            updated: Epoch(index),
-        });
+        let new =
+            Arc::new(Member { id, life: joiner.run_id, wire: joiner.wire, tags, updated: Epoch(index) });
         let event = match self.remove_member(address, Epoch(index), Ending::Replaced) {
             Some(old) => Event::Replaced { old, new: new.clone() },
             None => Event::Joined(new.clone()),
@@ -256,7 +251,7 @@ impl Registry {
         self.view_size.add(&new);
         let displaced = self.members.insert(address, new);
         assert!(displaced.is_none(), "{id} overwrote a current member: {displaced:?}");
-        if let Some(token) = &candidate.token {
+        if let Some(token) = &joiner.token {
             self.record_admission(token, address);
         }
         Applied::Joined(id.incarnation)

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::message::Candidate;
+use coterie_common::message::Joiner;
 use coterie_common::record::{Record, RecordUpdate, Refusals, cluster_too_old};
 use coterie_common::{
     Address, Amounts, CampaignUpdate, Member, MemberId, Quota, RejectReason, Rejection, Scope, ServiceUpdate,
@@ -28,7 +28,7 @@ impl Registry {
     // ---- joins ----
 
     /// Checks that this cluster can admit a member with the joiner's kind of token.
-    pub fn check_restriction(&self, joiner: &Candidate) -> Result<(), Rejection> {
+    pub fn check_restriction(&self, joiner: &Joiner) -> Result<(), Rejection> {
         let Some(restriction) = joiner.token.as_ref().and_then(|token| token.restriction.as_ref()) else {
             return Ok(());
         };
@@ -47,7 +47,7 @@ impl Registry {
     }
 
     /// Checks that the joiner's tags are within its scope, and that it fits within the quotas.
-    pub fn check_scope(&self, joiner: &Candidate) -> Result<(), Rejection> {
+    pub fn check_scope(&self, joiner: &Joiner) -> Result<(), Rejection> {
         let Some(token) = joiner.token.as_deref() else { return Ok(()) };
         let id = token.id();
         let known = self.known_tokens.get(id);

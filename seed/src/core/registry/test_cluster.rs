@@ -2,7 +2,7 @@
 
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::message::{
-    BallotId, Candidate, ClusterId, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
+    BallotId, ClusterId, Joiner, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
 };
 use coterie_common::{Address, Finding, Incarnation, MemberId, SecretKey, Timestamp, Token, Version};
 
@@ -60,20 +60,20 @@ impl Cluster {
         SecretKey::from_bytes(bytes)
     }
 
-    pub(super) fn candidate(&self, port: u16, token: &Token) -> Candidate {
+    pub(super) fn joiner(&self, port: u16, token: &Token) -> Joiner {
         let run_id = Self::member_key(self.registry.applied() + 1).public().run_id(address(port));
-        Candidate { token: Some(Box::new(token.clone())), ..Candidate::new(address(port), run_id) }
+        Joiner { token: Some(Box::new(token.clone())), ..Joiner::new(address(port), run_id) }
     }
 
     /// Applies a join without the voters' checks.
     pub(super) fn commit_join(&mut self, port: u16, token: &Token) -> Applied {
-        self.commit_candidate(self.candidate(port, token))
+        self.commit_joiner(self.joiner(port, token))
     }
 
-    pub(super) fn commit_candidate(&mut self, candidate: Candidate) -> Applied {
-        let replaces = self.registry.at(candidate.address).map_or(Incarnation::NONE, |it| it.id.incarnation);
-        let votes = self.votes(&Subject::admission(&candidate, replaces), Finding::Alive);
-        self.apply(Body::Join { ballot: BALLOT, candidate, replaces, votes })
+    pub(super) fn commit_joiner(&mut self, joiner: Joiner) -> Applied {
+        let replaces = self.registry.at(joiner.address).map_or(Incarnation::NONE, |it| it.id.incarnation);
+        let votes = self.votes(&Subject::admission(&joiner, replaces), Finding::Alive);
+        self.apply(Body::Join { ballot: BALLOT, joiner, replaces, votes })
     }
 
     /// Returns the signed votes of a majority.
@@ -91,7 +91,7 @@ impl Cluster {
     /// Runs the voters' checks and applies the join. Returns the detail of a rejection.
     pub(super) fn join(&mut self, port: u16, token: &Token) -> Result<MemberId, String> {
         self.registry.check_bar(address(port), self.now).map_err(|it| it.detail)?;
-        self.registry.check_token(&self.candidate(port, token), self.now).map_err(|it| it.detail)?;
+        self.registry.check_token(&self.joiner(port, token), self.now).map_err(|it| it.detail)?;
         match self.commit_join(port, token) {
             Applied::Joined(incarnation) => Ok(MemberId { address: address(port), incarnation }),
             other => panic!("the voters accepted a join that was not applied: {other:?}"),

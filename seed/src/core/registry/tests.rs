@@ -29,11 +29,11 @@ fn votes(subject: &Subject, finding: Finding, seeds: &[u64]) -> Vec<Vote> {
 }
 
 pub(crate) fn join(port: u16, run_id: u64, replaces: u64, seeds: &[u64]) -> Entry {
-    let candidate = Candidate::new(address(port), RunId(run_id));
+    let joiner = Joiner::new(address(port), RunId(run_id));
     let replaces = Incarnation(replaces);
-    let subject = Subject::admission(&candidate, replaces);
+    let subject = Subject::admission(&joiner, replaces);
     let votes = votes(&subject, Finding::Alive, seeds);
-    Entry::new(Body::Join { ballot: BALLOT, candidate, replaces, votes })
+    Entry::new(Body::Join { ballot: BALLOT, joiner, replaces, votes })
 }
 
 fn leaving(member: MemberId) -> Body {
@@ -100,10 +100,10 @@ fn joint_consensus_needs_both_majorities() {
 #[test]
 fn votes_on_another_subject_are_rejected() {
     let mut registry = bootstrapped(3);
-    let Body::Join { candidate, .. } = join(1, 10, 0, &[]).body else { unreachable!() };
-    let other = Subject::admission(&candidate, Incarnation(3));
+    let Body::Join { joiner, .. } = join(1, 10, 0, &[]).body else { unreachable!() };
+    let other = Subject::admission(&joiner, Incarnation(3));
     let votes = votes(&other, Finding::Alive, &[0, 1, 2]);
-    let entry = Body::Join { ballot: BALLOT, candidate, replaces: Incarnation(0), votes };
+    let entry = Body::Join { ballot: BALLOT, joiner, replaces: Incarnation(0), votes };
     assert_eq!(
         registry.apply(5, &Entry::new(entry)).applied,
         Applied::Rejected(RejectReason::BadVotes.into())
@@ -207,10 +207,10 @@ fn tombstones_drop_oldest_tags_first() {
     let mut registry = bootstrapped(1);
     let tags = |number: u64| Tags::from([("name".to_owned(), format!("{number:0>16000}"))]);
     for index in (2..30).step_by(2) {
-        let Body::Join { candidate, replaces, .. } = join(1, index, 0, &[]).body else { unreachable!() };
-        let candidate = Candidate { tags: tags(index), ..candidate };
-        let votes = votes(&Subject::admission(&candidate, replaces), Finding::Alive, &[0]);
-        let join = Entry::new(Body::Join { ballot: BALLOT, candidate, replaces, votes });
+        let Body::Join { joiner, replaces, .. } = join(1, index, 0, &[]).body else { unreachable!() };
+        let joiner = Joiner { tags: tags(index), ..joiner };
+        let votes = votes(&Subject::admission(&joiner, replaces), Finding::Alive, &[0]);
+        let join = Entry::new(Body::Join { ballot: BALLOT, joiner, replaces, votes });
         assert_eq!(registry.apply(index, &join).applied, Applied::Joined(Incarnation(index)));
         let leave = Entry::new(leaving(id(1, index))).with_timestamp(Timestamp::from_micros(index));
         assert_eq!(registry.apply(index + 1, &leave).applied, Applied::Left);
@@ -316,8 +316,8 @@ pub(super) fn secure_cluster() -> (Registry, [SecretKey; 3]) {
 #[test]
 fn secure_cluster_rejects_forged_votes() {
     let (mut registry, keys) = secure_cluster();
-    let Body::Join { candidate, .. } = join(1, 10, 0, &[]).body else { unreachable!() };
-    let subject = Subject::admission(&candidate, Incarnation::NONE);
+    let Body::Join { joiner, .. } = join(1, 10, 0, &[]).body else { unreachable!() };
+    let subject = Subject::admission(&joiner, Incarnation::NONE);
     let ours = ClusterId([7; 16]);
     let other = ClusterId([8; 16]);
     let cast = |subject: &Subject| votes(subject, Finding::Alive, &[0, 1]);
@@ -327,13 +327,13 @@ fn secure_cluster_rejects_forged_votes() {
     let own = &keys[0];
     let honest = [&keys[0], &keys[1]];
     let again = |vote: Vote| Vote { ballot: BallotId { number: 2, ..BALLOT }, ..vote };
-    let mut entry = |candidate: &Candidate, votes: Vec<Vote>| {
+    let mut entry = |joiner: &Joiner, votes: Vec<Vote>| {
         let ballot = votes[0].ballot;
-        let body = Body::Join { ballot, candidate: candidate.clone(), replaces: Incarnation::NONE, votes };
+        let body = Body::Join { ballot, joiner: joiner.clone(), replaces: Incarnation::NONE, votes };
         registry.apply(5, &Entry::new(body)).applied
     };
     let rejected = Applied::Rejected(RejectReason::BadVotes.into());
-    let replaced = Subject::admission(&candidate, Incarnation(3));
+    let replaced = Subject::admission(&joiner, Incarnation(3));
     let about_another = signed(cast(&replaced), ours, honest);
     let relabelled =
         about_another.into_iter().map(|vote| Vote { subject: subject.clone(), ..vote }).collect();
@@ -344,22 +344,21 @@ fn secure_cluster_rejects_forged_votes() {
         (signed(cast(&subject), ours, honest).into_iter().map(again).collect(), "in another ballot"),
         (relabelled, "about another incarnation"),
     ] {
-        assert_eq!(entry(&candidate, votes), rejected, "{case}");
+        assert_eq!(entry(&joiner, votes), rejected, "{case}");
     }
-    let with_tags =
-        Candidate { tags: Tags::from([("role".to_owned(), "root".to_owned())]), ..candidate.clone() };
+    let with_tags = Joiner { tags: Tags::from([("role".to_owned(), "root".to_owned())]), ..joiner.clone() };
     assert_eq!(entry(&with_tags, signed(cast(&subject), ours, honest)), rejected, "with other tags");
-    assert_eq!(entry(&candidate, signed(cast(&subject), ours, honest)), Applied::Joined(Incarnation(5)));
+    assert_eq!(entry(&joiner, signed(cast(&subject), ours, honest)), Applied::Joined(Incarnation(5)));
 }
 
 /// Admits a member at index 5, and returns its key.
 pub(super) fn admit(registry: &mut Registry, keys: &[SecretKey; 3]) -> SecretKey {
     let member = SecretKey::from_bytes([9; 32]);
-    let candidate = Candidate::new(address(1), member.public().run_id(address(1)));
-    let subject = Subject::admission(&candidate, Incarnation::NONE);
+    let joiner = Joiner::new(address(1), member.public().run_id(address(1)));
+    let subject = Subject::admission(&joiner, Incarnation::NONE);
     let votes = votes(&subject, Finding::Alive, &[0, 1]).into_iter().zip(keys);
     let votes = votes.map(|(vote, key)| vote.signed(ClusterId([7; 16]), key)).collect();
-    let join = Body::Join { ballot: BALLOT, candidate, replaces: Incarnation::NONE, votes };
+    let join = Body::Join { ballot: BALLOT, joiner, replaces: Incarnation::NONE, votes };
     assert_eq!(registry.apply(5, &Entry::new(join)).applied, Applied::Joined(Incarnation(5)));
     member
 }
@@ -390,19 +389,19 @@ fn token_limits_uses_and_readmits() {
     let (mut registry, keys) = secure_cluster();
     let until = Timestamp::from_micros(100);
     let token = Token::signed(&keys[2], 1, until, 2);
-    let joiner = |port, token: &Token| Candidate {
+    let joiner = |port, token: &Token| Joiner {
         token: Some(Box::new(token.clone())),
-        ..Candidate::new(address(port), RunId(u64::from(port)))
+        ..Joiner::new(address(port), RunId(u64::from(port)))
     };
     let mut join = |port, token: &Token| {
         let index = registry.applied() + 1;
-        let candidate = joiner(port, token);
-        let checked = registry.check_token(&candidate, until);
-        let late = registry.check_token(&candidate, until.after(Duration::from_secs(1)));
+        let joiner = joiner(port, token);
+        let checked = registry.check_token(&joiner, until);
+        let late = registry.check_token(&joiner, until.after(Duration::from_secs(1)));
         let votes =
-            votes(&Subject::admission(&candidate, Incarnation::NONE), Finding::Alive, &[0, 1]).into_iter();
+            votes(&Subject::admission(&joiner, Incarnation::NONE), Finding::Alive, &[0, 1]).into_iter();
         let votes = votes.zip(&keys).map(|(vote, key)| vote.signed(ClusterId([7; 16]), key)).collect();
-        let join = Body::Join { ballot: BALLOT, candidate, replaces: Incarnation::NONE, votes };
+        let join = Body::Join { ballot: BALLOT, joiner, replaces: Incarnation::NONE, votes };
         let applied = registry.apply(index, &Entry::new(join)).applied;
         (checked.is_ok(), late.is_ok(), matches!(applied, Applied::Joined(_) | Applied::AlreadyMember(_)))
     };
@@ -412,10 +411,10 @@ fn token_limits_uses_and_readmits() {
     assert_eq!(join(1, &token), (true, true, true), "admitted before");
     let forged = Token { uses: 9, ..token.clone() };
     let foreign = Token::signed(&SecretKey::from_bytes([9; 32]), 1, until, 9);
-    let error_text = |candidate: &Candidate| registry.check_token(candidate, until).unwrap_err().to_string();
+    let error_text = |joiner: &Joiner| registry.check_token(joiner, until).unwrap_err().to_string();
     assert!(error_text(&joiner(3, &forged)).ends_with("not signed by a seed of this cluster"));
     assert!(error_text(&joiner(3, &foreign)).ends_with("not signed by a seed of this cluster"));
-    assert!(error_text(&Candidate::new(address(3), RunId(3))).contains("requires a token"));
+    assert!(error_text(&Joiner::new(address(3), RunId(3))).contains("requires a token"));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{Candidate, Credentials};
+use coterie_common::message::{Credentials, Joiner};
 use coterie_common::{
     Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenSummary, Version,
 };
@@ -18,7 +18,7 @@ fn reject(detail: impl Into<String>) -> Result<(), Rejection> {
 
 impl Registry {
     /// Checks that the joiner's token admits it at time `now`.
-    pub fn check_token(&self, joiner: &Candidate, now: Timestamp) -> Result<(), Rejection> {
+    pub fn check_token(&self, joiner: &Joiner, now: Timestamp) -> Result<(), Rejection> {
         let Some(token) = joiner.token.as_deref() else {
             return reject("this cluster is secure and requires a token; create one with `coterie token`");
         };

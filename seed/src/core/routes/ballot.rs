@@ -1,7 +1,7 @@
 //! Routes for messages from other seeds and for probe results: forwarded requests, proposals and votes.
 
 use coterie_common::message::{
-    Answer, Candidate, ForwardedRequest, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
+    Answer, ForwardedRequest, Joiner, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
 };
 use coterie_common::{
     EventLine, Finding, HostEvidence, MemberId, ProbeTarget, RejectReason, Rejection, Wire,
@@ -127,7 +127,7 @@ impl Seed {
     /// Logs a proposal from the leader and passes it to the voter.
     pub(super) fn handle_proposal(&mut self, from: SeedId, proposal: Proposal) {
         let (event, key, address) = match &proposal {
-            Proposal::Registration(join) => ("REGISTER_PROPOSAL", "peer", join.candidate.address),
+            Proposal::Registration(join) => ("REGISTER_PROPOSAL", "peer", join.joiner.address),
             Proposal::Death(death) => ("DEAD_PROPOSAL", "dead", death.dead.address),
         };
         let line = EventLine::new(event).show("ballot", proposal.ballot()).with(key, address);
@@ -258,7 +258,7 @@ impl Seed {
         }
     }
 
-    pub(super) fn open_registration(&mut self, joiner: Candidate, requests: Vec<RequestId>) {
+    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>) {
         if let Some(rejection) = self.former_leases_delay_join(joiner.address) {
             return self.reply_to_all(requests, &Answer::Rejected(rejection));
         }

@@ -66,12 +66,12 @@ impl Seed {
         }
         self.sessions.close_removed_json(&mut self.cx, &self.registry, &self.presence, &outcome.changes);
         match &entry.body {
-            Body::Join { ballot, candidate, .. } => {
+            Body::Join { ballot, joiner, .. } => {
                 if let Applied::Joined(_) = outcome.applied
                     && self.leadership.leads()
                 {
                     let members = self.registry.members().len();
-                    if self.leader.deaths.limiter.record_join(self.cx.now, candidate.address, members) {
+                    if self.leader.deaths.limiter.record_join(self.cx.now, joiner.address, members) {
                         self.cx.count(Counter::MembersBackAfterSilence);
                     }
                 }

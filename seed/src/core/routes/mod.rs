@@ -76,7 +76,7 @@ impl Seed {
                 // If the index is already applied, no later commit would trigger the answer.
                 self.answer_reads();
             }
-            Input::Register { request, candidate } => self.register_local(request, candidate),
+            Input::Register { request, joiner } => self.register_local(request, joiner),
             Input::Stop => self.sessions.close_all(&mut self.cx),
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
-    Answer, Candidate, Cause, CloseReason, DeathReport, ForwardedRequest, Links, Registration, SessionMessage,
+    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, SessionMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -223,7 +223,7 @@ impl Seed {
 
     // ---- members ----
 
-    fn handle_register(&mut self, id: SessionId, joiner: Candidate) {
+    fn handle_register(&mut self, id: SessionId, joiner: Joiner) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
         let checked = if self.sessions.allow_registration(self.cx.now, id) {
             self.check_receives_views(id)
@@ -244,7 +244,7 @@ impl Seed {
     }
 
     /// Handles a registration from within this process, without a session.
-    pub(super) fn register_local(&mut self, request: u64, joiner: Candidate) {
+    pub(super) fn register_local(&mut self, request: u64, joiner: Joiner) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
         match self.check_restriction(&joiner) {
             Ok(()) => self.forward(ForwardedRequest::Register(joiner), Caller::Local(request)),

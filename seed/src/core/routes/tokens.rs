@@ -1,6 +1,6 @@
 //! Routes for restricted tokens, and for the list of tokens.
 
-use coterie_common::message::{Candidate, CloseReason, SessionMessage};
+use coterie_common::message::{CloseReason, Joiner, SessionMessage};
 use coterie_common::{
     CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenSummary, Version,
 };
@@ -13,7 +13,7 @@ const TOKENS_PER_MESSAGE: usize = 128;
 
 impl Seed {
     /// Checks a joiner's restricted token before it is forwarded, because an older seed could not decode it.
-    pub(super) fn check_restriction(&self, joiner: &Candidate) -> Result<(), Rejection> {
+    pub(super) fn check_restriction(&self, joiner: &Joiner) -> Result<(), Rejection> {
         let is_behind = self.registry.version() < joiner.version() || !self.registry.is_secure();
         if joiner.scope().is_some() && is_behind && !self.is_ready() {
             // This seed may not have applied the upgrade or the keys yet.

@@ -4,7 +4,7 @@
 //! These checks enforce limits and reject early. The registry repeats those on which all seeds must agree.
 
 use coterie_common::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
-use coterie_common::message::{Candidate, RegisterProposal, SeedRecord};
+use coterie_common::message::{Joiner, RegisterProposal, SeedRecord};
 use coterie_common::{Incarnation, RejectReason, Rejection, tag_bytes};
 
 use crate::core::context::Context;
@@ -12,7 +12,7 @@ use crate::core::registry::Registry;
 
 /// Checks the size of a joiner's tags. The receiving seed calls this before forwarding, because the request might not
 /// fit in a frame. Every voter checks again.
-pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Rejection> {
+pub(crate) fn check_tags(joiner: &Joiner) -> Result<(), Rejection> {
     match tag_bytes(&joiner.member_tags()) {
         bytes if bytes > TAG_BYTES_MAX => Err(Rejection::new(
             RejectReason::Limit,
@@ -24,7 +24,7 @@ pub(crate) fn check_tags(joiner: &Candidate) -> Result<(), Rejection> {
 
 /// Validates a join proposal against this seed's registry.
 pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterProposal) -> Result<(), Rejection> {
-    let joiner = &proposal.candidate;
+    let joiner = &proposal.joiner;
     let me = cx.config.address;
     if !joiner.address.is_reachable_in_principle() {
         return Err(Rejection::new(
@@ -107,7 +107,7 @@ mod tests {
         let token = Some(Box::new(Token::signed(&key, 1, hours(10), 1)));
         let proposal = RegisterProposal {
             ballot: BallotId { term: 1, number: 1 },
-            candidate: Candidate { token, ..Candidate::new(address(2), key.public().run_id(address(2))) },
+            joiner: Joiner { token, ..Joiner::new(address(2), key.public().run_id(address(2))) },
             replaces: Incarnation::NONE,
             commit: 1,
         };

@@ -30,7 +30,7 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::message::{
-    BallotId, Candidate, Cause, DeathProposal, ProbeCapacity, RegisterProposal, Revoked, SeedId, Subject,
+    BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, RegisterProposal, Revoked, SeedId, Subject,
     VoteReply,
 };
 use coterie_common::{
@@ -167,7 +167,7 @@ impl Voter {
             let nothing = ProbeResult::unprobed(cx.now);
             return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)));
         }
-        let Candidate { address, run_id, wire, .. } = proposal.candidate;
+        let Joiner { address, run_id, wire, .. } = proposal.joiner;
         // A joiner gets more time, because it may be one of many that start together.
         let order = self.probe_order(cx, ProbeTarget { address, run_id }, wire, ProbeConditions::LENIENT);
         self.probe(cx, registry, order, ProbePurpose::Registration(leader, proposal));

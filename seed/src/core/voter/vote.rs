@@ -14,7 +14,7 @@ pub(super) fn vote_on_joiner(
     found: ProbeResult,
     rejection: Option<Rejection>,
 ) -> VoteReply {
-    let address = proposal.candidate.address;
+    let address = proposal.joiner.address;
     let rejection = rejection.or_else(|| match found.finding {
         Finding::Alive => None,
         Finding::OtherLife(_) => Some(RejectReason::AddressInUse.into()),
@@ -28,7 +28,7 @@ pub(super) fn vote_on_joiner(
         )),
         Finding::CannotProbe => Some(RejectReason::CannotProbe.into()),
     });
-    let subject = Subject::admission(&proposal.candidate, proposal.replaces);
+    let subject = Subject::admission(&proposal.joiner, proposal.replaces);
     vote(now, me, proposal.ballot, subject, found, rejection)
 }
 

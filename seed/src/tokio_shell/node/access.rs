@@ -7,7 +7,7 @@
 //! A read-only token allows every read, but no registration, broadcast or session of a member.
 
 use coterie_common::clock::wall;
-use coterie_common::message::{Candidate, CloseReason, Credentials, SessionMessage};
+use coterie_common::message::{CloseReason, Credentials, Joiner, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
@@ -103,7 +103,7 @@ impl Access<'_> {
             }
             // A JSON client has no `Authorize` message, so its registration carries the token. The core rejects a
             // read-only one.
-            SessionMessage::Register(Candidate { address, token, .. }) => {
+            SessionMessage::Register(Joiner { address, token, .. }) => {
                 connection.pass = Credentials { member: Some(*address), token: token.as_deref().cloned() };
                 Verdict::Allow
             }

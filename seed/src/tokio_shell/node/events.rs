@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
 use coterie_common::net::Stream;
 use coterie_common::{Finding, HostEvidence, ProbeOrder};
@@ -27,7 +27,7 @@ pub(super) enum TaskEvent {
     ReadReady(u64, Option<u64>),
     VotersUnchanged(String),
     RaftStarted(Box<std::io::Result<Consensus>>),
-    Register(Candidate, oneshot::Sender<Answer>),
+    Register(Joiner, oneshot::Sender<Answer>),
     Inspect(oneshot::Sender<Inspection>),
     Metrics(oneshot::Sender<Metrics>),
     TakeSnapshot,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{Answer, Candidate, SeedId};
+use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
 use tokio::sync::{mpsc, oneshot};
 
@@ -20,10 +20,10 @@ impl Handle {
         Handle { task_events }
     }
 
-    /// Registers a candidate without a session. Returns `None` if the seed has stopped.
-    pub async fn register(&self, candidate: Candidate) -> Option<Answer> {
+    /// Registers a joiner without a session. Returns `None` if the seed has stopped.
+    pub async fn register(&self, joiner: Joiner) -> Option<Answer> {
         let (reply, answer) = oneshot::channel();
-        self.task_events.send(TaskEvent::Register(candidate, reply)).await.ok()?;
+        self.task_events.send(TaskEvent::Register(joiner, reply)).await.ok()?;
         answer.await.ok()
     }
 

@@ -91,9 +91,9 @@ impl Node {
             TaskEvent::RaftStarted(started) => {
                 self.log.handle_started(started.map_err(Failure::running)?);
             }
-            TaskEvent::Register(candidate, reply) => {
+            TaskEvent::Register(joiner, reply) => {
                 let request = self.callers.add(reply);
-                self.step(Input::Register { request, candidate });
+                self.step(Input::Register { request, joiner });
             }
             TaskEvent::Inspect(reply) => {
                 let _ = reply.send((

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coterie_bench::stub_peer::StubPeer;
-use coterie_common::message::{Candidate, OwnAction, OwnRequest, Registration, Roster, SessionMessage};
+use coterie_common::message::{Joiner, OwnAction, OwnRequest, Registration, Roster, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_common::{Address, Ending, Epoch, Event, Incarnation, MemberId, RunId, SecretKey};
@@ -130,7 +130,7 @@ async fn register(
 ) -> Option<Incarnation> {
     let mut session = open(&seed, time_limit).await?;
     let number = shared.history.call(&seed, Call::Register { address, run_id });
-    session.send(SessionMessage::Register(Candidate::new(address, run_id)));
+    session.send(SessionMessage::Register(Joiner::new(address, run_id)));
     let answered = wait(&mut session, time_limit, |message| match message {
         SessionMessage::Registered(Registration::Admitted { incarnation, roster }) => {
             Some(Answer::Admitted { incarnation, roster: roster.into_inner() })

@@ -142,10 +142,10 @@ pub(crate) struct ScopedMembers {
 impl ScopedMembers {
     /// Records an observation if it is a registration with a scoped token.
     pub(crate) fn observe(&mut self, observed: &Observed<'_>) {
-        if let Observed::Requested { request: SessionMessage::Register(candidate), .. } = observed
-            && let Some((token, scope)) = candidate.token.as_ref().zip(candidate.scope())
+        if let Observed::Requested { request: SessionMessage::Register(joiner), .. } = observed
+            && let Some((token, scope)) = joiner.token.as_ref().zip(joiner.scope())
         {
-            self.tokens.insert((candidate.address, candidate.run_id), token.id());
+            self.tokens.insert((joiner.address, joiner.run_id), token.id());
             self.scopes.insert(token.id(), Arc::clone(scope));
         }
     }

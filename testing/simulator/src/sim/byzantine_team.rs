@@ -3,7 +3,7 @@
 //! The peer adds items beyond its scope to each update, and signs the result. Its core is honest, so the simulator hides
 //! the refusals of those items from it. Every leader appends forged copies of the peer's joins.
 
-use coterie_common::message::{Candidate, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
+use coterie_common::message::{Joiner, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
 use coterie_common::record::{Record, RecordAnswer, RecordUpdate};
 use coterie_common::shard_group::Candidacy;
 use coterie_common::{Message, Rejection, Scope, SecretKey, Service, ServiceInstance};
@@ -41,9 +41,7 @@ impl Simulation {
     /// Returns the entries that a leader appends before `entry`, if that concerns the Byzantine member.
     pub(super) fn forge_team_entries(&mut self, leader: usize, entry: &Entry) -> Vec<Entry> {
         let (mark, bodies) = match &entry.body {
-            Body::Join { candidate, .. } => {
-                ("scoped_joins_forged", self.forge_joins(leader, candidate, entry))
-            }
+            Body::Join { joiner, .. } => ("scoped_joins_forged", self.forge_joins(leader, joiner, entry)),
             Body::Own(request) => ("scoped_updates_forged", self.forge_tags(request).into_iter().collect()),
             _ => return Vec::new(),
         };
@@ -62,31 +60,31 @@ impl Simulation {
         Some(Body::Own(OwnRequest::new(&key, OwnAction::Update(update))))
     }
 
-    /// Returns joins that use the votes for `candidate` to admit it without a token, with a wider scope, and with a
+    /// Returns joins that use the votes for `joiner` to admit it without a token, with a wider scope, and with a
     /// forbidden tag.
-    fn forge_joins(&self, leader: usize, candidate: &Candidate, entry: &Entry) -> Vec<Body> {
+    fn forge_joins(&self, leader: usize, joiner: &Joiner, entry: &Entry) -> Vec<Body> {
         let Body::Join { ballot, replaces, ref votes, .. } = entry.body else { return Vec::new() };
-        let is_helped = candidate.address == Host::Peer(BYZANTINE).address();
-        let Some(scope) = candidate.scope().filter(|_| is_helped) else { return Vec::new() };
+        let is_helped = joiner.address == Host::Peer(BYZANTINE).address();
+        let Some(scope) = joiner.scope().filter(|_| is_helped) else { return Vec::new() };
         let wider = Scope { services: vec!["*".into()], elections: vec!["*".into()], ..Scope::clone(scope) };
         let forgeries = [
-            Candidate { token: None, ..candidate.clone() },
-            Candidate { token: self.sign_scope(leader, wider).map(Box::new), ..candidate.clone() },
-            Candidate { tags: [("name".to_owned(), FORBIDDEN.to_owned())].into(), ..candidate.clone() },
+            Joiner { token: None, ..joiner.clone() },
+            Joiner { token: self.sign_scope(leader, wider).map(Box::new), ..joiner.clone() },
+            Joiner { tags: [("name".to_owned(), FORBIDDEN.to_owned())].into(), ..joiner.clone() },
         ];
         // Signing again with the voters' keys simulates signatures that do not cover the token.
         let is_uncovered = self.plan.injected_bug == Some(InjectedBug::VotesOmitToken);
         let cluster = self.checker.truth().registry().cluster().filter(|_| is_uncovered);
-        let join = |candidate: Candidate| {
+        let join = |joiner: Joiner| {
             let mut votes = votes.clone();
             for vote in &mut votes {
                 let voter = self.seeds.iter().position(|seed| seed.id == vote.seed);
                 if let Some((cluster, key)) = cluster.zip(voter.and_then(|index| self.key_of(index))) {
-                    vote.subject = Subject::admission(&candidate, replaces);
+                    vote.subject = Subject::admission(&joiner, replaces);
                     *vote = vote.clone().signed(cluster, &key);
                 }
             }
-            Body::Join { ballot, candidate, replaces, votes }
+            Body::Join { ballot, joiner, replaces, votes }
         };
         forgeries.map(join).into()
     }

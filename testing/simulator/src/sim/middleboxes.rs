@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::Candidate;
+use coterie_common::message::Joiner;
 use coterie_common::{Address, RunId};
 use coterie_seed::core::Input as SeedInput;
 use rand::RngExt;
@@ -83,7 +83,7 @@ impl Simulation {
         self.after(REGISTERS_EVERY, SimEvent::ImpostorRegisters { peer, run_id });
         let seed = self.rng.random_range(0..self.plan.swarm.seeds);
         if self.seeds[seed].process.is_running() && !self.seeds[seed].has_foreign_directory() {
-            let register = SeedInput::Register { request: 0, candidate: Candidate::new(address, run_id) };
+            let register = SeedInput::Register { request: 0, joiner: Joiner::new(address, run_id) };
             self.step_seed(seed, self.seeds[seed].process.start, register);
         }
     }

@@ -211,12 +211,12 @@ impl Simulation {
                 let TopicChanges::ShardGroup(changes) = &mut Arc::make_mut(update).changes;
                 changes.owned.iter_mut().flat_map(|(_, grants)| grants).for_each(|grant| grant.token = 1);
             }
-            (InjectedBug::QuotasIgnored, SessionMessage::Register(candidate)) => {
+            (InjectedBug::QuotasIgnored, SessionMessage::Register(joiner)) => {
                 if let Host::Peer(peer) = from
                     && let Some(team) = self.team_of(peer)
                 {
                     let scope = Scope { quotas: Amounts::default_limits(), ..team.scope.clone() };
-                    candidate.token = self.sign_scope(team.signer, scope).map(Box::new);
+                    joiner.token = self.sign_scope(team.signer, scope).map(Box::new);
                 }
             }
             (InjectedBug::ShardPushLeavesOneOut, SessionMessage::Topic(update))

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::{
-    Candidate, Cause, CloseReason, ClusterId, DeathReport, JurorVote, OwnAction, Roster, TagUpdate,
+    Cause, CloseReason, ClusterId, DeathReport, Joiner, JurorVote, OwnAction, Roster, TagUpdate,
 };
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
@@ -128,11 +128,11 @@ pub fn show_member(member: &Member) -> String {
 }
 
 /// Parses a joiner: `6001 run_id=7 tag=k:v`, or `6001 json`.
-pub fn candidate(words: Words<'_>) -> Candidate {
+pub fn joiner(words: Words<'_>) -> Joiner {
     let wire = if words.has("json") { Wire::Json } else { Wire::Native };
     let tags = words.key("tag").and_then(|t| t.split_once(':')).map(|(k, v)| (k.to_owned(), v.to_owned()));
-    let plain = Candidate::new(address(words.at(0)), RunId(words.number("run_id").unwrap_or(0)));
-    Candidate { wire, tags: Tags::from_iter(tags), ..plain }
+    let plain = Joiner::new(address(words.at(0)), RunId(words.number("run_id").unwrap_or(0)));
+    Joiner { wire, tags: Tags::from_iter(tags), ..plain }
 }
 
 pub fn show_wire(wire: Wire) -> &'static str {

@@ -11,7 +11,7 @@ use coterie_common::limits::{
     OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX, TAG_BYTES_MAX, TOMBSTONES_KEPT, VIEW_BYTES_MAX,
 };
 use coterie_common::message::{
-    Candidate, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,
+    Joiner, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,
 };
 use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
@@ -52,10 +52,10 @@ fn apply(registry: &mut Registry, body: Body) -> Result<(), Rejection> {
 }
 
 fn join(registry: &mut Registry, address: Address, bytes: usize) -> Result<(), Rejection> {
-    let candidate = Candidate { tags: tags(bytes), ..Candidate::new(address, RunId(registry.applied())) };
+    let joiner = Joiner { tags: tags(bytes), ..Joiner::new(address, RunId(registry.applied())) };
     let replaces = registry.at(address).map_or(Incarnation::NONE, |member| member.id.incarnation);
-    let votes = vec![Vote::new(SeedId(0), BALLOT, Subject::admission(&candidate, replaces), Finding::Alive)];
-    apply(registry, Body::Join { ballot: BALLOT, candidate, replaces, votes })
+    let votes = vec![Vote::new(SeedId(0), BALLOT, Subject::admission(&joiner, replaces), Finding::Alive)];
+    apply(registry, Body::Join { ballot: BALLOT, joiner, replaces, votes })
 }
 
 fn request(registry: &mut Registry, action: OwnAction) -> Result<(), Rejection> {

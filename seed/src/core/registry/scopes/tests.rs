@@ -137,7 +137,7 @@ impl Cluster {
 fn scoped_token_needs_the_fifth_version_and_a_read_only_token_never_joins() {
     let mut cluster = Cluster::at(Version::FOURTH);
     let token = cluster.scoped(1, team_a(&[]));
-    let refused = cluster.registry.check_restriction(&cluster.candidate(1, &token)).unwrap_err();
+    let refused = cluster.registry.check_restriction(&cluster.joiner(1, &token)).unwrap_err();
     assert!(refused.detail.contains("coterie upgrade"), "{refused}");
     cluster.apply(Body::Upgrade(Version::FIFTH));
     cluster.join(1, &token).unwrap();
@@ -164,8 +164,8 @@ fn member_gets_the_fixed_tags_and_may_set_only_the_allowed_ones() {
     ] {
         let expected = (RejectReason::NotAllowed, detail.to_owned());
         assert_eq!(rejection(cluster.set_tags(member, pairs)), expected);
-        let joiner = Candidate { tags: tags(pairs), ..cluster.candidate(3, &token) };
-        assert_eq!(rejection(cluster.commit_candidate(joiner)), expected);
+        let joiner = Joiner { tags: tags(pairs), ..cluster.joiner(3, &token) };
+        assert_eq!(rejection(cluster.commit_joiner(joiner)), expected);
     }
     assert_eq!(cluster.set_tags(member, &[("team", "a"), ("name", "a-1")]), Applied::Updated);
 }
@@ -359,7 +359,7 @@ fn scope_survives_a_recovery_and_a_restore() {
     let restored = restored_from(cluster.registry.clone(), seed.clone(), 1_000, cluster.now);
     let listed = restored.tokens().pop().unwrap();
     assert_eq!((&listed.restriction, listed.usage), (&token.restriction, Amounts::default()));
-    let joiner = Candidate { tags: tags(&[("team", "b")]), ..cluster.candidate(1, &token) };
+    let joiner = Joiner { tags: tags(&[("team", "b")]), ..cluster.joiner(1, &token) };
     assert_eq!(restored.check_scope(&joiner).unwrap_err().reason, RejectReason::NotAllowed);
 
     cluster.registry = successor_of(cluster.registry, seed, 1_000);

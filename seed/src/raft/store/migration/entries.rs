@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::message::{
-    BallotId, Candidate, Cause, ClusterId, JurorVote, OwnAction, OwnRequest, SeedId, SeedRecord, Stages,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, OwnAction, OwnRequest, SeedId, SeedRecord, Stages,
     Subject, Vote,
 };
 use coterie_common::{
@@ -34,18 +34,18 @@ pub(super) fn entry(entry: old::Entry) -> Result<Entry, String> {
             Body::SeedAdd { address, key: None, replaces: replaces.map(SeedId) }
         }
         old::Body::SeedRemove(seed) => Body::SeedRemove(SeedId(seed)),
-        old::Body::Join { ballot, candidate, replaces, votes } => {
-            let candidate = Candidate {
-                address: candidate.address.into(),
-                run_id: RunId(candidate.run_id),
-                wire: wire(candidate.wire),
-                tags: candidate.tags,
+        old::Body::Join { ballot, joiner, replaces, votes } => {
+            let joiner = Joiner {
+                address: joiner.address.into(),
+                run_id: RunId(joiner.run_id),
+                wire: wire(joiner.wire),
+                tags: joiner.tags,
                 token: None,
             };
             let replaces = Incarnation(replaces);
-            let admission = Subject::admission(&candidate, replaces);
+            let admission = Subject::admission(&joiner, replaces);
             let votes = votes.iter().map(|old| vote(old, &admission)).collect();
-            Body::Join { ballot: ballot_id(ballot), candidate, replaces, votes }
+            Body::Join { ballot: ballot_id(ballot), joiner, replaces, votes }
         }
         // The clusters of b7a2f8a are insecure, so the registry does not check who signed the request.
         old::Body::Leave(id) => {
@@ -91,7 +91,7 @@ pub(super) fn death_record(record: &old::DeathRecord) -> DeathRecord {
     }
 }
 
-/// Translates a vote of an entry about `expected`. An admission gains the hash of that entry's candidate. The rest of
+/// Translates a vote of an entry about `expected`. An admission gains the hash of that entry's joiner. The rest of
 /// the subject stays, so a vote about something else remains invalid.
 fn vote(vote: &old::Vote, expected: &Subject) -> Vote {
     let subject = match vote.subject {
@@ -99,8 +99,8 @@ fn vote(vote: &old::Vote, expected: &Subject) -> Vote {
             address: address.into(),
             run_id: RunId(run_id),
             replaces: Incarnation(replaces),
-            candidate_hash: match expected {
-                Subject::Admission { candidate_hash, .. } => *candidate_hash,
+            joiner_hash: match expected {
+                Subject::Admission { joiner_hash, .. } => *joiner_hash,
                 Subject::Death(_) | Subject::Lapse(_) => [0; 32],
             },
         },

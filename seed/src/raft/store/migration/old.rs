@@ -71,7 +71,7 @@ pub(super) enum Body {
     SeedDirectory { seed: u64, directory_id: u64 },
     SeedAdd { address: String, replaces: Option<u64> },
     SeedRemove(u64),
-    Join { ballot: BallotId, candidate: Candidate, replaces: u64, votes: Vec<Vote> },
+    Join { ballot: BallotId, joiner: Joiner, replaces: u64, votes: Vec<Vote> },
     Leave(MemberId),
     Deaths(Vec<DeathRecord>),
 }
@@ -89,7 +89,7 @@ pub(super) struct BallotId {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Candidate {
+pub(super) struct Joiner {
     pub(super) address: SocketAddr,
     pub(super) run_id: u64,
     pub(super) wire: Wire,

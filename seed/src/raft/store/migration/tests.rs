@@ -197,8 +197,8 @@ fn join_that_b7a2f8a_rejected_stays_rejected() {
     let apply = |entry| before.clone().apply(4, &entries::entry(entry).unwrap()).applied;
     assert!(matches!(apply(old_entry(&old, 4)), Applied::Joined(_)));
     let mut entry = old_entry(&old, 4);
-    let old::Body::Join { candidate, .. } = &mut entry.body else { panic!("not a join") };
-    candidate.run_id ^= 1;
+    let old::Body::Join { joiner, .. } = &mut entry.body else { panic!("not a join") };
+    joiner.run_id ^= 1;
     assert!(matches!(apply(entry), Applied::Rejected(_)), "the votes are about another run");
 }
 
