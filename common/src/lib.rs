@@ -14,6 +14,7 @@ pub mod backoff;
 mod binary;
 pub mod budget;
 pub mod clock;
+mod cluster_id;
 pub mod codec;
 pub mod confirmed;
 mod counters;

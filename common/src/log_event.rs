@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
-use crate::{Address, Epoch, Incarnation, Timestamp};
+use crate::{Address, Timestamp};
 
 /// The maximum number of bytes of `content` that a line shows.
 const CONTENT_SHOWN_MAX: usize = 200;
@@ -228,21 +228,10 @@ impl From<bool> for Value {
     }
 }
 
-impl From<Epoch> for Value {
-    fn from(epoch: Epoch) -> Self {
-        Value::Number(epoch.0)
-    }
-}
-
-impl From<Incarnation> for Value {
-    fn from(incarnation: Incarnation) -> Self {
-        Value::Number(incarnation.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Incarnation;
 
     fn line() -> EventLine {
         let suspect: Address = "127.0.0.1:6003".parse().unwrap();

@@ -103,6 +103,18 @@ pub fn format_tags(tags: &Tags) -> String {
     tags.iter().map(|(key, value)| format!(" {}={}", key_word(key), word(value))).collect()
 }
 
+impl From<Epoch> for Value {
+    fn from(epoch: Epoch) -> Self {
+        Value::Number(epoch.0)
+    }
+}
+
+impl From<Incarnation> for Value {
+    fn from(incarnation: Incarnation) -> Self {
+        Value::Number(incarnation.0)
+    }
+}
+
 /// One member of the cluster, as it appears in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

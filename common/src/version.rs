@@ -10,12 +10,13 @@
 //!
 //! To add a version, append variants and never change a released type. Return the new version from
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
+//!
+//! [`Message::Versions`]: crate::Message::Versions
+//! [`Message::version`]: crate::Message::version
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-use crate::Message;
 
 /// The maximum length of a release name, in bytes.
 pub const RELEASE_BYTES_MAX: usize = 64;
@@ -109,11 +110,6 @@ impl Build {
         Build { versions: VersionRange::up_to(max), release: env!("CARGO_PKG_VERSION").to_owned() }
     }
 
-    /// Returns the frame by which this program states the versions up to `max`. The first version has no such frame.
-    pub fn announcement(max: Version) -> Option<Message> {
-        (max > Version::FIRST).then(|| Message::Versions(Build::own(max)))
-    }
-
     /// Returns the versions of a node that sent `build`, or that sent no statement.
     pub fn versions_of(build: Option<&Build>) -> VersionRange {
         build.map(|build| build.versions).unwrap_or_default()
@@ -132,7 +128,7 @@ impl Build {
 mod tests {
     use super::*;
     use crate::codec::{decode, encode};
-    use crate::{Address, Wire};
+    use crate::{Address, Message, Wire};
 
     fn range(min: u8, max: u8) -> VersionRange {
         VersionRange { min: Version(min), max: Version(max) }

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::binary::to_bytes;
+use crate::cluster_id::ClusterId;
 use crate::limits::SUCCESSOR_INDEX_GAP;
 use crate::log_event::hex;
-use crate::message::ClusterId;
 use crate::{Address, Certainty, Epoch, EventLine, Member, MemberId, Tags, Timestamp};
 
 /// A change to one member.

@@ -2,8 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BallotId, Cause, JurorVote};
+use super::{BallotId, Cause};
 use crate::{Address, Epoch, Finding, HostEvidence, MemberId, Timestamp};
+
+/// The vote of one juror, a peer that probed a suspected member for the reporter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JurorVote {
+    /// The member that voted.
+    pub juror: MemberId,
+    /// Whether the juror voted that the member is dead.
+    pub dead: bool,
+    /// When the reporter received the vote, on the reporter's clock.
+    pub at: Timestamp,
+}
 
 /// The time of each stage in the detection of a death.
 ///

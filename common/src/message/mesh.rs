@@ -17,68 +17,14 @@
 //! on the same connection.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{
-    DeathProposal, DeathReport, Joiner, LapseProposal, OwnRequest, RegisterProposal, Revocation, SoftState,
-    VoteReply,
+    ClusterId, DeathProposal, DeathReport, Joiner, LapseProposal, LogPosition, OwnRequest, RegisterProposal,
+    Revocation, SeedChange, SeedId, SoftState, VoteReply,
 };
-use crate::log_event::hex;
 use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Version};
-
-/// A seed's ID in the Raft log.
-///
-/// An initial seed's ID is its rank in the sorted seed list. A later seed's ID is 1000 plus the index of the entry that
-/// added it. Committed entries never reuse an ID, but a truncated entry may have given it to another address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct SeedId(pub u64);
-
-impl fmt::Display for SeedId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// A cluster's ID, derived from the random directory IDs of its initial seeds.
-///
-/// Different clusters therefore have different IDs, and the ID does not depend on which seed leads first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ClusterId(pub [u8; 16]);
-
-impl ClusterId {
-    /// Returns the ID of the cluster that these seeds bootstrap, given their directory IDs by address.
-    pub fn of(initial_seeds: &BTreeMap<&str, u64>) -> Self {
-        let mut hash = Sha256::new();
-        for (address, directory_id) in initial_seeds {
-            hash.update((address.len() as u64).to_be_bytes());
-            hash.update(address);
-            hash.update(directory_id.to_be_bytes());
-        }
-        let digest = hash.finalize();
-        ClusterId(std::array::from_fn(|index| digest[index]))
-    }
-
-    /// Returns the ID of the cluster that the seed with `directory_id` recovers from the cluster `former`.
-    pub fn successor(former: ClusterId, directory_id: u64) -> Self {
-        let digest = Sha256::new().chain_update(former.0).chain_update(directory_id.to_be_bytes()).finalize();
-        ClusterId(std::array::from_fn(|index| digest[index]))
-    }
-
-    /// Returns the whole ID as 32 hexadecimal digits. `Display` shows only the first four.
-    pub fn to_hex(self) -> String {
-        hex(&self.0)
-    }
-}
-
-impl fmt::Display for ClusterId {
-    /// Formats the first four hexadecimal digits, which are enough for an operator to distinguish clusters.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0[..2]))
-    }
-}
 
 /// The handshake of a mesh connection, which carries all traffic between two seeds except Raft's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,21 +51,6 @@ impl SeedHello {
     /// Returns the cluster that the sender's log belongs to.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.history.as_ref().map(|history| history.cluster)
-    }
-}
-
-/// The term and index of a Raft log entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct LogPosition {
-    /// The term in which the entry was appended.
-    pub term: u64,
-    /// The entry's index.
-    pub index: u64,
-}
-
-impl fmt::Display for LogPosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "entry {} of term {}", self.index, self.term)
     }
 }
 
@@ -177,48 +108,6 @@ impl History {
         let known =
             self.seeds.get(&id).map(|seed| seed.directory_id).or_else(|| self.removed.get(&id).copied());
         known == Some(Some(directory_id))
-    }
-}
-
-/// An operator's request to change the seeds of a running cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SeedChange {
-    /// Adds a seed.
-    Add {
-        /// The new seed's address.
-        address: String,
-        /// The new seed's key, in a secure cluster.
-        key: Option<PublicKey>,
-    },
-    /// Removes the seed at this address.
-    Remove(String),
-    /// Replaces a seed that has lost its data directory with a new seed at the same address.
-    Replace {
-        /// The seed's address.
-        address: String,
-        /// Whether to replace the seed even if it has its directory and is ready.
-        force: bool,
-    },
-}
-
-impl SeedChange {
-    /// Returns the same change for `address`.
-    #[must_use]
-    pub fn at(self, address: String) -> Self {
-        match self {
-            SeedChange::Add { key, .. } => SeedChange::Add { address, key },
-            SeedChange::Remove(_) => SeedChange::Remove(address),
-            SeedChange::Replace { force, .. } => SeedChange::Replace { address, force },
-        }
-    }
-
-    /// Returns the address of the affected seed.
-    pub fn address(&self) -> &str {
-        match self {
-            SeedChange::Add { address, .. }
-            | SeedChange::Remove(address)
-            | SeedChange::Replace { address, .. } => address,
-        }
     }
 }
 

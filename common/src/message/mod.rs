@@ -19,6 +19,7 @@ mod ballot;
 mod capacity;
 mod compact_change;
 mod evidence;
+mod joiner;
 mod lease;
 mod link;
 mod log;
@@ -28,30 +29,31 @@ mod mesh;
 mod own_request;
 mod revocation;
 mod roster;
+mod seeds;
 mod session;
 mod soft_state;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::cluster_id::ClusterId;
 pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal, Subject, Vote, VoteReply};
 pub use capacity::{Capacity, ResourceUse};
 pub use compact_change::CompactChange;
-pub use evidence::{Evidence, SeedFinding, Stages};
+pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
+pub use joiner::Joiner;
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage, Rumor, RumorId};
 pub use log::{LogHello, LogMessage};
 pub use member_change::{MemberChange, TagEdits};
 pub use member_report::{MemberReport, ViewDigest};
-pub use mesh::{
-    Answer, ClusterId, DirectoryState, ForwardedRequest, History, LogPosition, MeshMessage, SeedChange,
-    SeedHello, SeedId, SeedRecord,
-};
+pub use mesh::{Answer, DirectoryState, ForwardedRequest, History, MeshMessage, SeedHello, SeedRecord};
 pub use own_request::{OwnAction, OwnRequest, TagUpdate};
 pub use revocation::{Revocation, Revoked};
 pub use roster::{Roster, SharedRoster};
+pub use seeds::{LogPosition, SeedChange, SeedId};
 pub use session::{
-    Credentials, DeathReport, Joiner, JurorVote, Links, MemberProgress, Outages, Registration, SeedMetrics,
-    SeedStatus, SessionMessage,
+    Credentials, DeathReport, Links, MemberProgress, Outages, Registration, SeedMetrics, SeedStatus,
+    SessionMessage,
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 
@@ -108,6 +110,11 @@ pub enum Message {
 }
 
 impl Message {
+    /// Returns the frame by which this program states the versions up to `max`. The first version has no such frame.
+    pub fn announcement(max: Version) -> Option<Message> {
+        (max > Version::FIRST).then(|| Message::Versions(Build::own(max)))
+    }
+
     /// Returns the first version that has this message. A node sends it only to a node that supports that version.
     pub fn version(&self) -> Version {
         match self {

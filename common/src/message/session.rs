@@ -20,7 +20,6 @@
 //!   | <------------------------- Lease      |   with the Pong, if the cluster uses leases
 //! ```
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +28,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Capacity, Cause, ClusterId, CompactChange, Evidence, Lease, LogPosition, MemberReport, OwnRequest,
-    Revoked, SeedChange, SharedRoster, ViewDigest,
+    Capacity, Cause, ClusterId, CompactChange, Evidence, Joiner, JurorVote, Lease, LogPosition, MemberReport,
+    OwnRequest, Revoked, SeedChange, SharedRoster, ViewDigest,
 };
 use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
@@ -38,7 +37,6 @@ use crate::shard_group::GroupSummary;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId,
     MemberInstances, Past, PublicKey, Rejection, RunId, Scope, Tags, Timestamp, Token, TokenSummary, Version,
-    Wire,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -416,45 +414,6 @@ pub struct Credentials {
     pub token: Option<Token>,
 }
 
-/// A peer that requests admission.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joiner {
-    /// The peer's address.
-    pub address: Address,
-    /// The peer's run ID, or [`RunId::NONE`] if a JSON client omits it.
-    pub run_id: RunId,
-    /// The peer's wire protocol.
-    pub wire: Wire,
-    /// The peer's initial tags.
-    pub tags: Tags,
-    /// The join token, in a secure cluster.
-    pub token: Option<Box<Token>>,
-}
-
-impl Joiner {
-    /// Creates a native joiner without tags or a token.
-    pub fn new(address: Address, run_id: RunId) -> Self {
-        Joiner { address, run_id, wire: Wire::Native, tags: Tags::new(), token: None }
-    }
-
-    /// Returns the scope of the joiner's token, if it has one.
-    pub fn scope(&self) -> Option<&Arc<Scope>> {
-        self.token.as_ref()?.scope()
-    }
-
-    /// Returns the tags that the joiner would have as a member: its own, and those that its token fixes.
-    pub fn member_tags(&self) -> Cow<'_, Tags> {
-        self.scope().map_or(Cow::Borrowed(&self.tags), |scope| Cow::Owned(scope.with_fixed_tags(&self.tags)))
-    }
-
-    /// Returns the cluster version that the joiner's admission needs.
-    ///
-    /// `Register` itself belongs to the first version, because a JSON client of any version sends its token as text.
-    pub fn version(&self) -> Version {
-        self.token.as_ref().map_or(Version::FIRST, |token| token.version())
-    }
-}
-
 /// The answer to a registration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Registration {
@@ -467,17 +426,6 @@ pub enum Registration {
     },
     /// The registration was rejected.
     Rejected(Rejection),
-}
-
-/// The vote of one juror, a peer that probed a suspected member for the reporter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JurorVote {
-    /// The member that voted.
-    pub juror: MemberId,
-    /// Whether the juror voted that the member is dead.
-    pub dead: bool,
-    /// When the reporter received the vote, on the reporter's clock.
-    pub at: Timestamp,
 }
 
 /// A member's report of its links. Several seeds forward it to the leader, so reports can arrive out of order.

@@ -6,7 +6,14 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use super::Readers;
+/// Who may read a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readers {
+    /// The umask decides who may read a new file. An existing file keeps its mode.
+    All,
+    /// Only the owner may read a new file. An existing file keeps its mode, unless that gives access to all users.
+    Owner,
+}
 
 /// Whether a new file can take the place of an old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,12 +16,13 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub use access::Readers;
 pub(super) use access::exposed_mode;
 pub use alarm::{Alarm, TaskAlarm};
 pub use file_lock::FileLock;
 pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
-pub use replace::{Readers, regular_target, replace_file};
+pub use replace::{regular_target, replace_file};
 pub use text_file::read_text;
 #[cfg(unix)]
 pub use unix::{

@@ -8,22 +8,13 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use super::access::{Inherited, inherit_access, open_without_waiting, restrict_access};
+use super::access::{Inherited, Readers, inherit_access, open_without_waiting, restrict_access};
 use super::private_file;
 use crate::clock::entropy;
 use crate::log_event::hex;
 
 /// The maximum length of a chain of symbolic links. It equals the limit of Linux.
 const LINKS_MAX: usize = 40;
-
-/// Who may read a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Readers {
-    /// The umask decides who may read a new file. An existing file keeps its mode.
-    All,
-    /// Only the owner may read a new file. An existing file keeps its mode, unless that gives access to all users.
-    Owner,
-}
 
 /// Replaces the content of `path` with `content`, or creates the file. An error does not name the file.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {

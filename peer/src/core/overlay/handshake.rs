@@ -15,7 +15,7 @@
 
 use coterie_common::limits::LINKS_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, Rumor};
-use coterie_common::{Address, Build, EventLine, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
 
 use super::link::{Direction, Hello, Link, LinkNumber, Purpose};
 use super::pending_hellos::HeldHello;
@@ -382,7 +382,7 @@ fn check_hello(members: &Membership, hello: Hello, me: Address) -> HelloVerdict 
 
 /// States this peer's versions, which precede its `HELLO`.
 fn state_versions(cx: &mut Context, to: ConnectionId) {
-    if let Some(message) = Build::announcement(cx.config.max_version) {
+    if let Some(message) = Message::announcement(cx.config.max_version) {
         cx.send(to, message);
     }
 }

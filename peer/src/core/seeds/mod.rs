@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SESSION_SILENCE_MAX};
 use coterie_common::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{Build, Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
+use coterie_common::{Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -135,7 +135,7 @@ impl SeedSessions {
     pub(crate) fn handle_opened(&mut self, cx: &mut Context, seed: SeedSlot) {
         self.slots.get_mut(seed).handle_opened(cx.now);
         self.clusters.set_quorum_timeout(self.slots.longest_timeout());
-        if let Some(message) = Build::announcement(cx.config.max_version) {
+        if let Some(message) = Message::announcement(cx.config.max_version) {
             self.send(cx, seed, message);
         }
     }

@@ -1,7 +1,7 @@
 //! The version of each session, and the statements that members make about themselves on it.
 
 use coterie_common::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Version, Wire};
+use coterie_common::{Build, Message, Version, Wire};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -37,7 +37,7 @@ impl Sessions {
         session.build = Some(build);
         // The JSON extension has no range. Its answer names the one version that the session uses.
         let stated = if session.wire == Wire::Json { version } else { cx.config.max_version };
-        if let Some(message) = Build::announcement(stated) {
+        if let Some(message) = Message::announcement(stated) {
             cx.emit(Effect::Send { to: id, message });
         }
     }
