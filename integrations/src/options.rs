@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use coterie_common::net::options::parse_bind_address;
 use coterie_common::net::ports::bind_advice;
 use coterie_common::net::variables::{keeps_white_space, list_items};
 use coterie_common::net::{Authenticator, Failure, tcp};
@@ -17,6 +16,7 @@ use crate::hooks::view_hooks::ViewHooks;
 use crate::http::access::parse_token;
 use crate::http::reload::Reloading;
 use crate::http::tls::parse_config;
+use crate::listen_address::parse_listen_address;
 use crate::runtime::{BoundHttp, Integrations};
 
 /// Options for the HTTP server, the DNS server and the hooks.
@@ -251,14 +251,6 @@ fn split_templates(list: &str) -> Vec<&str> {
         list.split(',').filter(|item| !item.trim().is_empty()).collect()
     } else {
         items
-    }
-}
-
-/// Parses the value of `--http`, `--http-monitor`, `--consul` or `--dns`. A bare port binds to 127.0.0.1.
-pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
-    match text.parse::<u16>() {
-        Ok(port) => Ok(([127, 0, 0, 1], port).into()),
-        Err(_) => parse_bind_address(text).ok_or_else(|| format!("expected PORT or IP:PORT, got {text:?}")),
     }
 }
 

@@ -25,6 +25,7 @@ use crate::http::phase::{Dispatcher, Phase};
 use crate::http::reload::Reloading;
 use crate::http::state::{HttpOptions, HttpState};
 use crate::known::KnownMembers;
+use crate::metrics::IntegrationMetrics;
 use crate::node::NodeApi;
 
 /// The configured integrations, validated and bound but not started. Errors thus surface before the node starts.
@@ -218,17 +219,8 @@ impl Integrations {
                 runtime, phase, token, read_token, orders, consul_counters: consul, ..
             }) => {
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
-                let options = HttpOptions {
-                    role,
-                    local,
-                    token,
-                    read_token,
-                    orders,
-                    auth,
-                    dns,
-                    consul,
-                    hooks: Arc::clone(&hooks),
-                };
+                let metrics = Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul });
+                let options = HttpOptions { role, local, token, read_token, orders, auth, metrics };
                 phase.send_replace(Phase::Running(HttpState::new(
                     options,
                     Arc::clone(&node),

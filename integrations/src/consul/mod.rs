@@ -41,6 +41,8 @@ mod routes;
 #[cfg(feature = "consul")]
 mod selection;
 #[cfg(feature = "consul")]
+mod settings;
+#[cfg(feature = "consul")]
 mod state;
 #[cfg(feature = "consul")]
 mod status;
@@ -50,4 +52,4 @@ pub(crate) use options::ConsulArgs;
 #[cfg(not(feature = "consul"))]
 pub(crate) use options::ConsulSettings;
 #[cfg(feature = "consul")]
-pub(crate) use port::ConsulSettings;
+pub(crate) use settings::ConsulSettings;

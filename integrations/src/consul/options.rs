@@ -8,7 +8,7 @@ use coterie_common::net::Failure;
 
 #[cfg(feature = "consul")]
 use super::ConsulSettings;
-use crate::options::parse_listen_address;
+use crate::listen_address::parse_listen_address;
 
 /// Options for the Consul-compatible API.
 #[derive(Args, Clone, Debug, Default)]

@@ -17,15 +17,17 @@ pub(super) struct ConsulState {
     pub(super) http: HttpState,
     pub(super) settings: Arc<ConsulSettings>,
     pub(super) quorum: Arc<Quorum>,
+    counters: Arc<ConsulCounters>,
     directory: Arc<Mutex<Directory>>,
 }
 
 impl ConsulState {
-    pub(super) fn new(http: HttpState, settings: ConsulSettings) -> Self {
+    pub(super) fn new(http: HttpState, settings: ConsulSettings, counters: Arc<ConsulCounters>) -> Self {
         ConsulState {
             http,
             settings: Arc::new(settings),
             quorum: Arc::new(Quorum::new()),
+            counters,
             directory: Arc::default(),
         }
     }
@@ -35,7 +37,7 @@ impl ConsulState {
     }
 
     pub(super) fn counters(&self) -> &ConsulCounters {
-        &self.http.options.consul
+        &self.counters
     }
 
     /// Locks the directory as it is.

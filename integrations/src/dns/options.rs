@@ -9,7 +9,7 @@ use ipnet::IpNet;
 #[cfg(feature = "dns")]
 use super::DnsServer;
 use super::preference::Preference;
-use crate::options::parse_listen_address;
+use crate::listen_address::parse_listen_address;
 
 /// The default of `--dns-domain`.
 pub(super) const DEFAULT_DOMAIN: &str = "coterie";

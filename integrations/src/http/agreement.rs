@@ -13,8 +13,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
-use crate::http::seed_client::request_parts;
 use crate::http::state::HttpState;
+use crate::seed_lists::request_parts;
 use crate::versions::request_reports;
 
 /// A comparison of the views that the nodes hold.

@@ -5,29 +5,13 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use coterie_common::metric::{Metric, Metrics};
-use coterie_common::{Build, Epoch, Version};
 
-use crate::consul::ConsulCounters;
-use crate::dns::DnsCounters;
-use crate::hooks::health::HookHealth;
 use crate::http::access::MaySeeMembers;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 
 /// The start of the `Accept` header of a scraper that prefers OpenMetrics.
 const OPEN_METRICS: &str = "application/openmetrics-text";
-
-/// Returns the metrics that both seeds and peers export, with zero values.
-pub fn common_metric_catalog() -> Vec<Metric> {
-    let build = Metric::build_info(Build::own(Version::LATEST));
-    Metric::node_gauges(Epoch(0), 0, false)
-        .into_iter()
-        .chain(HookHealth::default().metrics())
-        .chain(DnsCounters::default().metrics())
-        .chain(ConsulCounters::default().metrics())
-        .chain([build])
-        .collect()
-}
 
 /// Get this node's metrics in the Prometheus or OpenMetrics text format
 #[utoipa::path(
@@ -47,9 +31,7 @@ pub(crate) async fn metrics(
     let view = shared.known.borrow().view().clone();
     let is_ready = shared.check_ready().await.is_ok();
     samples.extend(Metric::node_gauges(view.epoch, view.len() as u64, is_ready));
-    samples.extend(shared.options.hooks.metrics());
-    samples.extend(shared.options.dns.metrics());
-    samples.extend(shared.options.consul.metrics());
+    samples.extend(shared.options.metrics.metrics());
     let metrics = Metrics::from_iter(samples);
     let wants_open =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(OPEN_METRICS.as_bytes()));

@@ -11,8 +11,8 @@ use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 
 use crate::http::problem::Problem;
-use crate::http::seed_client::request_parts;
 use crate::http::state::HttpState;
+use crate::seed_lists::request_parts;
 
 /// Get the gossip overlay
 ///

@@ -4,32 +4,15 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
+use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
-use coterie_common::net::{Authenticator, Failure};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{MemberId, Past, Version};
 
 use crate::http::problem::Problem;
 use crate::node::NodeApi;
-
-/// Requests a list that the seed sends in parts. An empty part ends the list.
-pub(crate) async fn request_parts<T>(
-    seed: &mut Observer,
-    request: SessionMessage,
-    part: impl Fn(SessionMessage) -> Option<Vec<T>>,
-) -> Result<Vec<T>, Failure> {
-    let mut all = Vec::new();
-    let is_end = |message| {
-        let part = part(message)?;
-        let is_last = part.is_empty();
-        all.extend(part);
-        is_last.then_some(())
-    };
-    seed.request(request, is_end).await?;
-    Ok(all)
-}
 
 /// The consistency of a read from a seed.
 #[derive(Clone, Copy)]

@@ -14,9 +14,7 @@ use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::consul::ConsulCounters;
-use crate::dns::DnsCounters;
-use crate::hooks::health::HookHealth;
+use crate::Metric;
 use crate::http::problem::Problem;
 use crate::http::recent_topics::RecentTopics;
 use crate::http::seed_client::SeedClient;
@@ -28,6 +26,11 @@ const READERS_MAX: usize = 192;
 
 /// How long `/ready` waits for a seed's status to explain a failure. Readiness probes often time out after 1 s.
 const CAUSE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Provides the metrics of the other integrations, which are built on this server.
+pub(crate) trait MetricSource: std::fmt::Debug + Send + Sync {
+    fn metrics(&self) -> Vec<Metric>;
+}
 
 /// The configuration of the HTTP server.
 #[derive(Debug)]
@@ -44,12 +47,8 @@ pub(crate) struct HttpOptions {
     pub(crate) orders: Option<PathBuf>,
     /// The authenticator for connections to other nodes.
     pub(crate) auth: Authenticator,
-    /// The failures of this node's files and commands.
-    pub(crate) hooks: Arc<HookHealth>,
-    /// The counters of the DNS server. They stay 0 without `--dns`.
-    pub(crate) dns: Arc<DnsCounters>,
-    /// The counters of the Consul-compatible API. They stay 0 without `--consul`.
-    pub(crate) consul: Arc<ConsulCounters>,
+    /// The metrics that `/metrics` adds to those of the node.
+    pub(crate) metrics: Box<dyn MetricSource>,
 }
 
 /// The state that all request handlers share.
