@@ -2,9 +2,10 @@
 //!
 //! `cases` sends the same requests to Coterie's peers and to the client agents of a real Consul.
 
-pub(super) mod api;
-pub(super) mod cases;
+mod api;
+mod cases;
 mod idle_queries;
+mod real_consul;
 
 use std::path::{Path, PathBuf};
 
@@ -16,9 +17,9 @@ use coterie_local_cluster::{Cluster, Layout};
 
 use super::nodes::{failure_with_logs, with_cluster};
 use super::others::CompareArgs;
-use super::others::consul::Consul;
 use super::{Results, ResultsArgs, Series, in_directory, logs};
 use cases::{Agent, Agents, System};
+use real_consul::Consul;
 
 /// The number of seeds, and of Consul's servers.
 const SERVERS: usize = 3;

@@ -1,7 +1,5 @@
 //! Comparisons with other systems. If one is installed, it is measured in the same run with its default settings.
 
-#[cfg(feature = "consul")]
-pub(super) mod consul;
 pub(super) mod etcd;
 pub(super) mod serf;
 pub(super) mod zookeeper;
@@ -66,7 +64,7 @@ impl CompareArgs {
 }
 
 /// Starts a program and appends its stdout and stderr to `log`.
-fn start(command: &mut Command, log: &Path) -> io::Result<NodeProcess> {
+pub(super) fn start(command: &mut Command, log: &Path) -> io::Result<NodeProcess> {
     let log = File::options().create(true).append(true).open(log)?;
     NodeProcess::spawn(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
 }

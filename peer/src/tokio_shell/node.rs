@@ -3,11 +3,14 @@
 mod activity;
 mod campaigns;
 mod candidacies;
+mod change_policy;
 mod effects;
 mod handle;
 mod inbound;
+mod leave;
 mod leave_gate;
 mod operator;
+mod own_event;
 mod own_state;
 mod services;
 mod shard_handle;
@@ -44,14 +47,14 @@ use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 
 pub use campaigns::{CampaignHandle, Elections};
 pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
-pub use handle::{Handle, PeerEvent, PeerStatus};
 #[cfg(feature = "cli")]
-pub(crate) use operator::{ChangePolicy, ChangeSource};
+pub(crate) use change_policy::{ChangePolicy, ChangeSource};
+pub use handle::{Handle, PeerEvent, PeerStatus};
 pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};
 pub use topics::{TopicWatch, Topics, WATCHED_TOPICS_MAX};
 #[cfg(feature = "cli")]
-pub(crate) use {leave_gate::LeaveDelay, own_state::DRAINED_LEADER_TIME_MAX};
+pub(crate) use {leave::LeaveDelay, own_state::DRAINED_LEADER_TIME_MAX};
 
 use activity::ActivityClock;
 use campaigns::CampaignTable;

@@ -3,21 +3,20 @@
 //! The core's task owns the registry. The state machine sends it committed entries and waits until they are applied.
 //! When a snapshot is due, it requests a copy of the registry.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use coterie_common::codec::to_bytes;
-use coterie_common::message::SeedId;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{mpsc, oneshot};
 
+use super::commit::commit;
 use super::runtime::run_blocking;
 use super::store::{Store, invalid, read_registry};
 use super::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, Types};
+use crate::core::Commit;
 use crate::core::registry::Registry;
-use crate::core::{Commit, Payload};
 
 /// The maximum number of entries in one `StateRequest::Apply`.
 const APPLY_BATCH_MAX: usize = 1_024;
@@ -88,19 +87,6 @@ impl Machine {
         }
         commit(entry)
     }
-}
-
-/// Converts an openraft entry to the core's `Commit`.
-pub(super) fn commit(entry: LogEntry) -> Commit {
-    let payload = match entry.payload {
-        EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(entry) => Payload::Entry(entry),
-        EntryPayload::Membership(membership) => {
-            let set = |ids: &BTreeSet<u64>| ids.iter().copied().map(SeedId).collect();
-            Payload::Seeds(membership.get_joint_config().iter().map(set).collect())
-        }
-    };
-    Commit::appended_in(entry.log_id.leader_id.term, entry.log_id.index, payload)
 }
 
 impl RaftStateMachine<Types> for Machine {

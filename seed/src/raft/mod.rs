@@ -6,6 +6,7 @@
 //!
 //! This module makes no membership decisions, and no other module names an openraft type.
 
+mod commit;
 mod consensus;
 mod encoding;
 #[doc(hidden)]

@@ -6,17 +6,12 @@
 use std::io;
 use std::os::unix::process::CommandExt;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::group::shell_status;
 use super::helper::own_program;
 use super::signals::{Request, Signals};
-
-/// Returns whether this process is the first of its PID namespace.
-pub fn is_init() -> bool {
-    getpid().is_init()
-}
 
 /// The child's relation to the container's terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -36,9 +36,9 @@ use coterie_common::net::process::exit;
 pub use {
     dispatch::run_helper,
     group::{Group, Progress},
-    init::{Terminal, is_init, run_as_init},
+    init::{Terminal, run_as_init},
     launcher::{Launcher, check_program},
-    orphans::reap_orphans,
+    orphans::{is_init, reap_orphans},
     rustix::process::Signal,
     signals::{Request, Signals, suspend},
     supervisor::Supervisor,

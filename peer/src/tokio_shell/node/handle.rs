@@ -19,7 +19,7 @@ use super::activity::ActiveUntil;
 use super::campaigns::{CampaignTable, Elections};
 use super::candidacies::{Candidacies, CandidacyTable};
 use super::leave_gate::LeaveGate;
-use super::own_state::OwnEvent;
+use super::own_event::OwnEvent;
 use super::services::Services;
 use super::topics::{TopicTable, Topics};
 use crate::core::{Input, SeedSlot};

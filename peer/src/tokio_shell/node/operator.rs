@@ -12,6 +12,7 @@ use coterie_common::seed_list::split_host_port;
 use coterie_common::{Address, Message, PublicKey, RejectReason, Rejection, Wire};
 use tokio::task::JoinSet;
 
+use super::change_policy::{ChangePolicy, ChangeSource};
 use super::{Handle, Node, OpenConnection};
 use crate::core::{ConnectionId, Input};
 
@@ -25,27 +26,6 @@ const FROM_NOWHERE: &str = "this member runs with --accept-changes-from nowhere;
 
 const NO_TAG_CHANGES: &str = "this member accepts no tag changes on its cluster port; a `peer` in a secure cluster \
                               needs --accept-tag-changes, and other programs set their own tags";
-
-/// The hosts from which a peer accepts changes on its cluster port.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
-pub(crate) enum ChangeSource {
-    /// No client; use this if a proxy on the peer's host makes remote clients look local
-    Nowhere,
-    /// Clients on the peer's own host or on a seed's host
-    #[default]
-    Host,
-    /// Clients on any host
-    Anywhere,
-}
-
-/// The changes that a peer accepts on its cluster port. By default, a member can be drained but keeps its tags.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ChangePolicy {
-    pub(crate) source: ChangeSource,
-    pub(crate) allows_tags: bool,
-}
 
 /// What the remote end of a connection has shown about itself.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,9 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::operator::ChangePolicy;
+#[cfg(feature = "cli")]
+use super::change_policy::ChangePolicy;
+use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
 use crate::core::Input;
 
@@ -19,32 +21,6 @@ const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long after its lease a program may keep a drained leadership. It is less than the default wait of `coterie drain`.
 pub(crate) const DRAINED_LEADER_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// A request to the node's task about the peer's own state.
-#[derive(Debug)]
-pub(super) enum OwnEvent {
-    Read(oneshot::Sender<OwnState>),
-    /// Edits the desired tags. The reply has the edits that undo this.
-    EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
-    /// Replaces the desired tags. The reply also has those that the token fixes.
-    ReplaceTags(Tags, oneshot::Sender<Result<Tags, Rejection>>),
-    ReadScope(oneshot::Sender<Option<Arc<Scope>>>),
-    /// Withdraws the campaigns that wait, and asks those that lead to resign.
-    DrainCampaigns(oneshot::Sender<()>),
-    Log(EventLine),
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
-    SetPolicy(ChangePolicy),
-}
-
-/// A snapshot of the peer's own state.
-#[derive(Debug)]
-pub(super) struct OwnState {
-    #[cfg(feature = "cli")]
-    address: coterie_common::Address,
-    desired_tags: Tags,
-    /// The tags in the view, while the peer is a member.
-    committed_tags: Option<Tags>,
-}
 
 impl Node {
     pub(super) fn handle_own_event(&mut self, event: OwnEvent) {

@@ -13,8 +13,8 @@ use redb::Database;
 use super::{Identity, LOG, META, Memory, Store, disk_error, format, load, lock};
 use crate::core::Payload;
 use crate::core::registry::{Registry, successor_index, successor_of};
+use crate::raft::commit::commit;
 use crate::raft::encoding::encode_row;
-use crate::raft::machine::commit;
 use crate::raft::{LogId, SnapshotMeta, Vote};
 
 impl Store {

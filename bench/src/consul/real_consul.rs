@@ -9,9 +9,9 @@ use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use serde_json::json;
 
-use crate::consul::api;
-use crate::consul::cases::{Agent, System};
-use crate::logs;
+use super::api;
+use super::cases::{Agent, System};
+use crate::{logs, others};
 
 /// A Consul cluster. Dropping it kills the servers.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Consul {
         std::fs::write(self.directory.join(&file), settings.to_string())?;
         let mut command = Command::new("consul");
         command.args(["agent", "-config-file", &file]).current_dir(&self.directory);
-        let process = super::start(&mut command, &self.directory.join(format!("{name}.txt")))?;
+        let process = others::start(&mut command, &self.directory.join(format!("{name}.txt")))?;
         self.nodes.push(api);
         Ok(Agent { api, metrics: None, process })
     }

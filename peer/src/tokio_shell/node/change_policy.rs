@@ -1,0 +1,22 @@
+//! The settings that limit an operator's changes to this peer.
+
+/// The hosts from which a peer accepts changes on its cluster port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
+pub(crate) enum ChangeSource {
+    /// No client; use this if a proxy on the peer's host makes remote clients look local
+    Nowhere,
+    /// Clients on the peer's own host or on a seed's host
+    #[default]
+    Host,
+    /// Clients on any host
+    Anywhere,
+}
+
+/// The changes that a peer accepts on its cluster port. By default, a member can be drained but keeps its tags.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ChangePolicy {
+    pub(crate) source: ChangeSource,
+    pub(crate) allows_tags: bool,
+}

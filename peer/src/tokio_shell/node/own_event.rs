@@ -1,0 +1,35 @@
+//! The requests that a handle sends about the peer's own state. `own_state` serves them.
+
+use std::sync::Arc;
+
+use coterie_common::message::TagEdits;
+use coterie_common::{EventLine, Rejection, Scope, Tags};
+use tokio::sync::oneshot;
+
+use super::change_policy::ChangePolicy;
+
+/// A request to the node's task about the peer's own state.
+#[derive(Debug)]
+pub(super) enum OwnEvent {
+    Read(oneshot::Sender<OwnState>),
+    /// Edits the desired tags. The reply has the edits that undo this.
+    EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
+    /// Replaces the desired tags. The reply also has those that the token fixes.
+    ReplaceTags(Tags, oneshot::Sender<Result<Tags, Rejection>>),
+    ReadScope(oneshot::Sender<Option<Arc<Scope>>>),
+    /// Withdraws the campaigns that wait, and asks those that lead to resign.
+    DrainCampaigns(oneshot::Sender<()>),
+    Log(EventLine),
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
+    SetPolicy(ChangePolicy),
+}
+
+/// A snapshot of the peer's own state.
+#[derive(Debug)]
+pub(super) struct OwnState {
+    #[cfg(feature = "cli")]
+    pub(super) address: coterie_common::Address,
+    pub(super) desired_tags: Tags,
+    /// The tags in the view, while the peer is a member.
+    pub(super) committed_tags: Option<Tags>,
+}
