@@ -4,6 +4,7 @@
 
 mod alerts;
 mod commands;
+mod cycles;
 mod documents;
 mod first_build;
 mod generated;
