@@ -4,7 +4,7 @@
 //! charges the probes for all suspicions to one budget, whichever node raised them. A suspicion that exceeds the budget
 //! stays undecided: it waits, or another node probes.
 //!
-//! A probe's first connection is free, because it may prove a death, and proven deaths are detected fastest. A probe
+//! A probe's first connection is free, because it may be refused, and such deaths are detected fastest. A probe
 //! reserves all of its other connections when it begins, or none, because silence on only some of them is inconclusive.
 
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::RunId;
 pub enum Finding {
     /// The member answered with its own run ID.
     Alive,
-    /// The TCP connection was refused, so no process listens at the member's address.
+    /// The TCP connection was refused: no process listens at the member's address, or a firewall rejected it.
     Refused,
     /// A process with a different run ID, given here, answered at the member's address.
     OtherLife(RunId),
@@ -52,10 +52,12 @@ pub enum Certainty {
     /// The process has exited, unless a firewall or a proxy refused the connection in its place.
     Refused,
     /// A process with a different run ID answered at the member's address.
+    ///
+    /// The member's process has exited, unless its address now leads to another host or container.
     OtherLife,
     /// The member did not answer before the probes timed out. It may be paused or partitioned, and still running.
     Silent,
-    /// The member is gone, but the seeds no longer have a record of how it departed.
+    /// The member was removed, but the seeds no longer have a record of how it departed.
     Forgotten,
 }
 

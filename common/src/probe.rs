@@ -30,7 +30,7 @@ pub struct ProbeOrder {
 /// Whether a probe may open one TCP connection to its target, or retry with several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// One connection. It can prove that the target is dead or alive, but its silence may be packet loss.
+    /// One connection. An answer or a refusal is conclusive, but its silence may be packet loss.
     FirstOnly,
     /// Up to [`PROBE_CONNECTIONS`] connections at the times in [`ProbeOrder::connect_schedule`], and one retry. Only
     /// such a *full* probe can count silence as evidence of a death.
@@ -168,7 +168,7 @@ impl PendingProbe {
     ///
     /// Silence does not count if the result arrives long after the timeout, because this node stalled and may not have
     /// sent the ping or read the answer. It also does not count if the probe had only one connection. Other findings
-    /// are proof, however late they are read.
+    /// are conclusive, however late they are read.
     pub fn evaluate(self, now: Instant, finding: Finding) -> Finding {
         match finding {
             Finding::Silent if self.is_late(now) || self.effort == Effort::FirstOnly => Finding::CannotProbe,

@@ -40,7 +40,7 @@ pub enum ViewEvent {
     Joined(Arc<Member>),
     /// A member left gracefully.
     Left(MemberId),
-    /// A quorum of the seeds declared a member dead. The [`Certainty`] shows whether its process may still be running.
+    /// A quorum of the seeds declared a member dead. Its process may still be running, whatever the [`Certainty`].
     Died(MemberId, Certainty),
     /// A new member replaced the one at the same address, usually because the process restarted.
     Replaced {

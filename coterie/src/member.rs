@@ -279,8 +279,8 @@ impl LocalMember {
 
     /// Asks the seeds how the death of `dead` was detected.
     ///
-    /// Returns `None` if that member has not died, or if its death is not among the last 1,000. Use the evidence to
-    /// decide how to fence the member. The read is linearizable. It tries the seeds in turn and waits at most 15 s for
+    /// Returns `None` if that member has not died, or if its death is not among the last 1,000. No evidence proves
+    /// that the process has stopped. The read is linearizable. It tries the seeds in turn and waits at most 15 s for
     /// each.
     ///
     /// # Errors

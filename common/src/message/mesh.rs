@@ -147,7 +147,7 @@ pub enum MeshMessage {
     },
     /// The sender's directory state. It is sent to all seeds when it changes, and once per second.
     Directory(DirectoryState),
-    /// The sender has found that the leader's process is gone: its connections ended and its port refuses new ones.
+    /// The sender suspects that the leader has crashed: its connections ended and its port refuses new ones.
     LeaderGone {
         /// The term of that leader.
         term: u64,

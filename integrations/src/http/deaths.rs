@@ -23,9 +23,10 @@ pub(crate) struct EndedJson {
     epoch: u64,
     /// `left`, `died`, or `replaced` (a new incarnation joined at the same address).
     how: &'static str,
-    /// Present only for a death. `refused` (the host refused a TCP connection) and `other_life` (a process with another
-    /// run ID answered) prove that the process is gone. `silent` means that it did not answer a majority of the seeds
-    /// in time, so it may still be running. `forgotten` means that the seeds no longer have the reason.
+    /// Present only for a death: `refused` (a TCP connection was refused), `other_life` (a process with another run ID
+    /// answered), `silent` (a majority of the seeds got no answer in time) or `forgotten` (the seeds no longer have the
+    /// reason). No value proves that the process has stopped: a firewall or a proxy can refuse in its place, and its
+    /// address can pass to another host.
     #[serde(skip_serializing_if = "Option::is_none")]
     certainty: Option<String>,
     /// The member's last tags. The seeds drop the tags of old departures.

@@ -136,7 +136,7 @@ impl std::fmt::Display for LossReason {
 /// The reason that a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialFailure {
-    /// No process listens at the address. If the view has a member there, the peer suspects it.
+    /// The connection was refused. If the view has a member there, the peer suspects it.
     Refused,
     /// A timeout, a missing route or a lack of descriptors. The cause may be local, so the peer suspects no member.
     Other,

@@ -117,7 +117,7 @@ pub enum Input {
     /// The inbound connection from a seed has ended, so its sessions are no longer known. The outbound connection may
     /// still work.
     SeedSilent(SeedId),
-    /// Both connections with the leader have ended and its port refuses new ones, so its process is gone.
+    /// Both connections with the leader have ended and its port refuses new ones, so it has probably crashed.
     SeedRefuses {
         /// The seed whose port refuses.
         seed: SeedId,

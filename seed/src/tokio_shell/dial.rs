@@ -49,7 +49,7 @@ pub(super) async fn dial(
     Ok(stream)
 }
 
-/// Whether every address of `seed` refuses connections, which means that its process is gone.
+/// Whether every address of `seed` refuses connections, which suggests that it has crashed.
 pub(super) async fn refuses_connections(seed: &SeedEntry) -> bool {
     let Ok(addresses) = resolve_all(&seed.host, seed.port).await else { return false };
     for address in addresses {

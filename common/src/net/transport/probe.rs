@@ -1,7 +1,8 @@
 //! Executes a probe of one run ID at one address.
 //!
 //! An open connection proves nothing, because the kernel also accepts for a paused process. Only a `Pong` with the
-//! expected run ID proves that the member is alive. A refused connection proves that no process listens.
+//! expected run ID proves that the member is alive. A refused connection counts as a death at once, although a
+//! firewall or a proxy can refuse in place of a running member.
 //!
 //! Silence on one connection may be packet loss, because the kernel retransmits a SYN only after a second. The probe
 //! therefore opens further connections on a schedule, until one gives a result or the timeout expires. If a connection

@@ -55,7 +55,7 @@ impl CoolDown {
         self.members.remove(&member);
     }
 
-    /// Ends the cool-down of a member that was proved dead. Keeps the entry, so the next cool-down is longer if others
+    /// Ends the cool-down of a member that was found dead. Keeps the entry, so the next cool-down is longer if others
     /// still reach it.
     pub(super) fn end(&mut self, now: Instant, member: MemberId) {
         if let Some(member) = self.members.get_mut(&member) {

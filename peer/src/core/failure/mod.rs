@@ -21,7 +21,8 @@
 //! - An undecided juror reports that, and is replaced only once (`suspicion`).
 //! - A member that was found alive is not suspected again for a while (`cool_down`).
 //!
-//! A refused connection is proof of a death; silence is not.
+//! One refused connection is enough for a vote; silence on one is not. The code calls such a finding *proof*. It does
+//! not show that the process has exited, because a firewall or a proxy can refuse in its place.
 //!
 //! This module reads the context, membership and the overlay. It never sends to a seed, closes a link or changes the
 //! view.

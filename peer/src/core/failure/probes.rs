@@ -4,7 +4,7 @@
 //! ping the suspect. Unlike in SWIM, each opens new connections, because an existing connection may be what is broken.
 //! A `PONG` on an existing link counts too.
 //!
-//! A probe's first connection is free, because it may prove a death. Further connections come from this peer's budget.
+//! A probe's first connection is free, because it may be conclusive. Further connections come from this peer's budget.
 //! Its own suspicions may use all of the budget, other requesters together three quarters, and a single requester only
 //! part of that. Without budget, the answer is "undecided" unless the first connection is conclusive.
 //!

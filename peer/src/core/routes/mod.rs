@@ -78,7 +78,7 @@ impl Peer {
                 let has_seed = self.seeds.may_report(self.cx.now);
                 let result = ProbeReport { target, finding, host };
                 if self.failure.handle_probe_result(&mut self.cx, &self.membership, has_seed, result) {
-                    // The member was cooling down, but this probe proves that it is dead.
+                    // The member was cooling down, but this probe has found it dead.
                     self.suspect(target, Cause::ConnectRefused);
                 }
             }

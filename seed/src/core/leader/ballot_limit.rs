@@ -14,7 +14,7 @@
 //! the second rate limit, 2,000 peers on two cores stayed in that loop for minutes. The rejoins are not replicated, so
 //! a new leader counts them from zero.
 //!
-//! Ballots about a broken or refused connection are exempt, because a probe's first connection may prove the death.
+//! Ballots about a broken or refused connection are exempt, because a probe's first connection may be conclusive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

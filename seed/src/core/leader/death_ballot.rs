@@ -72,7 +72,7 @@ pub(super) enum BallotState {
 
 impl DeathBallot {
     /// Adds a report. The first report goes into the record, and every reporter gets the result. A broken connection
-    /// makes a queued ballot about silence due now, because a probe may prove the death immediately.
+    /// makes a queued ballot about silence due now, because a probe may be conclusive immediately.
     pub(super) fn add_report(&mut self, now: Instant, reported: Report) {
         let is_break = reported.report.cause.is_break() && !self.cause.is_break();
         match self.state {

@@ -175,7 +175,7 @@ impl Deaths {
     }
 
     /// Returns the members whose queued ballots should start now. Broken connections come first and are not limited,
-    /// because one connection may prove the death. Silent members follow, longest waiting first, as far as the limit
+    /// because one connection may be conclusive. Silent members follow, longest waiting first, as far as the limit
     /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones.
     #[must_use]
     pub(crate) fn poll_due(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {

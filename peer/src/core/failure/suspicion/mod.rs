@@ -82,7 +82,7 @@ impl FailureDetection {
         if self.cool_down.covers(cx.now, id) {
             cx.count(Counter::SuspicionsCoolingDown);
             if cause.is_break() && self.cool_down.try_recheck(cx.now, id) {
-                // The connection broke or was refused, so one connection attempt may prove the member dead.
+                // The connection broke or was refused, so one connection attempt may be conclusive.
                 let probe = ProbeRequest { target: id, cause, requester: Requester::Recheck };
                 let _ = self.probes.begin(cx, members, overlay, &mut self.links, probe);
             }
@@ -116,7 +116,7 @@ impl FailureDetection {
     }
 
     /// Handles a probe's result, which is this peer's own vote if it suspects the target. Returns whether the result
-    /// proves a cooling-down member dead. `has_seed` is true if a seed answered recently.
+    /// finds a cooling-down member dead. `has_seed` is true if a seed answered recently.
     #[must_use]
     pub(crate) fn handle_probe_result(
         &mut self,
