@@ -1,6 +1,6 @@
 //! The position up to which `--on-death` has handled all deaths, and the files that keep it.
 //!
-//! After a restore the seeds reuse epochs, so an epoch alone does not identify a position. The time at which the leader
+//! Rolled-back seeds reuse epochs, so an epoch alone does not identify a position. The time at which the leader
 //! made the epoch does. It is kept in a second file, `FILE.time`, so that earlier releases can still read `FILE`.
 
 use std::path::{Path, PathBuf};

@@ -159,7 +159,8 @@ pub(crate) struct AddressHistoryJson {
 /// Get the view
 ///
 /// Returns this node's view, which may lag behind the seeds. To long-poll, send `wait` together with `epoch` or
-/// `If-None-Match`. `If-None-Match` is safer, because epochs can repeat after the seeds are restored.
+/// `If-None-Match`. `If-None-Match` is safer, because epochs can repeat if all data directories are lost or rolled
+/// back to older copies.
 #[utoipa::path(
     get,
     path = "/v1/view",

@@ -2,7 +2,7 @@
 
 use coterie_common::{Epoch, Instant, RunId};
 
-/// Identifies one of this peer's views. Epochs can repeat after a restore, but the peer then has a new run ID.
+/// Identifies one of this peer's views. Epochs can repeat after a rollback, but the peer then has a new run ID.
 pub(super) type ViewId = (RunId, Epoch);
 
 /// The progress of digest reports on one session.
