@@ -9,12 +9,12 @@ import os
 import secrets
 import socket
 import ssl
-import subprocess
 import tempfile
-import time
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
+import processes
 import yaml
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -29,24 +29,8 @@ DEADLINE_SECONDS = 120
 # The deadline of work that has several steps, such as a rolling update.
 LONG_SECONDS = 300
 
-
-def run(*command, check=True, **options):
-    """Runs a command and captures its output. With `check`, a failure raises an error that shows the output."""
-    options = {"text": True, "timeout": DEADLINE_SECONDS, **options}
-    if "input" not in options:
-        options["stdin"] = subprocess.DEVNULL
-    result = subprocess.run([str(word) for word in command], capture_output=True, **options)
-    assert not check or result.returncode == 0, f"{command}: exit {result.returncode}\n{result.stdout}{result.stderr}"
-    return result
-
-
-def wait_until(description, condition):
-    """Returns the first true result of `condition`."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"waited {DEADLINE_SECONDS} s for {description}"
-        time.sleep(0.2)
-    return result
+run = partial(processes.run, timeout=DEADLINE_SECONDS)
+wait_until = partial(processes.wait_until, timeout=DEADLINE_SECONDS, interval=0.2)
 
 
 def pod_of(workload, name):
@@ -78,10 +62,7 @@ class ApiServer(ExitStack):
     def _start(self):
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
         # The socket stays bound, and the server shares its port.
-        reserved = self.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        reserved.bind(("127.0.0.1", 0))
-        port = reserved.getsockname()[1]
+        port = self.enter_context(processes.reserved_port(socket.SO_REUSEPORT))
         self.port, self.url = port, f"https://127.0.0.1:{port}"
         self.token = secrets.token_hex()
         self._write_files()
@@ -172,10 +153,9 @@ class ApiServer(ExitStack):
             (self.directory / name).write_text(text)
 
     def _spawn(self, name, *arguments):
-        with (self.directory / f"{name}.log").open("w") as log:
-            options = {"cwd": self.directory, "env": self.environment, "stdout": log, "stderr": log}
-            process = self.enter_context(subprocess.Popen([TOOLS / name, *arguments], **options))
-        self.callback(process.kill)
+        log = self.directory / f"{name}.log"
+        process = processes.spawn([TOOLS / name, *arguments], log, cwd=self.directory, env=self.environment)
+        self.callback(processes.kill, process)
         return process
 
     def kubectl(self, *arguments, **options):

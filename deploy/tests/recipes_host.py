@@ -7,26 +7,17 @@ import secrets
 import signal
 import subprocess
 import textwrap
-import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
+
+from processes import DEADLINE_SECONDS, run, spawn, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 SYSTEM = ROOT / "target/recipes-root"
 PROGRAM = Path(os.environ.get("COTERIE_PROGRAM", ROOT / "target/debug/coterie")).resolve()
-DEADLINE_SECONDS = 60
 # The host's address, as in the manual's examples.
 IP = "10.0.0.7"
 SEED = "10.0.0.1"
-
-
-def wait_until(description, condition):
-    """Returns the first true result of `condition`."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"waited {DEADLINE_SECONDS} s for {description}"
-        time.sleep(0.1)
-    return result
 
 
 def section(page, heading):
@@ -102,13 +93,9 @@ class Host(ExitStack):
                 self.callback(subprocess.run, ["find", group, "-depth", "-type", "d", "-delete"], check=True)
             join = "".join(f"echo $$ >{group}/cgroup.procs; " for group in groups)
             command = ["sh", "-ec", join + 'exec "$@" --keep-unit', "sh", *command]
-        self.container, self.init = self.spawn(command, "console"), None
+        self.container, self.init = spawn(command, self.directory / "console.log"), None
         self.callback(self.power_off)
         wait_until("the container to boot", self.has_booted)
-
-    def spawn(self, command, log):
-        with open(self.directory / f"{log}.log", "w") as output:
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
     def has_booted(self):
         assert self.container.poll() is None, (self.directory / "console.log").read_text()
@@ -137,23 +124,20 @@ class Host(ExitStack):
         return ["nsenter", "--target", str(self.init), "--all", *environment, *bash]
 
     def attempt(self, script):
-        options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": DEADLINE_SECONDS}
-        return subprocess.run(self.shell(script), **options)
+        return run(*self.shell(script), check=False)
 
     def succeeds(self, script):
         return self.attempt(script).returncode == 0
 
     def run(self, script):
         """Runs a script as root, and returns its output. Every command must succeed."""
-        done = self.attempt(script)
-        assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
-        return done.stdout
+        return run(*self.shell(script)).stdout
 
     def start(self, command):
         """Starts one command in the background, and returns a function that sends it a signal."""
         number = len(self.commands)
         script = f"echo $$ >/run/command-{number}.pid; exec {command}"
-        self.commands.append(self.spawn(self.shell(script), f"command-{number}"))
+        self.commands.append(spawn(self.shell(script), self.directory / f"command-{number}.log"))
         return lambda name: self.run(f"kill -{name} $(cat /run/command-{number}.pid)")
 
     def path(self, path):

@@ -5,7 +5,8 @@ import re
 import shlex
 
 import pytest
-from recipes_host import IP, SEED, Host, blocks, section, wait_until
+from processes import wait_until
+from recipes_host import IP, SEED, Host, blocks, section
 
 MONITORING = "operate/monitoring.md"
 

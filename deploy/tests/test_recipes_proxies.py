@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import pytest
-from recipes_host import DEADLINE_SECONDS, IP, ROOT, Host, blocks, replace, wait_until
+from processes import DEADLINE_SECONDS, wait_until
+from recipes_host import IP, ROOT, Host, blocks, replace
 
 BALANCING, DISCOVERY = "integrate/balancing.md", "integrate/discovery.md"
 PORTS = {"one": 8001, "two": 8002, "three": 8003}

@@ -5,7 +5,8 @@ import subprocess
 from collections import Counter
 
 import pytest
-from recipes_host import IP, Host, blocks, section, wait_until
+from processes import wait_until
+from recipes_host import IP, Host, blocks, section
 
 PAGE = "integrate/discovery.md"
 WEB = "web.service.coterie"

@@ -6,12 +6,12 @@ import email.message
 import http.client
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+from processes import CommandError, WaitError, kill, reserved_port, run, spawn, wait_until
 
 # Vault and Traefik need many seconds to start on a busy machine.
 DEADLINE = 90.0
@@ -43,21 +43,24 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_
 
 def wait_for(description, read, expected=True):
     """Calls `read` until it returns `expected`. A program that does not answer yet is asked again."""
-    end = time.monotonic() + DEADLINE
-    while True:
+    last = None
+
+    def is_expected():
+        nonlocal last
         try:
             last = read()
-        except (OSError, http.client.HTTPException, NotOk) as error:
+        except (OSError, http.client.HTTPException, NotOk, CommandError) as error:
             last = error
-        if last == expected:
-            return
-        if time.monotonic() > end:
-            raise AssertionError(f"{description}: expected {expected!r} within {DEADLINE} s, but got {last!r}")
-        time.sleep(0.1)
+        return last == expected
+
+    try:
+        wait_until(description, is_expected, DEADLINE)
+    except WaitError as error:
+        raise WaitError(f"{error}: expected {expected!r}, but got {last!r}") from None
 
 
 class NotOk(AssertionError):
-    """A request or a command that had to succeed has failed."""
+    """A request that had to succeed has failed."""
 
 
 @dataclasses.dataclass
@@ -108,11 +111,7 @@ class Programs(contextlib.ExitStack):
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="coterie-consul-")))
 
     def port(self):
-        """Binds a TCP port without listening. A program can still bind it, but the kernel gives it to nobody else."""
-        reservation = self.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((HOST, 0))
-        return reservation.getsockname()[1]
+        return self.enter_context(reserved_port())
 
     def write(self, name, content):
         """Writes text, or any other value as JSON, and returns the path."""
@@ -121,28 +120,14 @@ class Programs(contextlib.ExitStack):
         return path
 
     def start(self, name, *command):
-        with open(self.directory / f"{name}.log", "a") as log:
-            process = subprocess.Popen(
-                [str(word) for word in command],
-                cwd=self.directory,
-                env=ENVIRONMENT | {"HOME": str(self.directory)},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        self.callback(process.wait)
-        self.callback(process.kill)
+        environment = ENVIRONMENT | {"HOME": str(self.directory)}
+        process = spawn(command, self.directory / f"{name}.log", cwd=self.directory, env=environment)
+        self.callback(kill, process)
         return process
 
     def run(self, *command):
         """Runs a command that must succeed, and returns its output."""
-        words = [str(word) for word in command]
-        done = subprocess.run(
-            words, cwd=self.directory, env=ENVIRONMENT, capture_output=True, text=True, timeout=DEADLINE
-        )
-        if done.returncode != 0:
-            raise NotOk(f"{words} exited with {done.returncode}: {done.stdout}{done.stderr}")
-        return done.stdout
+        return run(*command, cwd=self.directory, env=ENVIRONMENT, timeout=DEADLINE).stdout
 
     def log(self, name):
         return (self.directory / f"{name}.log").read_text(errors="replace")

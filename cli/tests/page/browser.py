@@ -7,11 +7,11 @@ import functools
 import http.server
 import json
 import os
-import socket
 import threading
 import time
 from pathlib import Path
 
+from processes import reserved_port, wait_until
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
@@ -28,20 +28,12 @@ def d3():
 
 def wait(what, found, deadline=DEADLINE):
     """What `found` returns, as soon as that is something."""
-    end = time.monotonic() + deadline
-    while time.monotonic() < end:
-        if result := found():
-            return result
-        time.sleep(0.02)
-    raise AssertionError(f"{what}: not within {deadline} s")
+    return wait_until(what, found, deadline, interval=0.02)
 
 
 def reserve_port(test):
     """Binds a port without listening. A node can still bind it, but the kernel gives it to nobody else."""
-    reservation = test.enterContext(socket.socket())
-    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reservation.bind(("127.0.0.1", 0))
-    return reservation.getsockname()[1]
+    return test.enterContext(reserved_port())
 
 
 class Quiet(http.server.SimpleHTTPRequestHandler):

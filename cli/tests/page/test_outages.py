@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import signal
-import subprocess
 import tempfile
 import unittest
 import urllib.request
@@ -12,6 +11,7 @@ from pathlib import Path
 
 from browser import reserve_port, wait
 from page_checks import PageCase
+from processes import kill, spawn
 from test_page import PROGRAM
 
 NO_QUORUM = "^2 of 3 seeds do not answer: this node cannot reach a quorum$"
@@ -31,15 +31,13 @@ class Node:
         test.addCleanup(self.kill)
 
     def start(self):
-        quiet = subprocess.DEVNULL
-        self.process = subprocess.Popen(self.command, cwd=self.directory, stdin=quiet, stdout=quiet, stderr=quiet)
+        self.process = spawn(self.command, self.directory / f"{self.address}.log", cwd=self.directory)
         # A starting node answers /health before it serves the page.
         wait(f"{self.address} serves the page", lambda: self.answers("/"))
 
     def kill(self):
         if self.process:
-            self.process.kill()
-            self.process.wait()
+            kill(self.process)
 
     def answers(self, path):
         try:

@@ -3,49 +3,32 @@
 import os
 import re
 import signal
-import socket
-import subprocess
 import sys
-import time
 import urllib.request
+from contextlib import ExitStack
 from pathlib import Path
+
+from processes import DEADLINE_SECONDS, kill, reserved_port, spawn, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 EXAMPLES = ROOT / "clients/examples"
 PROGRAM = ROOT / "target/debug/coterie"
 # `.ci/full languages` builds the Go and Java examples into this directory.
 BUILT = ROOT / "target/languages"
-DEADLINE = 60
-
-
-def wait_for(description, find):
-    """Polls `find` until it returns a true value, and returns that."""
-    deadline = time.monotonic() + DEADLINE
-    while not (found := find()):
-        assert time.monotonic() < deadline, f"timed out waiting for {description}"
-        time.sleep(0.05)
-    return found
 
 
 class Process:
     """A command that can be started repeatedly. Its output is appended to a file."""
 
     def __init__(self, command, log, variables):
-        self.command, self.log, self.variables = [str(word) for word in command], log, variables
+        self.command, self.log, self.variables = command, log, variables
         self.start()
 
     def start(self):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("COTERIE_")}
-        with self.log.open("ab") as log:
-            self.skip_output()
-            self.child = subprocess.Popen(
-                self.command,
-                cwd=self.log.parent,
-                env=inherited | self.variables,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        self.log.touch()
+        self.skip_output()
+        self.child = spawn(self.command, self.log, cwd=self.log.parent, env=inherited | self.variables)
 
     def skip_output(self):
         self.skipped = self.log.stat().st_size
@@ -54,11 +37,10 @@ class Process:
         return self.log.read_bytes()[self.skipped :].decode(errors="replace")
 
     def wait_for_output(self, pattern):
-        return wait_for(f"{pattern!r} in {self.log}", lambda: re.search(pattern, self.output(), re.MULTILINE))
+        return wait_until(f"{pattern!r} in {self.log}", lambda: re.search(pattern, self.output(), re.MULTILINE))
 
     def kill(self):
-        self.child.kill()
-        self.child.wait()
+        kill(self.child)
 
     def pause(self):
         self.child.send_signal(signal.SIGSTOP)
@@ -68,15 +50,16 @@ class Process:
 
     def terminate(self):
         self.child.terminate()
-        assert self.child.wait(DEADLINE) == 0, f"{self.log} ends with an error"
+        assert self.child.wait(DEADLINE_SECONDS) == 0, f"{self.log} ends with an error"
 
 
-class Cluster:
+class Cluster(ExitStack):
     """Three seeds. With `token`, the peers require it for HTTP writes."""
 
     def __init__(self, directory, has_leases, token=None):
+        super().__init__()
         self.directory, self.token = directory, token
-        self.processes, self.reservations = [], []
+        self.processes = []
         ports = [self.reserve_port() for _ in range(3)]
         self.seed_list = directory / "config.csv"
         self.seed_list.write_text("".join(f"127.0.0.1,{port}\n" for port in ports))
@@ -84,25 +67,12 @@ class Cluster:
         for port in ports:
             self.run("seed", [PROGRAM, "seed", "127.0.0.1", port, *(["--lease", "3s"] if has_leases else [])])
 
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        for process in self.processes:
-            process.kill()
-        for reservation in self.reservations:
-            reservation.close()
-
     def reserve_port(self):
-        """Returns a port that a node can bind, and that Linux gives to no other socket while the node restarts."""
-        reservation = socket.socket()
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        self.reservations.append(reservation)
-        return reservation.getsockname()[1]
+        return self.enter_context(reserved_port())
 
     def run(self, name, command, **variables):
         self.processes.append(Process(command, self.directory / f"{len(self.processes)}-{name}.txt", variables))
+        self.callback(self.processes[-1].kill)
         return self.processes[-1]
 
     def start_peer(self):
@@ -165,4 +135,4 @@ class HttpCandidate(Candidate):
     def send(self, method, path):
         headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         request = urllib.request.Request(self.url + path, method=method, headers=headers)
-        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=DEADLINE).close()
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=DEADLINE_SECONDS).close()

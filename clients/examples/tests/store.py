@@ -6,7 +6,8 @@ import threading
 from collections import Counter
 from typing import NamedTuple
 
-from cluster import DEADLINE, ROOT
+from cluster import ROOT
+from processes import DEADLINE_SECONDS
 
 # A holder is settled when the store has received this many writes in a row from it, which takes a second.
 SETTLED_WRITES = 10
@@ -22,8 +23,7 @@ class Store:
     def __init__(self, cluster):
         process = cluster.run("store", [ROOT / "target/debug/examples/fenced_store"])
         self.port = int(process.wait_for_output(r"listening on .*:(\d+)\n")[1])
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        cluster.reservations.append(self.listener)
+        self.listener = cluster.enter_context(socket.create_server(("127.0.0.1", 0)))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         self.writes = []
         threading.Thread(target=self.relay_all, daemon=True).start()
@@ -40,7 +40,7 @@ class Store:
         line = client.makefile("rb").readline()
         if not line.endswith(b"\n"):
             return
-        with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE) as store:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE_SECONDS) as store:
             store.sendall(line)
             reply = store.makefile("rb").read()
         token, signature = line.decode().strip().split(" ", 1)

@@ -4,7 +4,8 @@ import itertools
 from collections import Counter
 
 import pytest
-from cluster import BUILT, EXAMPLES, Cluster, HttpCandidate, PythonCandidate, RustCandidate, wait_for
+from cluster import BUILT, EXAMPLES, Cluster, HttpCandidate, PythonCandidate, RustCandidate
+from processes import wait_until
 from store import Store
 
 LEADERS = {
@@ -33,7 +34,7 @@ class Contest:
             holders = [(write := store.settled()) and by_signature.get(write.signature) for store in self.stores]
             return all(holders) and is_wanted(holders) and holders
 
-        return wait_for(description, find)
+        return wait_until(description, find)
 
     def inject(self, victim, fault, holders):
         """Injects a fault, waits until others have taken over from the victim, and undoes the fault."""

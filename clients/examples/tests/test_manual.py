@@ -2,9 +2,10 @@
 
 import json
 import re
-import subprocess
 
-from cluster import DEADLINE, ROOT, Cluster, wait_for
+import processes
+from cluster import ROOT, Cluster
+from processes import wait_until
 
 
 def test_curl_commands_do_what_the_page_says(tmp_path):
@@ -16,9 +17,7 @@ def test_curl_commands_do_what_the_page_says(tmp_path):
         campaign, renew, end, find_leader, join, release, find_owner, register, report, find, deregister = commands
 
         def run(command, **variables):
-            result = subprocess.run(["sh", "-c", command], env=variables, capture_output=True, timeout=DEADLINE)
-            assert result.returncode == 0, f"{command}: {result}"
-            return json.loads(result.stdout or "null")
+            return json.loads(processes.run("sh", "-c", command, env=variables).stdout or "null")
 
         def start(command):
             stream = cluster.run("curl", ["sh", "-c", f"exec {command}"])
@@ -47,6 +46,6 @@ def test_curl_commands_do_what_the_page_says(tmp_path):
         run(register)
         assert run(find)["instances"] == []
         run(report)
-        assert wait_for("the instance", lambda: run(find)["instances"])[0]["address"] == "127.0.0.1:8000"
+        assert wait_until("the instance", lambda: run(find)["instances"])[0]["address"] == "127.0.0.1:8000"
         run(deregister)
-        wait_for("the instance's removal", lambda: run(find)["instances"] == [])
+        wait_until("the instance's removal", lambda: run(find)["instances"] == [])

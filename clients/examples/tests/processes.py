@@ -1,0 +1,1 @@
+../../../testing/support/python/processes.py
