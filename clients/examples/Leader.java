@@ -10,14 +10,16 @@ import java.util.stream.*;
 
 public class Leader {
     static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+    static final Duration TIMEOUT = Duration.ofSeconds(2);
     static volatile long deadline, wallDeadline; // The monotonic clock stops while the host is suspended.
 
-    /** Makes a request, and throws unless the status is 2xx. The timeout ends with the head of the response. */
-    static Stream<String> send(String method, String url) throws IOException, InterruptedException {
+    /** Makes a request, and throws unless the status is 2xx. The timeout may be null. */
+    static Stream<String> send(String method, String url, Duration timeout) throws IOException, InterruptedException {
         var request = HttpRequest.newBuilder(URI.create(url)).method(method, HttpRequest.BodyPublishers.noBody());
         var token = System.getenv().getOrDefault("PEER_TOKEN", "");
         if (!token.isEmpty()) request.header("Authorization", "Bearer " + token);
-        var response = HTTP.send(request.timeout(Duration.ofSeconds(2)).build(), HttpResponse.BodyHandlers.ofLines());
+        if (timeout != null) request.timeout(timeout);
+        var response = HTTP.send(request.build(), HttpResponse.BodyHandlers.ofLines());
         if (response.statusCode() >= 300) throw new IOException(response.body().collect(Collectors.joining()));
         return response.body();
     }
@@ -30,9 +32,10 @@ public class Leader {
 
     /** One step of the work. The token lets the store reject it if it arrives late. */
     static void write(String store, String token) {
-        if (System.nanoTime() - deadline >= 0 || System.currentTimeMillis() >= wallDeadline) return;
+        int colon = store.lastIndexOf(':');
+        var address = new InetSocketAddress(store.substring(0, colon), Integer.parseInt(store.substring(colon + 1)));
         try (var socket = new Socket()) {
-            socket.connect(new InetSocketAddress(store.split(":")[0], Integer.parseInt(store.split(":")[1])), 1000);
+            socket.connect(address, 1000);
             socket.setSoTimeout(1000);
             socket.getOutputStream().write((token + " by Java " + ProcessHandle.current().pid() + "\n").getBytes());
             System.out.print(new String(socket.getInputStream().readAllBytes()));
@@ -42,28 +45,34 @@ public class Leader {
     }
 
     /** Runs one candidate until it ends, and returns or throws the cause. */
-    static String campaign(String peer, String store) throws IOException, InterruptedException {
-        var stream = send("POST", peer + "/v1/elections/writer/candidates");
+    static String campaign(String peer, String store) throws IOException, InterruptedException, ExecutionException {
+        // The stream has no timeout. From Java 26 on, a timeout also covers the body, and would end the candidate.
+        var stream = send("POST", peer + "/v1/elections/writer/candidates", null);
         var worker = Executors.newSingleThreadScheduledExecutor();
+        Future<?> work = null;
         String candidate = null;
         deadline = System.nanoTime();
         try {
             for (var lines = stream.iterator(); lines.hasNext(); ) {
                 var line = lines.next();
+                if (work != null && work.isDone()) work.get(); // Throws the exception that has ended the work.
                 var event = field(line, "event");
                 if (event.equals("waiting")) {
                     candidate = peer + "/v1/candidates/" + field(line, "candidate");
                     System.out.println("waiting");
                 } else if (event.equals("heartbeat")) {
                     long asked = System.nanoTime(), wallAsked = System.currentTimeMillis(); // Before the request.
-                    var renewal = send("POST", candidate + "/renew").collect(Collectors.joining());
+                    var renewal = send("POST", candidate + "/renew", TIMEOUT).collect(Collectors.joining());
                     long valid = Long.parseLong(field(renewal, "valid_ms"));
                     deadline = asked + valid * 1_000_000;
                     wallDeadline = wallAsked + valid;
                 } else if (event.equals("leading")) {
                     var token = field(line, "token");
                     System.out.println("leading with token " + token);
-                    worker.scheduleWithFixedDelay(() -> write(store, token), 0, 100, TimeUnit.MILLISECONDS);
+                    work = worker.scheduleWithFixedDelay(() -> {
+                        boolean isValid = System.nanoTime() - deadline < 0 && System.currentTimeMillis() < wallDeadline;
+                        if (isValid) write(store, token);
+                    }, 0, 100, TimeUnit.MILLISECONDS);
                 } else if (event.equals("release") || event.equals("lost")) {
                     return event + " " + field(line, "reason");
                 }
@@ -73,7 +82,7 @@ public class Leader {
             worker.shutdown();
             worker.awaitTermination(1, TimeUnit.DAYS); // The successor starts as soon as the candidate is deleted.
             try (stream) {
-                if (candidate != null) send("DELETE", candidate).close();
+                if (candidate != null) send("DELETE", candidate, TIMEOUT).close();
             } catch (IOException ignored) {
                 // The candidate is already gone, or it expires.
             }
@@ -85,7 +94,7 @@ public class Leader {
         for (; ; Thread.sleep(1000)) {
             try {
                 System.out.println("ended: " + campaign(args[0], args[1]));
-            } catch (IOException | UncheckedIOException error) {
+            } catch (IOException | UncheckedIOException | ExecutionException error) {
                 System.out.println("ended: " + error);
             }
         }

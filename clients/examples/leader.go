@@ -94,7 +94,7 @@ func campaign() string {
 		case "leading":
 			fmt.Println("leading with token", line.Token)
 			worker.Add(1)
-			go func() {
+			go func() { // A panic in the work ends the process, and with it the candidate.
 				defer worker.Done()
 				for ; work.Err() == nil; time.Sleep(100 * time.Millisecond) {
 					// The monotonic clock stops while the host is suspended. Round(0) selects the wall clock.

@@ -27,7 +27,7 @@ async function* lines(response) {
 
 /** One step of the work. The token lets the store reject it if it arrives late. */
 async function write(token) {
-  const [host, port] = store.split(':');
+  const [, host, port] = store.match(/^\[?(.*?)\]?:(\d+)$/); // An IPv6 address is in brackets.
   const socket = connect({ host, port, signal: AbortSignal.timeout(1000) });
   socket.write(`${token} by Node ${process.pid}\n`);
   await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));
@@ -36,7 +36,7 @@ async function write(token) {
 /** Runs one candidate until it ends, and returns or throws the cause. */
 async function campaign() {
   const stream = new AbortController();
-  let candidate, worker;
+  let candidate, worker, failure;
   let isValid = () => false;
   let hasEnded = false;
   async function work(token) {
@@ -46,6 +46,7 @@ async function campaign() {
   }
   try {
     for await (const line of lines(await send('POST', '/v1/elections/writer/candidates', stream.signal))) {
+      if (failure) throw failure;
       if (line.event === 'waiting') {
         candidate = `/v1/candidates/${line.candidate}`;
         console.log('waiting');
@@ -56,7 +57,7 @@ async function campaign() {
         isValid = () => Math.max(performance.now() - asked, Date.now() - wallAsked) < renewal.valid_ms;
       } else if (line.event === 'leading') {
         console.log(`leading with token ${line.token}`);
-        worker = work(line.token);
+        worker = work(line.token).catch((error) => { failure = error; });
       } else if (line.event === 'release' || line.event === 'lost') {
         return `${line.event} ${line.reason ?? ''}`;
       }

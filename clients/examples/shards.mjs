@@ -28,7 +28,7 @@ async function* lines(response) {
 
 /** One step of the work. The token lets the store reject it if it arrives late. */
 async function write(store, token) {
-  const [host, port] = store.split(':');
+  const [, host, port] = store.match(/^\[?(.*?)\]?:(\d+)$/); // An IPv6 address is in brackets.
   const socket = connect({ host, port, signal: AbortSignal.timeout(1000) });
   socket.write(`${token} by Node ${process.pid}\n`);
   await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));

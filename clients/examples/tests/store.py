@@ -20,11 +20,12 @@ class Write(NamedTuple):
 
 
 class Store:
-    def __init__(self, cluster):
+    def __init__(self, cluster, is_ipv6=False):
         process = cluster.run("store", [ROOT / "target/debug/examples/fenced_store"])
         self.port = int(process.wait_for_output(r"listening on .*:(\d+)\n")[1])
-        self.listener = cluster.enter_context(socket.create_server(("127.0.0.1", 0)))
-        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        host, family = ("[::1]", socket.AF_INET6) if is_ipv6 else ("127.0.0.1", socket.AF_INET)
+        self.listener = cluster.enter_context(socket.create_server((host.strip("[]"), 0), family=family))
+        self.address = f"{host}:{self.listener.getsockname()[1]}"
         self.writes = []
         threading.Thread(target=self.relay_all, daemon=True).start()
 

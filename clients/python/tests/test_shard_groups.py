@@ -148,6 +148,23 @@ class BlockingTest(ClusterTest):
 
         self.assertEqual(self.end_of(asyncio.run(run_tasks())).what, "left")
 
+    def test_readme_task_raises_the_error_of_its_work(self):
+        section = (ROOT / "clients/python/README.md").read_text(encoding="utf-8").split("## Shard groups")[1]
+        tasks = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[1]
+
+        async def process_one(_index, _token):
+            raise RuntimeError("the work failed")
+
+        async def run_task():
+            member = await coterie.aio.join(seeds=self.nodes.seeds, timeout=DEADLINE)
+            shard = await (await self.group(member, 1).join(DEADLINE)).next(DEADLINE)
+            exec(tasks, names := {"asyncio": asyncio, "process_one": process_one})
+            with self.assertRaisesRegex(RuntimeError, "the work failed"):
+                await names["work"](shard)
+            self.assertFalse(shard.is_owner())
+
+        asyncio.run(run_task())
+
 
 class AsyncioTest(FaultTest):
     async def own_shard(self, nodes, **options):
