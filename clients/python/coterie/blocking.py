@@ -98,15 +98,24 @@ class Features:
         return self._each(self._member.catalog_changes())
 
     def advertise(self, name: str, port: int, *, healthy: bool = True, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit."""
+        """Advertises a service that listens at `port` on this member's IP address, and waits for the commit.
+
+        Superseded by `register` from cluster version 5 on.
+        """
         self._run(self._member.advertise(name, port, healthy=healthy, timeout=timeout))
 
     def set_healthy(self, name: str, healthy: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Sets whether an advertised service can take requests, and waits for the commit."""
+        """Sets whether an advertised service can take requests, and waits for the commit.
+
+        Superseded by `set_instance_health` from cluster version 5 on.
+        """
         self._run(self._member.set_healthy(name, healthy, timeout))
 
     def withdraw(self, name: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Removes a service, if this member advertises it, and waits for the commit."""
+        """Removes a service, if this member advertises it, and waits for the commit.
+
+        Superseded by `deregister` from cluster version 5 on.
+        """
         self._run(self._member.withdraw(name, timeout))
 
     def set_draining(self, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:

@@ -31,7 +31,7 @@ class Advertisement:
 
 @dataclass(frozen=True)
 class Instance:
-    """One member that advertises a service."""
+    """One member that advertises a service. Superseded by `Endpoint`."""
 
     member: MemberId
     port: int
@@ -87,8 +87,8 @@ class MemberRecords:
 class Catalog:
     """The services of all members at one epoch of the view.
 
-    The methods for endpoints list every instance. The others list what an `Instance` can express: for each member and
-    service, one port at the member's IP address.
+    The methods for endpoints list every instance. The others are superseded, and list only what an `Instance` can
+    express: for each member and service, one port at the member's IP address.
     """
 
     epoch: int = field(default=0, compare=False)
@@ -107,14 +107,15 @@ class Catalog:
         return found
 
     def names(self) -> list[str]:
-        """Returns the names of the services that have an instance, in order."""
+        """Returns the names of the services that have an `Instance`, in order. Superseded by `endpoint_names`."""
         return sorted(self._instances)
 
     def instances(self, service: str) -> list[Instance]:
+        """Returns at most one instance per member, whatever its health. Superseded by `endpoints`."""
         return list(self._instances.get(service, ()))
 
     def available(self, service: str) -> list[Instance]:
-        """Returns the instances that can take requests."""
+        """Returns at most one available instance per member. Superseded by `available_endpoints`."""
         return [instance for instance in self._instances.get(service, ()) if instance.is_available]
 
     @cached_property

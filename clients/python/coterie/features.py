@@ -190,6 +190,8 @@ class Features:
     ) -> None:
         """Advertises a service that listens at `port` on this member's IP address, and waits for the commit.
 
+        Superseded by `register` from cluster version 5 on.
+
         If the token does not allow the service, the call raises `RejectedError` and the member drops that service.
         """
         own = self._require_running("`advertise`").services
@@ -201,14 +203,20 @@ class Features:
         await self._set_services({**own.services, name: Service(port, bool(healthy))}, own.is_draining, timeout, name)
 
     async def set_healthy(self, name: str, healthy: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Sets whether an advertised service can take requests, and waits for the commit."""
+        """Sets whether an advertised service can take requests, and waits for the commit.
+
+        Superseded by `set_instance_health` from cluster version 5 on.
+        """
         own = self._require_running("`set_healthy`").services
         if name not in own.services:
             raise ValueError(f"this member has no service {name!r}; call `advertise` first")
         await self.advertise(name, own.services[name].port, healthy=healthy, timeout=timeout)
 
     async def withdraw(self, name: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Removes a service, if this member advertises it, and waits for the commit."""
+        """Removes a service, if this member advertises it, and waits for the commit.
+
+        Superseded by `deregister` from cluster version 5 on.
+        """
         own = self._require_running("`withdraw`").services
         await self._set_services({key: it for key, it in own.services.items() if key != name}, own.is_draining, timeout)
 
