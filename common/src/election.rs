@@ -19,7 +19,8 @@ pub struct Campaign {
     pub member: MemberId,
     /// The number by which the candidate tells this campaign from its others.
     pub number: u64,
-    /// The fencing token: the index of the log entry that committed the campaign. It rises with each new leader.
+    /// The fencing token: the index of the log entry that committed the campaign, or of the one that made it lead. It
+    /// rises with each new leader.
     pub token: u64,
 }
 

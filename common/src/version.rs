@@ -11,6 +11,9 @@
 //! To add a version, append variants and never change a released type. Return the new version from
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
 //!
+//! [`Version::SIXTH`] is not released, so new messages, entries and rules go into it. From that version on, a feature
+//! adds one variant to `SessionMessage`, which wraps an enum of the feature's messages.
+//!
 //! [`Message::Versions`]: crate::Message::Versions
 //! [`Message::version`]: crate::Message::version
 
@@ -38,8 +41,10 @@ impl Version {
     /// Adds shard groups, instances, restricted tokens, allowances of tags, large views, compact pushes, and the entry
     /// that ends the campaigns of a member without a lease.
     pub const FIFTH: Version = Version(5);
+    /// Gives each leader of an election a higher token than the last, whatever the members send.
+    pub const SIXTH: Version = Version(6);
     /// The highest version that this program supports.
-    pub const LATEST: Version = Version::FIFTH;
+    pub const LATEST: Version = Version::SIXTH;
 }
 
 impl Default for Version {

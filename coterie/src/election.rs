@@ -154,7 +154,7 @@ impl Leadership {
     /// Returns the fencing token, which is higher than that of every earlier leader of this election.
     ///
     /// Send it with every request to a shared resource, and make the resource reject a token that is lower than the
-    /// highest it has seen. The token is the index of the campaign in the Raft log. It does not change.
+    /// highest it has seen. The token is an index of the Raft log. It does not change.
     pub fn token(&self) -> u64 {
         self.leader.token
     }

@@ -21,7 +21,7 @@ EXTENSION_VERSION = 4
 READS_SERVICES_VERSION = 5
 """The first version at which a member can decline urgent pushes of withdrawals."""
 
-RELEASE = "python-0.2.0"
+RELEASE = "python-0.3.0"
 
 PING_INTERVAL = 1.0
 """Seconds between two pings, unless the seed or its leases need another interval."""

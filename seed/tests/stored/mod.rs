@@ -446,16 +446,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-9; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-10; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&10_u32)));
+    set_format(directory.path(), Some(&to_bytes(&11_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 6 (format 10), but this program supports versions 1-5; run a release \
-             that supports version 6"
+            "the store is at cluster version 7 (format 11), but this program supports versions 1-6; run a release \
+             that supports version 7"
         )
     );
     set_format(directory.path(), None);

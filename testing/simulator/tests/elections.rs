@@ -100,7 +100,13 @@ fn new_campaign_does_not_inherit_the_leadership() {
 /// Both campaigns start before the peer has joined, so both are due in its first update.
 #[test]
 fn two_campaigns_of_one_member_get_rising_tokens() {
-    let plan = fenced([(0, Fault::Campaign(0, 0)), (0, Fault::Campaign(0, 0)), (AT, Fault::Resign(0, 0))]);
+    let mut plan =
+        fenced([(0, Fault::Campaign(0, 0)), (0, Fault::Campaign(0, 0)), (AT, Fault::Resign(0, 0))]);
+    assert_eq!(leaders(&plan).0, [0, 0]);
+    // From version 6 the registry raises the token of a member that sends both in one update.
+    run(&Plan { injected_bug: Some(InjectedBug::CampaignsShareToken), ..plan.clone() }, Some("leader_order"))
+        .unwrap();
+    plan.swarm.old_programs.insert(Host::Seed(0), Version::FIFTH);
     assert_eq!(leaders(&plan).0, [0, 0]);
     assert_found(&plan, InjectedBug::CampaignsShareToken, "leader_order", "without a higher token");
 }

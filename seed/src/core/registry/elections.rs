@@ -2,11 +2,14 @@
 //!
 //! Each election is a queue in commit order, and its first campaign leads. A campaign leaves the queue only when its
 //! member ends it, is removed or has long had no lease, so a later campaign never displaces a leader.
+//!
+//! A campaign's token is the index of the entry that added it, and one entry can add several to a queue. From version 6,
+//! a campaign that would lead without a higher token than its predecessor gets the index of the entry that makes it lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::ELECTIONS_MAX;
-use coterie_common::{Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection};
+use coterie_common::{Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Version};
 use serde::{Deserialize, Serialize};
 
 /// The replicated state of the elections.
@@ -22,7 +25,12 @@ pub(super) struct Elections {
 
 impl Elections {
     /// Applies a member's update from the entry at `index`. A rejected or outdated update changes nothing.
-    pub(super) fn update(&mut self, index: u64, update: &CampaignUpdate) -> Result<(), Rejection> {
+    pub(super) fn update(
+        &mut self,
+        index: u64,
+        version: Version,
+        update: &CampaignUpdate,
+    ) -> Result<(), Rejection> {
         let CampaignUpdate { member, sequence, campaigns } = update;
         if !update.is_valid() {
             return Err(Rejection::new(
@@ -40,7 +48,7 @@ impl Elections {
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
         self.sequences.insert(*member, *sequence);
-        self.retain(index, |name, campaign| {
+        self.retain(index, version, |name, campaign| {
             campaign.member != *member || campaigns.get(&campaign.number).is_some_and(|listed| listed == name)
         });
         for (number, name) in campaigns {
@@ -56,28 +64,38 @@ impl Elections {
     }
 
     /// Ends the campaigns of a member that the entry at `index` has removed.
-    pub(super) fn remove_member(&mut self, index: u64, member: MemberId) {
+    pub(super) fn remove_member(&mut self, index: u64, version: Version, member: MemberId) {
         if self.sequences.remove(&member).is_some() {
-            self.end_campaigns(index, member);
+            self.end_campaigns(index, version, member);
         }
     }
 
     /// Ends the campaigns of `member` at `index`. Its sequence number stays, so a delayed update revives none of them.
-    pub(super) fn end_campaigns(&mut self, index: u64, member: MemberId) {
-        self.retain(index, |_, campaign| campaign.member != member);
+    pub(super) fn end_campaigns(&mut self, index: u64, version: Version, member: MemberId) {
+        self.retain(index, version, |_, campaign| campaign.member != member);
     }
 
     /// Ends every campaign, because the cluster continues under a new ID at `index`.
     pub(super) fn clear(&mut self, index: u64) {
-        self.retain(index, |_, _| false);
+        if !std::mem::take(&mut self.queues).is_empty() {
+            self.epoch = Epoch(index);
+        }
     }
 
-    fn retain(&mut self, index: u64, is_kept: impl Fn(&str, &Campaign) -> bool) {
+    /// Ends the campaigns that are not kept. Every hand-over within a queue happens here.
+    fn retain(&mut self, index: u64, version: Version, is_kept: impl Fn(&str, &Campaign) -> bool) {
         self.queues.retain(|name, queue| {
-            if queue.first().is_some_and(|leader| !is_kept(name, leader)) {
-                self.epoch = Epoch(index);
-            }
+            let former = queue.first().copied().filter(|leader| !is_kept(name, leader));
             queue.retain(|campaign| is_kept(name, campaign));
+            if let Some(former) = former {
+                self.epoch = Epoch(index);
+                if let Some(next) = queue.first_mut()
+                    && next.token <= former.token
+                    && version >= Version::SIXTH
+                {
+                    next.token = index;
+                }
+            }
             !queue.is_empty()
         });
     }
@@ -99,14 +117,14 @@ impl Elections {
         &self.queues
     }
 
-    /// Checks that each queue is in commit order and holds only campaigns of members.
+    /// Checks that the waiting campaigns are in commit order, and that all campaigns belong to members.
     pub(super) fn check(&self, is_member: impl Fn(MemberId) -> bool) -> Result<(), String> {
         if let Some(former) = self.sequences.keys().find(|member| !is_member(**member)) {
             return Err(format!("{former} was removed but still has campaigns"));
         }
         let is_sound = |queue: &[Campaign]| {
             !queue.is_empty()
-                && queue.is_sorted_by_key(|campaign| campaign.token)
+                && queue[1..].is_sorted_by_key(|campaign| campaign.token)
                 && queue.iter().all(|campaign| self.sequences.contains_key(&campaign.member))
         };
         match self.queues.iter().find(|(_, queue)| !is_sound(queue)) {
@@ -142,34 +160,78 @@ mod tests {
     fn candidates_lead_in_commit_order() {
         let mut elections = Elections::default();
         for (index, from) in [(10, 3), (11, 1), (12, 2)] {
-            elections.update(index, &update(from, 1, &[(1, "a")])).unwrap();
+            elections.update(index, Version::LATEST, &update(from, 1, &[(1, "a")])).unwrap();
             assert_eq!(leader(&elections), (10, Some((3, 10))));
         }
-        elections.update(13, &update(3, 2, &[])).unwrap();
+        elections.update(13, Version::LATEST, &update(3, 2, &[])).unwrap();
         assert_eq!(leader(&elections), (13, Some((1, 11))));
-        elections.remove_member(14, member(1));
+        elections.remove_member(14, Version::LATEST, member(1));
         assert_eq!(leader(&elections), (14, Some((2, 12))));
         elections.clear(15);
         assert_eq!(leader(&elections), (15, None));
     }
 
+    /// Returns the leaders' tokens when a queue of version 5 with a repeated token is worked off at `version`.
+    fn tokens_after_shared_entry(version: Version) -> Vec<u64> {
+        let mut elections = Elections::default();
+        elections.update(10, Version::FIFTH, &update(1, 1, &[(1, "a"), (2, "a")])).unwrap();
+        elections.update(11, Version::FIFTH, &update(2, 1, &[(1, "a")])).unwrap();
+        let mut leaders = vec![leader(&elections)];
+        elections.update(12, version, &update(1, 2, &[(2, "a")])).unwrap();
+        leaders.push(leader(&elections));
+        elections.check(|_| true).unwrap();
+        elections.update(13, version, &update(3, 1, &[(1, "a")])).unwrap();
+        elections.end_campaigns(14, version, member(1));
+        leaders.push(leader(&elections));
+        elections.remove_member(15, version, member(2));
+        leaders.push(leader(&elections));
+        let (members, tokens): (Vec<u16>, Vec<u64>) =
+            leaders.iter().filter_map(|(_, leader)| *leader).unzip();
+        assert_eq!(members, [1, 1, 2, 3]);
+        tokens
+    }
+
+    #[test]
+    fn campaigns_of_one_entry_get_rising_tokens_from_version_6() {
+        assert_eq!(tokens_after_shared_entry(Version::SIXTH), [10, 12, 14, 15]);
+        // Released seeds apply the same log, so the rule of version 5 must stay.
+        assert_eq!(tokens_after_shared_entry(Version::FIFTH), [10, 10, 11, 13]);
+    }
+
+    /// Tries every series of four updates, in which one of two members lists any subset of three campaigns.
+    #[test]
+    fn tokens_rise_whatever_members_send() {
+        fn explore(before: &Elections, index: u64, highest: u64) {
+            for choice in (0..16).filter(|_| index <= 4) {
+                let listed: Vec<_> =
+                    (0..3).filter(|bit| (choice >> bit) & 1 == 1).map(|it| (it, "a")).collect();
+                let mut after = before.clone();
+                after.update(index, Version::SIXTH, &update(choice / 8, index, &listed)).unwrap();
+                let [old, new] = [before, &after].map(|it| it.queues.get("a").map(|queue| queue[0]));
+                assert!(new == old || new.is_none_or(|it| it.token > highest), "{before:?} became {after:?}");
+                explore(&after, index + 1, new.map_or(highest, |it| it.token));
+            }
+        }
+        explore(&Elections::default(), 1, 0);
+    }
+
     #[test]
     fn late_update_does_not_revive_a_campaign() {
         let mut elections = Elections::default();
-        elections.update(10, &update(1, 1, &[(1, "a")])).unwrap();
-        elections.update(11, &update(1, 2, &[])).unwrap();
-        elections.update(12, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(11, Version::LATEST, &update(1, 2, &[])).unwrap();
+        elections.update(12, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
         assert_eq!(leader(&elections), (11, None));
     }
 
     #[test]
     fn update_keeps_the_place_of_listed_campaigns() {
         let mut elections = Elections::default();
-        elections.update(10, &update(1, 1, &[(1, "a")])).unwrap();
-        elections.update(11, &update(2, 1, &[(1, "a")])).unwrap();
-        elections.update(12, &update(1, 2, &[(1, "a"), (2, "b")])).unwrap();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(11, Version::LATEST, &update(2, 1, &[(1, "a")])).unwrap();
+        elections.update(12, Version::LATEST, &update(1, 2, &[(1, "a"), (2, "b")])).unwrap();
         assert_eq!(leader(&elections), (12, Some((1, 10))));
-        elections.update(13, &update(1, 3, &[(3, "a")])).unwrap();
+        elections.update(13, Version::LATEST, &update(1, 3, &[(3, "a")])).unwrap();
         assert_eq!(leader(&elections), (13, Some((2, 11))));
     }
 
@@ -177,7 +239,7 @@ mod tests {
     fn updates_beyond_the_limits_change_nothing() {
         let mut elections = Elections::default();
         for from in 0..ELECTIONS_MAX as u16 {
-            elections.update(10, &update(from, 1, &[(1, &format!("e{from}"))])).unwrap();
+            elections.update(10, Version::LATEST, &update(from, 1, &[(1, &format!("e{from}"))])).unwrap();
         }
         let full = elections.clone();
         let too_many: Vec<(u64, &str)> =
@@ -187,9 +249,12 @@ mod tests {
             (&[(2, "a b")], RejectReason::BadRequest),
             (&too_many, RejectReason::BadRequest),
         ] {
-            assert_eq!(elections.update(11, &update(1, 2, campaigns)).unwrap_err().reason, reason);
+            assert_eq!(
+                elections.update(11, Version::LATEST, &update(1, 2, campaigns)).unwrap_err().reason,
+                reason
+            );
             assert_eq!(elections, full);
         }
-        elections.update(11, &update(1, 2, &too_many[1..])).unwrap();
+        elections.update(11, Version::LATEST, &update(1, 2, &too_many[1..])).unwrap();
     }
 }

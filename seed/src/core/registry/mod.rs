@@ -372,7 +372,7 @@ impl Registry {
         if !self.is_valid_quorum(ballot, &Subject::Lapse(lapse), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
-        self.elections.end_campaigns(index, lapse.member);
+        self.elections.end_campaigns(index, self.version, lapse.member);
         self.charging([lapse.member.address], |registry| registry.records.end_leased(index, lapse.member));
         Applied::CampaignsEnded
     }
@@ -389,7 +389,7 @@ impl Registry {
         self.tag_bytes -= tag_bytes(&member.tags);
         self.view_size.remove(&member);
         self.ended.add(&member, epoch, ending);
-        self.elections.remove_member(epoch.0, member.id);
+        self.elections.remove_member(epoch.0, self.version, member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }

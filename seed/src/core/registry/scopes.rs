@@ -147,15 +147,15 @@ impl Registry {
         let is_new = update.is_valid() && self.campaign_sequence(update.member) < Some(update.sequence);
         let bounds = self.known_tokens.bounds(address).filter(|_| is_new);
         let Some(refused) = bounds.map(|bounds| self.campaigns_beyond(bounds, update)) else {
-            return self.elections.update(index, update);
+            return self.elections.update(index, self.version, update);
         };
         if refused.is_empty() {
-            self.elections.update(index, update)?;
+            self.elections.update(index, self.version, update)?;
             self.known_tokens.refused_campaigns.remove(&address);
         } else {
             let mut allowed = update.clone();
             allowed.campaigns.retain(|number, _| !refused.contains(number));
-            self.elections.update(index, &allowed)?;
+            self.elections.update(index, self.version, &allowed)?;
             self.known_tokens.refused_campaigns.insert(address, refused);
         }
         Ok(())

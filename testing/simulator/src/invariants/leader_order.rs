@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::message::{OwnAction, OwnRequest};
-use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId};
+use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload, Registry};
 
@@ -27,7 +27,8 @@ pub(super) struct LeaderOrder {
     latest: BTreeMap<String, Campaign>,
     /// `latest` before the current recovery lost entries. The successor's tokens must exceed these too.
     lost: BTreeMap<String, Campaign>,
-    /// Whether all seeds were restored. A member then repeats its lost campaigns in one entry, so they share a token.
+    /// Whether all seeds were restored. A member then repeats its lost campaigns in one entry. Below version 6 they
+    /// share a token, and `leaders_agree` checks that only one of them leads with it.
     is_restored: bool,
 }
 
@@ -40,7 +41,17 @@ impl LeaderOrder {
             let update = self.update.as_ref().filter(|update| update.member == campaign.member)?;
             Some(update.campaigns.contains_key(&campaign.number))
         };
-        let (kept, ended): (Vec<Campaign>, Vec<Campaign>) = before.iter().partition(|it| after.contains(it));
+        let is_kept =
+            |old: &&Campaign| after.iter().any(|it| (it.member, it.number) == (old.member, old.number));
+        let (mut kept, ended): (Vec<Campaign>, Vec<Campaign>) = before.iter().partition(is_kept);
+        // Only a campaign that starts to lead may get another token.
+        if let Some(next) = kept.first_mut()
+            && *next != before[0]
+            && after[0].token == index
+            && registry.version() >= Version::SIXTH
+        {
+            next.token = index;
+        }
         let may_end = |it: &&Campaign| {
             registry.member(it.member).is_none()
                 || self.lapsed == Some(it.member)
@@ -60,8 +71,9 @@ impl LeaderOrder {
     fn check_tokens(&mut self, registry: &Registry) -> Result<(), String> {
         for (election, leader) in registry.leaders().elections {
             let Some(previous) = self.latest.insert(election.clone(), leader) else { continue };
-            let is_repeated =
-                self.is_restored && (previous.member, previous.token) == (leader.member, leader.token);
+            let is_repeated = self.is_restored
+                && registry.version() < Version::SIXTH
+                && (previous.member, previous.token) == (leader.member, leader.token);
             if previous != leader && leader.token <= previous.token && !is_repeated {
                 return Err(format!("{leader:?} follows {previous:?} in {election} without a higher token"));
             }
