@@ -1,7 +1,6 @@
 """Sends a record that a member owns, until the seeds have committed its latest state.
 
-One update is in flight at a time, and the changes made meanwhile share the next. A program that changes its record in a
-loop therefore stays below the seeds' rate limit, which death reports need too.
+One update is in flight at a time, and the changes made meanwhile share the next. `Resend` paces the updates.
 """
 
 from __future__ import annotations
@@ -13,12 +12,6 @@ from dataclasses import dataclass
 
 from . import wire
 from .waiting import Resend
-
-PACE_INTERVAL = 0.02
-"""The average seconds between two updates."""
-
-PACE_BURST = 16
-"""The number of updates that may follow each other without that interval."""
 
 ANSWER_WAIT = 0.2
 """Seconds that a change waits for the answer to the update before it."""
@@ -54,8 +47,6 @@ class RecordSender:
         self._in_flight: Record | None = None
         self._first_sent_at = 0.0
         self._is_changed = False
-        self._paced_until = -math.inf
-        """When the updates so far would have been sent, at the average pace."""
         self._resend = Resend()
 
     @property
@@ -92,7 +83,7 @@ class RecordSender:
     def due_at(self) -> float:
         """Returns when the next update is due, or infinity if the seeds have the current record."""
         if self._in_flight is None:
-            return self._paced_until - PACE_INTERVAL * PACE_BURST if self._is_changed else math.inf
+            return self._resend.allowed_at if self._is_changed else math.inf
         return self._first_sent_at + ANSWER_WAIT if self._is_changed else self._resend.due_at
 
     def take(self, current: Callable[[], Record]) -> tuple[int, int, Record]:
@@ -101,7 +92,6 @@ class RecordSender:
             now = time.monotonic()
             self._in_flight, self._first_sent_at, self._is_changed = current(), now, False
             self._sequence += 1
-            self._paced_until = max(self._paced_until, now) + PACE_INTERVAL
             self._resend.start()
         self._resend.take()
         return self._resend.attempts, self._sequence, self._in_flight

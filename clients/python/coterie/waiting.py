@@ -13,6 +13,12 @@ T = TypeVar("T")
 RESEND_DELAY = (0.2, 2.0)
 """The first and the longest delay, in seconds, before a request without a result is sent again."""
 
+PACE_INTERVAL = 0.02
+"""The average seconds between two requests of one kind."""
+
+PACE_BURST = 16
+"""The number of requests that may follow each other without that interval."""
+
 
 class Signal:
     """Wakes the tasks that wait for a change of state."""
@@ -65,14 +71,20 @@ class Latest(AsyncIterator[T]):
 
 
 class Resend:
-    """The schedule of a request that is repeated, with a growing delay, until it has a result."""
+    """The schedule of a request that is repeated, with a growing delay, until it has a result.
+
+    The schedule is paced. A program that changes its state in a loop therefore stays below the seeds' rate limit, which
+    death reports need too.
+    """
 
     def __init__(self) -> None:
         self.due_at = math.inf
         self.attempts = 0
+        self.allowed_at = -math.inf
+        """When the pace allows the next request."""
 
     def start(self, delay: float = 0) -> None:
-        self.due_at, self.attempts = time.monotonic() + delay, 0
+        self.due_at, self.attempts = max(time.monotonic() + delay, self.allowed_at), 0
 
     def stop(self) -> None:
         self.due_at = math.inf
@@ -84,5 +96,6 @@ class Resend:
             return False
         first, longest = RESEND_DELAY
         self.due_at = now + min(first * 2 ** min(self.attempts, 16), longest)
+        self.allowed_at = max(self.allowed_at, now - PACE_INTERVAL * PACE_BURST) + PACE_INTERVAL
         self.attempts += 1
         return True

@@ -1,7 +1,6 @@
 //! Sends a record that this peer owns, until the seeds have committed its latest state.
 //!
-//! The changes made while an update is in flight share the next one, and updates are paced. An application that changes
-//! its record in a loop therefore stays below the seeds' rate limit, which death reports need too.
+//! The changes made while an update is in flight share the next one. `resend` paces the updates.
 
 use std::time::Duration;
 
@@ -9,9 +8,6 @@ use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{Instant, MemberId};
 
 use crate::core::resend::Resend;
-
-/// The average time between two updates, and the number of updates that may follow each other without it.
-const PACE: (Duration, u32) = (Duration::from_millis(20), 16);
 
 /// How long a change waits for the answer to the update before it.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
@@ -25,8 +21,6 @@ pub(crate) struct RecordSender {
     in_flight: Option<(Record, Instant)>,
     /// Whether the record has changed since that update.
     is_changed: bool,
-    /// When the updates so far would have been sent, at the average pace.
-    paced_until: Instant,
     resend: Resend,
 }
 
@@ -70,11 +64,9 @@ impl RecordSender {
 
     /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the current record.
     pub(crate) fn deadline(&self) -> Instant {
-        let (interval, burst) = PACE;
-        let paced = Instant::START + self.paced_until.since(Instant::START + interval * burst);
         match (&self.in_flight, self.is_changed) {
             (None, false) => Instant::NEVER,
-            (None, true) => paced,
+            (None, true) => self.resend.allowed_at(),
             (Some(_), false) => self.resend.due_at(),
             (Some((_, sent_at)), true) => *sent_at + ANSWER_WAIT,
         }
@@ -91,7 +83,6 @@ impl RecordSender {
         self.is_changed = false;
         let (record, _) = self.in_flight.get_or_insert_with(|| {
             self.sequence += 1;
-            self.paced_until = self.paced_until.max(now) + PACE.0;
             self.resend.restart();
             (current(), now)
         });
