@@ -3,8 +3,7 @@
 The rules are those of the Rust peer, and docs/internals/design/elections.md gives their reasons. The member sends the
 complete set of its campaigns under a rising sequence number. A campaign leads once the seeds name its member ID and its
 number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
-that waits starts again under a new number. After a loss, the member sends no update until the latest lease deadline
-that the application may have read, or until the application resigns.
+that waits starts again under a new number. `lost_work` delays the update that follows a loss.
 """
 
 from __future__ import annotations
@@ -15,7 +14,8 @@ from dataclasses import dataclass
 
 from . import signing, wire
 from .errors import RejectedError
-from .lease import Lease, now
+from .lease import Lease
+from .lost_work import LostWork
 from .view import MemberId
 from .waiting import Resend
 
@@ -70,11 +70,8 @@ class Elections:
         """The highest sequence number that needs no more sending."""
         self.epoch = 0
         """The epoch of the leaders, which is independent of the view's."""
-        self.latest_lease_end = 0.0
-        """The latest end of a lease that the member has published. The current lease may end sooner."""
-        self._lost: dict[Campaign, float] = {}
-        """The lost leaderships that the application has not resigned, each with the time until which it may act."""
-        self._had_lease = False
+        self.lost = LostWork()
+        """The lost leaderships that the program has not resigned."""
         self._sequence = 0
         self._leaders: dict[str, tuple[Leader, int]] = {}
 
@@ -89,8 +86,7 @@ class Elections:
         return self.campaigns[-1]
 
     def resign(self, campaign: Campaign) -> None:
-        if self._lost.pop(campaign, None) and self.confirmed < self._sequence:
-            self.resend.start()
+        self.lost.on_stopped(campaign)
         if campaign in self.campaigns:
             self._end(campaign, "resigned")
             if campaign.number is not None:
@@ -155,14 +151,7 @@ class Elections:
             campaign.number = None
             if campaign.leader is not None:
                 self._end(campaign, reason)
-                self._lost[campaign] = self.latest_lease_end
-
-    def postpone_update(self) -> None:
-        """Delays the update while a lost leadership may still act, because the update lets its successor start."""
-        time_now = now()
-        self._lost = {campaign: until for campaign, until in self._lost.items() if time_now < until}
-        if self._lost and self.confirmed < self._sequence:
-            self.resend.start(max(self._lost.values()) - time_now)
+                self.lost.on_lost(campaign)
 
     def on_all_ended(self, reason: str) -> None:
         """Interrupts the campaigns after the seeds have ended them, and accepts the next leaders at any epoch."""
@@ -179,18 +168,20 @@ class Elections:
             self._end(campaign, "left")
         self.resend.stop()
 
-    def poll(self, own: MemberId, needs_lease: bool, has_lease: bool) -> None:
-        """Starts and ends leaderships, and submits the campaigns that may be submitted."""
-        had_lease, self._had_lease = self._had_lease, has_lease
-        if has_lease and not had_lease and any(campaign.number is not None for campaign in self.campaigns):
+    def poll_lease(self, until: float) -> None:
+        """Records the end of the lease that the member has just published, or 0."""
+        if self.lost.record_lease(until) and until and any(it.number is not None for it in self.campaigns):
             # The seeds end the campaigns of a member that has long had no lease, and announce only the leaders.
             self._change_set()
+
+    def poll(self, own: MemberId, needs_lease: bool) -> None:
+        """Starts and ends leaderships, and submits the campaigns that may be submitted."""
         if any(campaign.loss for campaign in self.campaigns):
             self.interrupt("lease_lapsed")
         if any(it.leader is not None and it.leader != self._won(it, own) for it in self.campaigns):
             # The announcement has overtaken the change that removes this member.
             return self.interrupt("removed")
-        if needs_lease and not has_lease:
+        if needs_lease and not self.lost.has_lease:
             # A campaign that is first and cannot lead would hold up the whole election.
             if any(self._won(campaign, own) for campaign in self.campaigns):
                 self.interrupt("lease_lapsed")

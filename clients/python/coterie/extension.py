@@ -389,14 +389,14 @@ class Extension:
             self.candidacies.interrupt("lease_lapsed")
         self.lease.update()
         self.candidacies.poll_lease()
-        self.elections.latest_lease_end = max(self.elections.latest_lease_end, self.lease.until)
+        self.elections.poll_lease(self.lease.until)
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
             self._poll_elections(own)
             deadlines.append(self._poll_requests(own))
             deadlines.append(self._poll_instances(own))
-        deadlines.append(self._poll_shard_groups())
+        deadlines += [self._poll_shard_groups(), self.candidacies.lost.deadline(), self.elections.lost.deadline()]
         if self.has_quorum():
             deadlines.append(self.sync.clusters.quorum_until)
         timeout = max([DEFAULT_TIMEOUT, *(session.timeout for session in self.sync.sessions())])
@@ -414,8 +414,7 @@ class Extension:
         if self.elections.campaigns and self.needs_lease and self._is_too_old_for_leases():
             error = UnsupportedError(f"an election with leases needs cluster version {EXTENSION_VERSION}; {_UPGRADE}")
             self.elections.reject(list(self.elections.campaigns), error)
-        self.elections.poll(own, self.needs_lease, self.lease.until > 0)
-        self.elections.postpone_update()
+        self.elections.poll(own, self.needs_lease)
 
     def _is_too_old_for_leases(self) -> bool:
         """Returns whether the cluster's version keeps the seeds from granting a lease to a JSON client."""
@@ -439,7 +438,7 @@ class Extension:
         due_at, sessions = math.inf, [session for session in trusted if session.version >= SHARD_GROUPS.version]
         if self.own is not None and sessions:
             due_at = candidacies.poll_update(self.own, lambda request, attempt: self._send(request, attempt, sessions))
-        return min(due_at, candidacies.lost_until())
+        return due_at
 
     def awaits_drain(self) -> bool:
         """Returns whether the instances must wait for the commit of a drain, so that they get no requests before it."""
@@ -467,9 +466,10 @@ class Extension:
         self.services.poll()
         requests: list[tuple[Resend, Callable[[], signing.Request]]] = [
             (self.tags.resend, lambda: signing.set_tags(own, details[own.address].updated, self.tags.desired)),
-            (self.elections.resend, lambda: self.elections.request(own)),
             (self.services.resend, lambda: self.services.request(own)),
         ]
+        if not self.elections.lost:
+            requests.append((self.elections.resend, lambda: self.elections.request(own)))
         if self.is_leaving:
             requests = [(self._leave, lambda: signing.leave(own))]
         for resend, build in requests:

@@ -9,10 +9,7 @@
 //!
 //! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
 //! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
-//!
-//! A lease can end before the deadline that the application has read, and the application may work until that deadline.
-//! After a lost leadership, the peer therefore sends no update until the latest deadline that it has published, or until
-//! the application resigns.
+//! `lost_work` delays the update that follows a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,20 +23,17 @@ use coterie_common::{
 
 use crate::core::context::Context;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+use crate::core::lost_work::LostWork;
 use crate::core::resend::Resend;
 
 /// This peer's part in the elections.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Elections {
     campaigns: BTreeMap<CampaignId, OwnCampaign>,
     /// The resigned campaigns that the seeds may still hold, each with the first update that omits it.
     resigning: BTreeMap<CampaignId, u64>,
-    /// The lost leaderships that the application has not resigned, each with the time until which it may still act.
-    lost: BTreeMap<CampaignId, Instant>,
-    /// The latest end of a lease that the shell has published. The current lease may end sooner.
-    latest_lease_end: Instant,
-    /// Whether this peer had a lease at the last poll.
-    had_lease: bool,
+    /// The lost leaderships that the application has not resigned.
+    lost: LostWork<CampaignId>,
     /// The sequence number of the current set. A new campaign takes its number from this counter too.
     sequence: u64,
     /// The highest sequence number that needs no more sending.
@@ -59,24 +53,6 @@ struct OwnCampaign {
     number: Option<u64>,
     /// The fencing token, while the campaign leads.
     token: Option<u64>,
-}
-
-impl Default for Elections {
-    fn default() -> Self {
-        Elections {
-            campaigns: BTreeMap::new(),
-            resigning: BTreeMap::new(),
-            lost: BTreeMap::new(),
-            latest_lease_end: Instant::START,
-            had_lease: false,
-            sequence: 0,
-            confirmed: 0,
-            resend: Resend::default(),
-            leaders: Arc::default(),
-            needs_lease: false,
-            is_paused: false,
-        }
-    }
 }
 
 impl Elections {
@@ -150,7 +126,7 @@ impl Elections {
 
     /// Ends a campaign at once on this peer. The shell learns when the seeds have ended it too.
     pub(crate) fn resign(&mut self, cx: &mut Context, id: CampaignId) {
-        self.lost.remove(&id);
+        self.lost.handle_stopped(&id);
         let Some(campaign) = self.campaigns.remove(&id) else { return };
         log_loss(cx, &campaign, LossReason::Resigned);
         if campaign.number.is_some() {
@@ -190,9 +166,8 @@ impl Elections {
     ///
     /// The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
     /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
-    pub(crate) fn record_lease_end(&mut self, until: Option<Instant>) {
-        self.latest_lease_end = self.latest_lease_end.max(until.unwrap_or(Instant::START));
-        let has_begun = !std::mem::replace(&mut self.had_lease, until.is_some()) && until.is_some();
+    pub(crate) fn record_lease_end(&mut self, now: Instant, until: Option<Instant>) {
+        let has_begun = self.lost.record_lease(now, until) && until.is_some();
         if has_begun && self.campaigns.values().any(|campaign| campaign.number.is_some()) {
             self.change_set();
         }
@@ -287,9 +262,8 @@ impl Elections {
         for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
             log_loss(cx, &campaign, reason);
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
-            self.lost.insert(id, self.latest_lease_end);
+            self.lost.handle_lost(cx.now, id);
         }
-        self.lost.retain(|_, acts_until| cx.now < *acts_until);
         self.campaigns.values_mut().for_each(|campaign| campaign.number = None);
     }
 
@@ -390,8 +364,7 @@ impl Elections {
         if self.confirmed == self.sequence {
             return Instant::NEVER;
         }
-        // Every update omits the lost leaderships, so it would let their successors start.
-        self.lost.values().copied().fold(self.resend.due_at(), Instant::max)
+        self.lost.postpone(self.resend.due_at())
     }
 }
 

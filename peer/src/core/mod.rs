@@ -37,6 +37,7 @@ mod elections;
 mod failure;
 mod gossip;
 mod instances;
+mod lost_work;
 mod membership;
 mod overlay;
 mod record_sender;

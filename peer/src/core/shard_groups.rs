@@ -7,8 +7,7 @@
 //! With leases, a number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
 //! so a stale topic never names a current number wrongly.
 //!
-//! A lease can end before the deadline that the application has read. After a loss, the peer therefore sends no update
-//! until the latest deadline that it has published, or until the application has released the lost shards.
+//! `lost_work` delays the update that follows a loss.
 
 mod candidacy;
 
@@ -21,6 +20,7 @@ use coterie_common::{Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
+use crate::core::lost_work::LostWork;
 use crate::core::record_sender::RecordSender;
 use crate::core::topics::Topics;
 use candidacy::{OwnCandidacy, TableOutcome};
@@ -31,12 +31,8 @@ pub(crate) struct ShardGroups {
     candidacies: BTreeMap<CandidacyId, OwnCandidacy>,
     /// The withdrawn candidacies that the seeds may still hold, each with the first update that omits it.
     ending: BTreeMap<CandidacyId, u64>,
-    /// The lost shards and their tokens that the application has not released, each with the time until which it may act.
-    lost: BTreeMap<(CandidacyId, u32, u64), Instant>,
-    /// The latest end of a lease that the shell has published. The current lease may end sooner.
-    latest_lease_end: Instant,
-    /// Whether this peer had a lease at the last poll. That applies to every current number.
-    has_lease: bool,
+    /// The lost shards and their tokens that the application has not released.
+    lost: LostWork<(CandidacyId, u32, u64)>,
     last_number: u64,
     sender: RecordSender,
 }
@@ -53,7 +49,7 @@ impl ShardGroups {
 
     /// Returns whether the application may still work on a shard.
     pub(crate) fn is_working(&self) -> bool {
-        !self.lost.is_empty() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
+        self.lost.deadline().is_some() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
     }
 
     // ---- the application ----
@@ -91,7 +87,7 @@ impl ShardGroups {
     /// Gives up shards on which the application has stopped working. Each is named with its token.
     pub(crate) fn release(&mut self, id: CandidacyId, shards: &[(u32, u64)]) {
         for &(shard, token) in shards {
-            self.lost.remove(&(id, shard, token));
+            self.lost.handle_stopped(&(id, shard, token));
             if self.candidacies.get_mut(&id).is_some_and(|candidacy| candidacy.release(shard, token)) {
                 self.sender.mark_changed();
             }
@@ -196,9 +192,9 @@ impl ShardGroups {
     pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
         for (id, candidacy) in self.candidacies.iter_mut().filter(|(_, it)| it.number().is_some()) {
             self.sender.mark_changed();
-            let lost = candidacy.interrupt(cx, reason);
-            self.lost
-                .extend(lost.into_iter().map(|(shard, token)| ((*id, shard, token), self.latest_lease_end)));
+            for (shard, token) in candidacy.interrupt(cx, reason) {
+                self.lost.handle_lost(cx.now, (*id, shard, token));
+            }
         }
     }
 
@@ -225,8 +221,7 @@ impl ShardGroups {
     /// Records the end of the lease that the shell publishes, or that there is none. A lease that begins or ends
     /// interrupts the candidacies.
     pub(crate) fn poll_lease(&mut self, cx: &mut Context, until: Option<Instant>) {
-        self.latest_lease_end = self.latest_lease_end.max(until.unwrap_or(Instant::START));
-        if std::mem::replace(&mut self.has_lease, until.is_some()) != self.has_lease {
+        if self.lost.record_lease(cx.now, until) {
             self.interrupt(cx, LossReason::LeaseLapsed);
         }
     }
@@ -240,7 +235,8 @@ impl ShardGroups {
         me: Option<MemberId>,
         hands_over: bool,
     ) {
-        let lacks_lease = |it: &OwnCandidacy| !self.has_lease && topics.needs_lease(it.topic()) == Some(true);
+        let has_lease = self.lost.has_lease();
+        let lacks_lease = |it: &OwnCandidacy| !has_lease && topics.needs_lease(it.topic()) == Some(true);
         let lacks_lease = self.candidacies.values().any(lacks_lease);
         if lacks_lease {
             self.interrupt(cx, LossReason::LeaseLapsed);
@@ -249,8 +245,7 @@ impl ShardGroups {
         for candidacy in self.candidacies.values_mut() {
             let mut is_changed = candidacy.poll_hand_over(cx, hands_over);
             let Some(me) = me else { continue };
-            match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, self.has_lease))
-            {
+            match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, has_lease)) {
                 Some(TableOutcome::Dispossessed) => is_dispossessed = true,
                 Some(TableOutcome::RecordChanged) => is_changed = true,
                 Some(TableOutcome::Consistent) | None => {}
@@ -279,7 +274,6 @@ impl ShardGroups {
                 cx.emit(Effect::Candidacy(id, CandidacyEvent::Withdrawn));
             }
         }
-        self.lost.retain(|_, acts_until| cx.now < *acts_until);
         self.update_warnings(cx, lacks_lease);
     }
 
@@ -300,6 +294,7 @@ impl ShardGroups {
     /// Returns the attempt number and the update of `member`, if one is due.
     #[must_use]
     pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, RecordUpdate)> {
+        let is_due = now >= self.update_deadline();
         let current = || {
             let mut room = RELEASES_PER_UPDATE_MAX;
             let mut listed: Vec<_> =
@@ -307,17 +302,16 @@ impl ShardGroups {
             listed.sort_by_key(|candidacy| candidacy.number);
             Record::ShardGroups(listed)
         };
-        let is_due = now >= self.sender.deadline() && self.lost.is_empty();
         is_due.then(|| self.sender.next_update(now, member, current))
     }
 
     /// Returns when the application must have stopped working on the lost shards, if there are any.
     pub(crate) fn lost_until(&self) -> Option<Instant> {
-        self.lost.values().copied().max()
+        self.lost.deadline()
     }
 
-    /// Returns when the next update is due, apart from lost shards, or `Instant::NEVER` if the seeds have the record.
+    /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the record.
     pub(crate) fn update_deadline(&self) -> Instant {
-        self.sender.deadline()
+        self.lost.postpone(self.sender.deadline())
     }
 }

@@ -5,8 +5,7 @@ shard once the group's topic names its member ID and the candidacy's current num
 until the program releases it, or until an *interruption* ends that number. An interrupted candidacy starts again under
 a new number, so no earlier grant can start work. With leases, a number lives within one unbroken lease.
 
-A lease can end before the deadline that the program has read. After a loss, the member therefore sends no update until
-the latest deadline that it has published, or until the program has released the lost shards.
+`lost_work` delays the update that follows a loss.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ from collections.abc import Callable, Mapping
 
 from .. import lease, signing, wire
 from ..errors import LeftError, RejectedError
+from ..lost_work import LostWork
 from ..records import Record, RecordSender
 from ..topics import Topics
 from ..view import MemberId
@@ -43,12 +43,8 @@ class Candidacies:
         self.candidacies: list[OwnCandidacy] = []
         self._ending: dict[OwnCandidacy, int] = {}
         """The withdrawn candidacies that the seeds may still hold, each with the first update that omits it."""
-        self._lost: dict[HeldShard, float] = {}
-        """The lost shards that the program has not released, each with the time until which it may act."""
-        self._latest_lease_end = 0.0
-        """The latest end of a lease that the member has published. The current lease may end sooner."""
-        self._has_lease = False
-        """Whether the member had a lease at the last poll. That applies to every current number."""
+        self.lost = LostWork()
+        """The lost shards that the program has not released."""
         self._last_number = 0
         self._is_hanging = False
         self.lacks_lease = False
@@ -57,7 +53,7 @@ class Candidacies:
 
     def is_working(self) -> bool:
         """Returns whether the program may still work on a shard."""
-        return bool(self._lost) or any(candidacy.held_count() for candidacy in self.candidacies)
+        return bool(self.lost) or any(candidacy.held_count() for candidacy in self.candidacies)
 
     # ---- the program ----
 
@@ -71,7 +67,7 @@ class Candidacies:
 
     def release(self, shard: HeldShard) -> None:
         """Gives up a shard on which the program has stopped working."""
-        self._lost.pop(shard, None)
+        self.lost.on_stopped(shard)
         if shard.submission.release(shard):
             self.sender.mark_changed()
         # No further release is expected, so waiting for the update in flight would only add a commit to the move.
@@ -128,7 +124,8 @@ class Candidacies:
         for candidacy in self.candidacies:
             if candidacy.submission is not None:
                 self.sender.mark_changed()
-                self._lost.update(dict.fromkeys(candidacy.interrupt(reason), self._latest_lease_end))
+                for shard in candidacy.interrupt(reason):
+                    self.lost.on_lost(shard)
 
     def on_removed(self, reason: str) -> None:
         """Interrupts the candidacies after the seeds have dropped this member's record, so that no update is needed."""
@@ -140,7 +137,7 @@ class Candidacies:
         """Ends every candidacy for good, because the member leaves or exits."""
         self.interrupt("left")
         self.sender.cancel()
-        self._lost.clear()
+        self.lost.clear()
         for candidacy in [*self._ending, *self.candidacies]:
             candidacy.finish(LeftError())
         self._ending.clear()
@@ -151,9 +148,8 @@ class Candidacies:
 
     def poll_lease(self) -> None:
         """Records the lease that the member has just published. One that begins or ends interrupts the candidacies."""
-        self._latest_lease_end = max(self._latest_lease_end, self._lease.until)
-        had_lease, self._has_lease = self._has_lease, self._lease.until > 0
-        if had_lease != self._has_lease or any(it.submission and it.submission.has_lapsed for it in self.candidacies):
+        has_changed = self.lost.record_lease(self._lease.until)
+        if has_changed or any(it.submission and it.submission.has_lapsed for it in self.candidacies):
             self.interrupt("lease_lapsed")
 
     def poll(self, own: MemberId | None, hands_over: bool) -> None:
@@ -161,7 +157,8 @@ class Candidacies:
 
         `own` is None while the member rejoins. If `hands_over`, it gives up its shards and takes no others.
         """
-        self.lacks_lease = not self._has_lease and any(self._topics.needs_lease(it.topic) for it in self.candidacies)
+        needs_lease = any(self._topics.needs_lease(it.topic) for it in self.candidacies)
+        self.lacks_lease = needs_lease and not self.lost.has_lease
         if self.lacks_lease:
             self.interrupt("lease_lapsed")
         is_dispossessed = False
@@ -182,14 +179,12 @@ class Candidacies:
                 self._ending[candidacy] = self.sender.next_sequence
             else:
                 candidacy.finish()
-        now = lease.now()
-        self._lost = {shard: acts_until for shard, acts_until in self._lost.items() if now < acts_until}
         self._warn_of_hanging_release()
 
     def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:
         """Returns False if the seeds have taken a shard from the candidacy."""
         state = self._topics.state(candidacy.topic)
-        outcome = None if state is None else candidacy.follow(own, state, self._lease if self._has_lease else None)
+        outcome = None if state is None else candidacy.follow(own, state, self._lease if self.lost.has_lease else None)
         if outcome == "record_changed":
             self.sender.mark_changed()
         return outcome != "dispossessed"
@@ -213,14 +208,9 @@ class Candidacies:
                     text = "the program has kept shard %d of %s for over %g s since the request to release it"
                     _log.warning(text, shard, candidacy.topic.name, RELEASE_WARNING_AFTER)
 
-    def lost_until(self) -> float:
-        """Returns when the program must have stopped working on the lost shards, or infinity if there are none."""
-        return time.monotonic() + max(self._lost.values(), default=math.inf) - lease.now()
-
     def poll_update(self, own: MemberId, send: Callable[[signing.Request, int], None]) -> float:
         """Sends the update if it is due, with its attempt number. Returns when the next one is."""
-        # Every update omits the lost shards, so it would let their next owners start.
-        if self._lost:
+        if self.lost:
             return math.inf
         if time.monotonic() >= self.sender.due_at():
             attempt, sequence, record = self.sender.take(self._record)

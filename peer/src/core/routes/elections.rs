@@ -31,7 +31,7 @@ impl Peer {
     /// Updates which campaigns lead, and sends the set of campaigns if it is due.
     pub(super) fn poll_elections(&mut self) {
         let has_lease = self.seeds.active_until().is_some();
-        self.elections.record_lease_end(self.seeds.active_until());
+        self.elections.record_lease_end(self.cx.now, self.seeds.active_until());
         if self.elections.lacks_lease(has_lease) && self.seeds.have_disabled_leases() {
             self.elections.handle_leases_disabled();
         }

@@ -84,11 +84,7 @@ impl Peer {
         if self.membership.is_stopped() {
             return Instant::NEVER;
         }
-        // Every update omits the lost shards, so it would let their next owners start.
-        let update = || self.deadline_of_update(self.shard_groups.update_deadline(), KIND.version());
-        self.shard_groups
-            .lost_until()
-            .unwrap_or_else(update)
-            .min(self.stop_deadline.unwrap_or(Instant::NEVER))
+        let update = self.deadline_of_update(self.shard_groups.update_deadline(), KIND.version());
+        self.shard_groups.lost_until().into_iter().chain(self.stop_deadline).fold(update, Instant::min)
     }
 }
