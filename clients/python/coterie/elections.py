@@ -4,6 +4,10 @@ The rules are those of the Rust peer, and docs/internals/design/elections.md giv
 complete set of its campaigns under a rising sequence number. A campaign leads once the seeds name its member ID and its
 number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
 that waits starts again under a new number. `lost_work` delays the update that follows a loss.
+
+Below cluster version 6, the campaigns that one entry adds to an election share a token. The member therefore submits
+them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one
+token.
 """
 
 from __future__ import annotations
@@ -40,6 +44,8 @@ class Campaign:
     """The number under which the campaign is in the current set, or None until it can be submitted."""
     leader: Leader | None = None
     """Set when the campaign wins."""
+    used_token: int | None = None
+    """The token with which the member last began to lead the election, while this campaign had its number."""
     needs_lease: bool = False
     loss: str | None = None
     """Why the campaign ended. Any thread may set it when it finds the lease lapsed."""
@@ -72,7 +78,10 @@ class Elections:
         """The epoch of the leaders, which is independent of the view's."""
         self.lost = LostWork()
         """The lost leaderships that the program has not resigned."""
+        self._needs_lease = False
         self._sequence = 0
+        self._resubmitted = 0
+        """The sequence number of the last `_resubmit`. Until it is confirmed, the seeds may lack any campaign."""
         self._leaders: dict[str, tuple[Leader, int]] = {}
 
     def leader(self, election: str) -> Leader | None:
@@ -103,6 +112,14 @@ class Elections:
         self._sequence += 1
         self.resend.start()
 
+    def _resubmit(self) -> None:
+        """Sends the set again, because the seeds may lack a part of it. Campaigns that they have keep their places."""
+        self._change_set()
+        self._resubmitted = self._sequence
+
+    def _submitted(self) -> list[Campaign]:
+        return [campaign for campaign in self.campaigns if campaign.number is not None]
+
     def adopt(self, announced: wire.Json) -> None:
         """Takes the leaders of a `LEADERS` message."""
         self._leaders, self.epoch = _parse_leaders(announced), int(announced["epoch"])
@@ -118,7 +135,7 @@ class Elections:
             self.adopt(announced)
         # The leaders do not show whether the seeds still have the campaigns that wait.
         if self._sequence:
-            self._change_set()
+            self._resubmit()
 
     def on_answer(self, sequence: int, error: Exception | None) -> None:
         if error is None and sequence <= self._sequence:
@@ -145,7 +162,7 @@ class Elections:
             self.resend.stop()
 
     def interrupt(self, reason: str) -> None:
-        if any(campaign.number is not None for campaign in self.campaigns):
+        if self._submitted():
             self._change_set()
         for campaign in list(self.campaigns):
             campaign.number = None
@@ -169,13 +186,28 @@ class Elections:
         self.resend.stop()
 
     def poll_lease(self, until: float) -> None:
-        """Records the end of the lease that the member has just published, or 0."""
-        if self.lost.record_lease(until) and until and any(it.number is not None for it in self.campaigns):
-            # The seeds end the campaigns of a member that has long had no lease, and announce only the leaders.
-            self._change_set()
+        """Records the end of the lease that the member has just published, or 0.
+
+        The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
+        the submitted campaigns are therefore sent again. One entry may add them all, so only the first campaign of each
+        election stays submitted across a time without a lease.
+        """
+        if not self.lost.record_lease(until):
+            return
+        submitted = sorted(self._submitted(), key=lambda it: (it.leader is None, it.number))
+        first: dict[str, Campaign] = {}
+        for campaign in submitted:
+            if first.setdefault(campaign.election, campaign) is not campaign:
+                campaign.number = None
+        if len(first) < len(submitted) or (until and submitted):
+            self._resubmit()
 
     def poll(self, own: MemberId, needs_lease: bool) -> None:
         """Starts and ends leaderships, and submits the campaigns that may be submitted."""
+        needed_lease, self._needs_lease = self._needs_lease, needs_lease
+        if needed_lease and not needs_lease and self._submitted():
+            # No lease will begin, and the seeds may have ended the campaigns for lack of one.
+            self._resubmit()
         if any(campaign.loss for campaign in self.campaigns):
             self.interrupt("lease_lapsed")
         if any(it.leader is not None and it.leader != self._won(it, own) for it in self.campaigns):
@@ -188,11 +220,21 @@ class Elections:
             return
         for campaign in self.campaigns:
             if campaign.leader is None and (leader := self._won(campaign, own)):
-                campaign.needs_lease, campaign.leader = needs_lease, leader
-                _log.info("%s leads %s with token %d", own.address, campaign.election, leader.token)
-            elif campaign.number is None and not self._has_unconfirmed(campaign.election):
+                self._on_elected(campaign, leader)
+            if campaign.number is None and not self._has_unconfirmed(campaign.election):
                 self._change_set()
-                campaign.number = self._sequence
+                campaign.number, campaign.used_token = self._sequence, None
+
+    def _on_elected(self, campaign: Campaign, leader: Leader) -> None:
+        """Starts a leadership. If the member has already led with its token, the campaign starts again instead."""
+        if campaign.used_token == leader.token:
+            campaign.number = None
+            return self._change_set()
+        campaign.needs_lease, campaign.leader = self._needs_lease, leader
+        for other in self.campaigns:
+            if other.election == campaign.election:
+                other.used_token = leader.token
+        _log.info("%s leads %s with token %d", leader.id.address, campaign.election, leader.token)
 
     def _won(self, campaign: Campaign, own: MemberId) -> Leader | None:
         leader, number = self._leaders.get(campaign.election, (None, None))
@@ -200,7 +242,8 @@ class Elections:
 
     def _has_unconfirmed(self, election: str) -> bool:
         """One log entry would give two campaigns of an election the same token, so the second one waits."""
-        return any(it.election == election and (it.number or 0) > self.confirmed for it in self.campaigns)
+        numbers = (it.number for it in self.campaigns if it.election == election and it.number is not None)
+        return any(max(number, self._resubmitted) > self.confirmed for number in numbers)
 
     def request(self, own: MemberId) -> signing.Request:
         submitted = {it.number: it.election for it in self.campaigns if it.number is not None}

@@ -10,6 +10,9 @@
 //! A removal, a lapsed lease or a change of cluster *interrupts* all campaigns. One that leads is lost. One that waits
 //! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
 //! `lost_work` delays the update that follows a loss.
+//!
+//! Below cluster version 6, the campaigns that one entry adds to an election share a token. The peer therefore submits
+//! them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,6 +41,8 @@ pub(crate) struct Elections {
     sequence: u64,
     /// The highest sequence number that needs no more sending.
     confirmed: u64,
+    /// The sequence number of the last `resubmit`. While it exceeds `confirmed`, the seeds may lack any campaign.
+    resubmitted: u64,
     resend: Resend,
     leaders: Arc<Leaders>,
     /// Whether a leader must hold a lease.
@@ -53,6 +58,8 @@ struct OwnCampaign {
     number: Option<u64>,
     /// The fencing token, while the campaign leads.
     token: Option<u64>,
+    /// The token with which this peer last began to lead the election, while this campaign had its `number`.
+    used_token: Option<u64>,
 }
 
 impl Elections {
@@ -104,7 +111,10 @@ impl Elections {
 
     /// Lets campaigns lead without a lease, because the last seed that required one is gone.
     pub(crate) fn handle_leases_disabled(&mut self) {
-        self.needs_lease = false;
+        // No lease will begin, and the seeds may have ended the campaigns for lack of one.
+        if std::mem::take(&mut self.needs_lease) && self.has_submitted() {
+            self.resubmit();
+        }
     }
 
     // ---- the application ----
@@ -118,7 +128,9 @@ impl Elections {
                 format!("this member already has the maximum of {CAMPAIGNS_PER_MEMBER_MAX} campaigns");
             Rejection::new(RejectReason::Limit, detail)
         } else {
-            let before = self.campaigns.insert(id, OwnCampaign { election, number: None, token: None });
+            let before = self
+                .campaigns
+                .insert(id, OwnCampaign { election, number: None, token: None, used_token: None });
             return assert!(before.is_none(), "the shell reused {id:?}");
         };
         cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
@@ -165,12 +177,34 @@ impl Elections {
     /// Records the end of the lease that the shell publishes, or that there is none.
     ///
     /// The seeds end the campaigns of a member that has long had no lease, and do not notify it. When a lease begins,
-    /// the submitted campaigns are therefore sent again. Those that the seeds still have keep their places.
+    /// the submitted campaigns are therefore sent again. One entry may add them all, so only the first campaign of each
+    /// election stays submitted across a time without a lease.
     pub(crate) fn record_lease_end(&mut self, now: Instant, until: Option<Instant>) {
-        let has_begun = self.lost.record_lease(now, until) && until.is_some();
-        if has_begun && self.campaigns.values().any(|campaign| campaign.number.is_some()) {
-            self.change_set();
+        if self.lost.record_lease(now, until) {
+            let has_withdrawn = self.withdraw_later_campaigns();
+            if has_withdrawn || (until.is_some() && self.has_submitted()) {
+                self.resubmit();
+            }
         }
+    }
+
+    /// Withdraws each campaign that waits behind another of this peer, and returns whether there was one.
+    fn withdraw_later_campaigns(&mut self) -> bool {
+        let mut submitted: Vec<_> = self.campaigns.values_mut().filter(|it| it.number.is_some()).collect();
+        submitted.sort_by_key(|it| (it.token.is_none(), it.number));
+        let mut elections = BTreeSet::new();
+        let later = submitted.into_iter().filter(|it| !elections.insert(it.election.clone()));
+        later.filter_map(|it| it.number.take()).count() > 0
+    }
+
+    fn has_submitted(&self) -> bool {
+        self.campaigns.values().any(|campaign| campaign.number.is_some())
+    }
+
+    /// Sends the set again, because the seeds may lack a part of it. The campaigns that they have keep their places.
+    fn resubmit(&mut self) {
+        self.change_set();
+        self.resubmitted = self.sequence;
     }
 
     /// Starts a new sequence number, and makes its update due.
@@ -183,7 +217,11 @@ impl Elections {
 
     /// Adopts the leaders that a seed announced, unless newer ones are known.
     pub(crate) fn handle_leaders(&mut self, cx: &mut Context, leaders: Arc<Leaders>, needs_lease: bool) {
-        self.needs_lease = needs_lease;
+        if needs_lease {
+            self.needs_lease = true;
+        } else {
+            self.handle_leases_disabled();
+        }
         if leaders.epoch > self.leaders.epoch {
             self.leaders = Arc::clone(&leaders);
             cx.emit(Effect::Leaders(leaders));
@@ -203,7 +241,7 @@ impl Elections {
         }
         // The leaders do not show whether the seeds still have the campaigns that wait, so send the set again.
         if self.sequence > 0 {
-            self.change_set();
+            self.resubmit();
         }
     }
 
@@ -256,7 +294,7 @@ impl Elections {
 
     /// Ends the campaigns that lead, and withdraws those that wait until they can be submitted again.
     pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
-        if self.campaigns.values().any(|campaign| campaign.number.is_some()) {
+        if self.has_submitted() {
             self.change_set();
         }
         for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
@@ -298,15 +336,18 @@ impl Elections {
     pub(crate) fn submit(&mut self) {
         while let Some(id) = self.next_to_submit().filter(|_| !self.is_paused) {
             self.change_set();
-            self.campaigns.entry(id).and_modify(|campaign| campaign.number = Some(self.sequence));
+            self.campaigns
+                .entry(id)
+                .and_modify(|it| (it.number, it.used_token) = (Some(self.sequence), None));
         }
     }
 
     /// Returns the first campaign that is not submitted and may be. A campaign waits while another in its election is
     /// unconfirmed, because one log entry would give both the same token.
     fn next_to_submit(&self) -> Option<CampaignId> {
+        let is_unconfirmed = |number: u64| number.max(self.resubmitted) > self.confirmed;
         let has_unconfirmed = |election: &str| {
-            self.campaigns.values().any(|it| it.election == election && it.number > Some(self.confirmed))
+            self.campaigns.values().any(|it| it.election == election && it.number.is_some_and(is_unconfirmed))
         };
         let mut campaigns = self.campaigns.iter();
         campaigns.find(|(_, it)| it.number.is_none() && !has_unconfirmed(&it.election)).map(|(id, _)| *id)
@@ -332,18 +373,30 @@ impl Elections {
             }
             return;
         }
-        for (id, campaign) in self.campaigns.iter_mut().filter(|(_, campaign)| campaign.token.is_none()) {
-            campaign.token = token_of(campaign);
-            if let Some(token) = campaign.token {
-                let state = CampaignState::Leading { member: me, token, needs_lease: self.needs_lease };
-                cx.emit(Effect::Campaign(*id, state));
-                cx.log(
-                    EventLine::new("LEADING")
-                        .with("election", campaign.election.as_str())
-                        .with("token", token),
-                );
-            }
+        let waiting = self.campaigns.iter().filter(|(_, campaign)| campaign.token.is_none());
+        let elected: Vec<_> = waiting.filter_map(|(id, campaign)| Some((*id, token_of(campaign)?))).collect();
+        for (id, token) in elected {
+            self.handle_elected(cx, me, id, token);
         }
+    }
+
+    /// Starts the leadership of a campaign. If this peer has already led with `token`, the campaign starts again instead.
+    fn handle_elected(&mut self, cx: &mut Context, me: MemberId, id: CampaignId, token: u64) {
+        let Some(campaign) = self.campaigns.get_mut(&id) else { return };
+        if campaign.used_token == Some(token) {
+            campaign.number = None;
+            return self.change_set();
+        }
+        campaign.token = Some(token);
+        let election = campaign.election.clone();
+        for campaign in self.campaigns.values_mut().filter(|it| it.election == election) {
+            campaign.used_token = Some(token);
+        }
+        cx.emit(Effect::Campaign(
+            id,
+            CampaignState::Leading { member: me, token, needs_lease: self.needs_lease },
+        ));
+        cx.log(EventLine::new("LEADING").with("election", election).with("token", token));
     }
 
     /// Returns the attempt number and the update of `member`, if one is due.

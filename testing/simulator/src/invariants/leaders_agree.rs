@@ -43,10 +43,10 @@ impl LeadersAgree {
         let campaign =
             self.campaigns.get(id).ok_or_else(|| format!("{member} leads with an ended campaign"))?;
         let election = &campaign.election;
-        if self.survivors.may_have_other_history(campaign.peer, truth) {
-            return Ok(());
-        }
         if member.address != campaign.peer || !truth.has_led(election, member, token) {
+            if self.survivors.may_have_other_history(campaign.peer, truth) {
+                return Ok(());
+            }
             return Err(format!(
                 "{member} leads {election} with token {token}, which the log never put first"
             ));

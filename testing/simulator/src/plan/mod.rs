@@ -8,6 +8,7 @@ pub mod file;
 pub mod injected_bug;
 mod leases;
 mod recoveries;
+mod resubmissions;
 pub(crate) mod script;
 mod services;
 mod shard_groups;
@@ -88,6 +89,7 @@ impl Plan {
             let of_teams = teams::generate(&mut plan);
             plan.faults.extend(of_teams);
             plan.faults.sort_by_key(|(at, _)| *at);
+            resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
         }
         plan
     }
