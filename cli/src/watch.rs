@@ -8,6 +8,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer, PING_EVERY};
 use coterie_common::net::process::stop_signal;
+use coterie_common::rollback::went_back;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, View};
 use tokio::time::{sleep, timeout_at};
 
@@ -160,7 +161,11 @@ fn handle_message(shown: &mut WatchState, message: SessionMessage, session: &Obs
         }
         SessionMessage::Confirmed { epoch, .. } if shown.is_checking => {
             session.send(SessionMessage::Observe { linearizable: false });
-            if epoch < view.epoch { vec![reset_line(std::mem::take(view).epoch)] } else { Vec::new() }
+            if went_back(view.epoch, epoch) {
+                vec![reset_line(std::mem::take(view).epoch)]
+            } else {
+                Vec::new()
+            }
         }
         // These changes may belong to another history. The next whole view includes them.
         SessionMessage::Changes { .. } if shown.is_checking => Vec::new(),

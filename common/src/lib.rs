@@ -45,6 +45,7 @@ pub mod record;
 pub mod rejection;
 pub mod rejoin;
 pub mod rng;
+pub mod rollback;
 pub mod scope;
 pub mod seed_list;
 pub mod service;

@@ -16,8 +16,10 @@ import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from . import signing, wire
+from . import signing
 from .errors import RejectedError
+from .leaders import Leader as Leader
+from .leaders import Leaders
 from .lease import Lease
 from .lost_work import LostWork
 from .view import MemberId
@@ -27,14 +29,6 @@ CAMPAIGNS_MAX = 32
 """The maximum number of campaigns that one member runs at a time."""
 
 _log = logging.getLogger("coterie")
-
-
-@dataclass(frozen=True)
-class Leader:
-    """The member that leads an election, and its fencing token."""
-
-    id: MemberId
-    token: int
 
 
 @dataclass(eq=False)
@@ -60,33 +54,22 @@ class Campaign:
         return self.leader is not None and self.loss is None
 
 
-def _parse_leaders(announced: wire.Json) -> dict[str, tuple[Leader, int]]:
-    """Returns each election's leader and its campaign number."""
-    return {
-        name: (Leader(signing.parse_id(leader), int(leader["token"])), int(leader["number"]))
-        for name, leader in announced["elections"].items()
-    }
-
-
 class Elections:
     def __init__(self) -> None:
         self.campaigns: list[Campaign] = []
         self.resend = Resend()
         self.confirmed = 0
         """The highest sequence number that needs no more sending."""
-        self.epoch = 0
-        """The epoch of the leaders, which is independent of the view's."""
+        self.leaders = Leaders()
         self.lost = LostWork()
         """The lost leaderships that the program has not resigned."""
         self._needs_lease = False
         self._sequence = 0
         self._resubmitted = 0
         """The sequence number of the last `_resubmit`. Until it is confirmed, the seeds may lack any campaign."""
-        self._leaders: dict[str, tuple[Leader, int]] = {}
 
     def leader(self, election: str) -> Leader | None:
-        known = self._leaders.get(election)
-        return known[0] if known else None
+        return self.leaders.leader(election)
 
     def start(self, election: str) -> Campaign:
         if len(self.campaigns) >= CAMPAIGNS_MAX:
@@ -120,20 +103,8 @@ class Elections:
     def _submitted(self) -> list[Campaign]:
         return [campaign for campaign in self.campaigns if campaign.number is not None]
 
-    def adopt(self, announced: wire.Json) -> None:
-        """Takes the leaders of a `LEADERS` message."""
-        self._leaders, self.epoch = _parse_leaders(announced), int(announced["epoch"])
-
-    def on_history_read(self, known_epoch: int, announced: wire.Json) -> None:
-        """Compares the leaders after a linearizable read, at whose start the leaders were at `known_epoch`.
-
-        A restore of all seeds can discard campaigns and resignations without changing the view.
-        """
-        epoch = announced["epoch"]
-        if epoch < known_epoch or (epoch == self.epoch > 0 and _parse_leaders(announced) != self._leaders):
-            self.interrupt("cluster_changed")
-            self.adopt(announced)
-        # The leaders do not show whether the seeds still have the campaigns that wait.
+    def on_history_read(self) -> None:
+        """Sends the set again, because a rollback can discard waiting campaigns without changing a leader."""
         if self._sequence:
             self._resubmit()
 
@@ -171,13 +142,9 @@ class Elections:
                 self.lost.on_lost(campaign)
 
     def on_all_ended(self, reason: str) -> None:
-        """Interrupts the campaigns after the seeds have ended them, and accepts the next leaders at any epoch."""
+        """Interrupts the campaigns after the seeds have ended them, so that no update is needed."""
         self.interrupt(reason)
         self._confirm(self._sequence)
-        self.epoch = 0
-
-    def forget_leaders(self) -> None:
-        self._leaders = {}
 
     def stop(self) -> None:
         """Ends every campaign for good. The member's leave ends them at the seeds."""
@@ -237,7 +204,7 @@ class Elections:
         _log.info("%s leads %s with token %d", leader.id.address, campaign.election, leader.token)
 
     def _won(self, campaign: Campaign, own: MemberId) -> Leader | None:
-        leader, number = self._leaders.get(campaign.election, (None, None))
+        leader, number = self.leaders.elections.get(campaign.election, (None, None))
         return leader if leader is not None and leader.id == own and number == campaign.number else None
 
     def _has_unconfirmed(self, election: str) -> bool:

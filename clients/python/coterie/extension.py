@@ -10,20 +10,22 @@ import contextlib
 import math
 import secrets
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
-from .elections import Elections, Leader
+from .elections import Elections
 from .errors import RejectedError, UnsupportedError
+from .leaders import Leader, Leaders
 from .options import Options, check_tags
 from .own_instances import KIND as INSTANCES
 from .own_instances import OwnInstances
 from .own_state import OwnServices, OwnTags
-from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, PINGS_PER_LEASE, VERSION, Check, PushSession
+from .push_session import DEFAULT_TIMEOUT, EXTENSION_VERSION, PINGS_PER_LEASE, VERSION, PushSession
 from .records import RecordKind
 from .rejoin import RejoinHold
+from .rollback import LEADERS, Part, Replicated
 from .session import Session
 from .shard_group.candidacies import Candidacies
 from .shard_group.table import KIND as SHARD_GROUPS
@@ -77,6 +79,8 @@ class Extension:
         self._timer: asyncio.TimerHandle | None = None
         self._leave = Resend()
         self._reads_services = False
+        self._resets = 0
+        """The `resets` of the latest view."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self.options = options
         self.signal = Signal()
@@ -164,18 +168,21 @@ class Extension:
     def on_removed(self, reason: str) -> None:
         """Ends this member's incarnation. `reason` is `removed`, or `cluster_changed` if the seeds lost its history."""
         if reason == "cluster_changed":
-            self.elections.forget_leaders()
+            self.on_cluster_changed()
         self.own = None
         self.elections.on_all_ended(reason)
         self.candidacies.on_removed(reason)
         self.instances.on_removed()
-        self.topics.restart(keeps_states=reason == "removed")
+        self.topics.resubscribe()
         self.lease.clear()
         self.signal.notify()
 
     def on_view(self, changes: list[Change]) -> None:
         self.hold.on_view(self._host._view, self._host._history.roster, self.sync.catalog, changes)
         own = self._host._view.members[self._host.address]
+        if self._resets != self._host._view.resets:
+            self._resets = self._host._view.resets
+            self.on_cluster_changed()
         if own != self.own:
             self.on_removed("removed")
             self.own = own
@@ -186,21 +193,25 @@ class Extension:
         self.poll_soon()
 
     def on_cluster_changed(self) -> None:
+        """Ends what this member holds and forgets what the seeds have pushed, because they have another history."""
         self.elections.on_all_ended("cluster_changed")
-        self.elections.forget_leaders()
+        self.elections.leaders = Leaders()
         self.candidacies.on_removed("cluster_changed")
-        self.topics.restart(keeps_states=False)
+        self.topics.forget_history()
         self.lease.clear()
+        for session in self.sync.sessions():
+            session.uncompared.clear()
 
-    def leaders_epoch(self) -> int:
-        return self.elections.epoch
+    def known_states(self) -> dict[Part, Replicated]:
+        """Returns the leaders and topics, except those at epoch 0, which every history has."""
+        states: dict[Part, Replicated] = {LEADERS: self.elections.leaders, **self.topics.states()}
+        return {part: state for part, state in states.items() if state.epoch}
 
-    def topic_epochs(self) -> Mapping[tuple[str, str], int]:
-        return self.topics.epochs()
+    def state_at(self, session: PushSession, part: Part) -> Replicated | None:
+        return session.leaders if part == LEADERS else self.topics.state_at(session, part)
 
-    def on_history_read(self, session: PushSession, check: Check) -> None:
-        self.elections.on_history_read(check.leaders_epoch, session.leaders)
-        self.topics.on_history_read(session, check.topic_epochs)
+    def on_history_read(self) -> None:
+        self.elections.on_history_read()
         self.candidacies.sender.on_history_read()
 
     def start_hand_over(self) -> float:
@@ -302,9 +313,7 @@ class Extension:
         elif kind == "REJOINING":
             self.hold.on_rejoining()
         elif kind == "LEADERS":
-            # Invalid leaders must fail here, where that closes only this session.
-            Elections().adopt(message)
-            session.leaders = message
+            session.leaders = Leaders.parse(message)
         elif kind == "CAMPAIGNS_UPDATED":
             self.elections.on_answer(message["sequence"], _error(message))
         elif kind == "CAMPAIGNS_REFUSED":
@@ -407,10 +416,10 @@ class Extension:
     def _poll_elections(self, own: MemberId) -> None:
         trusted = self.sync.trusted()
         for session in trusted:
-            if session.leaders["epoch"] > self.elections.epoch or (session.is_settled and not self.elections.epoch):
-                self.elections.adopt(session.leaders)
+            if session.leaders.epoch > self.elections.leaders.epoch:
+                self.elections.leaders = session.leaders
         if trusted:
-            self.needs_lease = any(session.lease_time or session.leaders.get("needs_lease") for session in trusted)
+            self.needs_lease = any(session.lease_time or session.leaders.needs_lease for session in trusted)
         if self.elections.campaigns and self.needs_lease and self._is_too_old_for_leases():
             error = UnsupportedError(f"an election with leases needs cluster version {EXTENSION_VERSION}; {_UPGRADE}")
             self.elections.reject(list(self.elections.campaigns), error)
@@ -425,8 +434,6 @@ class Extension:
     def _poll_shard_groups(self) -> float:
         """Updates the subscriptions and the held shards, and sends the record if it is due. Returns when to repeat."""
         candidacies, trusted = self.candidacies, self.sync.trusted()
-        if self.topics.poll_history():
-            candidacies.interrupt("cluster_changed")
         self.topics.poll_subscriptions(trusted)
         if error := self.unsupported(SHARD_GROUPS):
             candidacies.on_unsupported(error)

@@ -16,7 +16,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from . import wire
+from . import rollback, wire
 from .session import Session
 
 CATCH_UP_TIME = 5.0
@@ -66,7 +66,10 @@ class Roster:
 
     def contradicts(self, other: Roster) -> bool:
         """Returns whether no single log can have produced both lists, and no recovery explains that."""
-        return not self.is_far_from(other) and (self._lacks_member_of(other) or other._lacks_member_of(self))
+        return rollback.contradicts(self, other)
+
+    def can_precede(self, later: Roster) -> bool:
+        return self.is_far_from(later) or not self._lacks_member_of(later)
 
     def is_far_from(self, other: Roster) -> bool:
         """Returns whether a recovery may lie between the lists. Its seed may lack the entries of the lost ones."""
@@ -74,7 +77,7 @@ class Roster:
 
     def _lacks_member_of(self, later: Roster) -> bool:
         # An incarnation is the epoch of the join, and a member is in every list from its join to its removal.
-        if later.epoch < self.epoch or (self.details is None and len(self.others) > COMPLETE_LIST_MAX):
+        if self.details is None and len(self.others) > COMPLETE_LIST_MAX:
             return False
         if self.details is not None and later.details is not None:
             unchanged = ((address, it) for address, it in later.details.items() if it.updated <= self.epoch)

@@ -11,6 +11,8 @@ from typing import Literal
 from . import lease, session, wire
 from .catalog import CatalogUpdate
 from .history import Roster
+from .leaders import Leaders
+from .rollback import Part, Replicated
 
 VERSION = 5
 """The protocol version that the client announces."""
@@ -42,8 +44,6 @@ class Check:
     services: CatalogUpdate
     epoch: int
     """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
-    leaders_epoch: int
-    topic_epochs: Mapping[tuple[str, str], int] = field(default_factory=dict)
     awaits: Literal["read", "changes", "view"] = "read"
     sent_at: float = field(default_factory=lambda: time.monotonic())
 
@@ -89,7 +89,9 @@ class PushSession(session.Session):
         """The length of the seed's leases in seconds, or 0 if it has offered none."""
         self.services = CatalogUpdate()
         """The part of the catalog that belongs to the next view or changes."""
-        self.leaders: wire.Json = {"epoch": 0, "needs_lease": False, "elections": {}}
+        self.leaders = Leaders()
+        self.uncompared: dict[Part, Replicated] = {}
+        """The member's leaders and topics when it sent the read, each until it is compared with this seed's."""
 
     def announce(self, cluster: str | None, has_short_timeouts: bool, wants_lease: bool) -> None:
         self.connection.say("COTERIE_EXTEND", version=VERSION, release=RELEASE)

@@ -7,13 +7,14 @@ while the sessions are down.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import wire
 from .errors import RejectedError
 from .records import RecordKind
+from .rollback import Part
 
 if TYPE_CHECKING:
     from .push_session import PushSession
@@ -32,6 +33,8 @@ class Topic(Generic[T]):
     name: str
     apply: Callable[[T | None, wire.Json], T] = field(compare=False)
     """Returns the content after a push, and leaves the earlier content unchanged. None stands for an empty one."""
+    can_precede: Callable[[TopicState[T], T], bool] = field(compare=False)
+    """Returns whether further log entries can turn a state into one with this content."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -43,6 +46,10 @@ class TopicState(Generic[T]):
     epoch: int
     """The index of the log entry that last changed the topic. All nodes with the same epoch have the same content."""
     content: T
+    topic: Topic[T]
+
+    def can_precede(self, later: TopicState[T]) -> bool:
+        return later == self if later.epoch == self.epoch else self.topic.can_precede(self, later.content)
 
 
 @dataclass
@@ -58,14 +65,7 @@ class _Subscription:
     """The number of watchers and candidacies that need the topic."""
     watchers: int = 0
     current: TopicState[Any] | None = None
-    takes_any_epoch: bool = False
-    """Whether the next push replaces `current` even if it is older."""
     copies: dict[PushSession, _SessionCopy] = field(default_factory=dict)
-    reads: dict[PushSession, int] = field(default_factory=dict)
-    """The sessions whose history check is not compared yet, each with the topic's epoch at the start of the check."""
-
-    def pushed(self) -> dict[PushSession, TopicState[Any]]:
-        return {session: copy.state for session, copy in self.copies.items() if copy.state is not None}
 
 
 class Topics:
@@ -114,44 +114,35 @@ class Topics:
         else:
             # The seed sent this push before the member unsubscribed and subscribed again.
             return
-        state = copy.state = TopicState(int(message["epoch"]), subscription.topic.apply(content, message))
-        if subscription.current is None or subscription.current.epoch < state.epoch or subscription.takes_any_epoch:
-            subscription.current, subscription.takes_any_epoch = state, False
+        topic = subscription.topic
+        state = copy.state = TopicState(int(message["epoch"]), topic.apply(content, message), topic)
+        if subscription.current is None or subscription.current.epoch < state.epoch:
+            subscription.current = state
 
     # ---- histories ----
 
-    def epochs(self) -> dict[tuple[str, str], int]:
-        return {key: it.current.epoch for key, it in self._subscriptions.items() if it.current is not None}
+    def states(self) -> dict[Part, TopicState[Any]]:
+        return {key: it.current for key, it in self._subscriptions.items() if it.current is not None}
 
-    def on_history_read(self, session: PushSession, epochs: Mapping[tuple[str, str], int]) -> None:
-        """Records a linearizable read, at whose start the topics had `epochs`. The session's copies come after it."""
-        for key, subscription in self._subscriptions.items():
-            subscription.reads[session] = epochs.get(key, 0)
+    def state_at(self, session: PushSession, key: Part) -> TopicState[Any] | None:
+        """Returns the state of a subscribed topic on `session`, or None before its first push."""
+        subscription = self._subscriptions[key]
+        if session.version < subscription.topic.kind.version:
+            # The cluster of such a seed has never had the topic.
+            return TopicState(0, None, subscription.topic)
+        copy = subscription.copies.get(session)
+        return None if copy is None else copy.state
 
-    def restart(self, keeps_states: bool) -> None:
-        """Discards all copies, because the seeds may have another history. The next poll subscribes again."""
+    def resubscribe(self) -> None:
+        """Makes the next poll subscribe again. The known states stay, for the check of the next session."""
         for subscription in self._subscriptions.values():
-            subscription.current = subscription.current if keeps_states else None
-            subscription.takes_any_epoch = True
             subscription.copies.clear()
-            subscription.reads.clear()
 
-    def poll_history(self) -> bool:
-        """Replaces each state that a history check has refuted, and returns whether there was one."""
-        has_diverged = False
-        for subscription in (it for it in self._subscriptions.values() if it.reads):
-            reads, pushed, current = subscription.reads, subscription.pushed(), subscription.current
-            # Later sessions skip the read, so their copies must do if the reader's session has ended.
-            readers = [session for session in reads if not session.connection.is_closed] or list(pushed)
-            reader = next((session for session in readers if session in pushed), None)
-            if reader is None or current is None:
-                continue
-            state, known_epoch = pushed[reader], reads.get(reader, max(reads.values()))
-            reads.clear()
-            if state.epoch < known_epoch or (state.epoch == current.epoch and state != current):
-                subscription.current, subscription.copies = state, {reader: subscription.copies[reader]}
-                has_diverged = True
-        return has_diverged
+    def forget_history(self) -> None:
+        """Discards all states, because the seeds have another history."""
+        self.resubscribe()
+        for subscription in self._subscriptions.values():
+            subscription.current = None
 
     # ---- sessions ----
 

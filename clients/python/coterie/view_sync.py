@@ -6,8 +6,11 @@ has the history of the view. All seeds may have been restored from older copies,
 1. A linearizable read must not be older than the view.
 2. The seed's changes must lead from the view to the members that its admission listed. If changes cannot lead there,
    as after a recovery, the seed's whole view replaces the member's unless it contradicts it.
+3. The seed's leaders and topics must continue those that the member had when it sent the read. The member subscribes
+   only on a trusted session, so this step follows the trust. It ends before the member acts on the pushed state.
 
-A restore restarts every seed. A session therefore needs no check if a trusted seed has answered since it opened.
+`rollback` has the comparisons. A rollback restarts every seed. A session therefore needs no check if a seed that has
+passed all steps has answered since the session opened.
 
 The Rust peer must reach the same views. Both run the cases in peer/tests/conformance/cases.txt.
 """
@@ -17,7 +20,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Protocol
 
@@ -26,6 +29,7 @@ from .catalog import Catalog, CatalogUpdate, parse_advertisements, records_of, r
 from .history import History, Roster
 from .instances import parse_registrations
 from .push_session import Check, PushSession
+from .rollback import Part, Replicated, contradicts, went_back
 from .seed_table import SeedTable
 from .session import Session
 from .signing import id_fields, parse_id
@@ -59,9 +63,9 @@ class Host(Protocol):
 class Listener(Protocol):
     """Learns of the events that affect leases, campaigns and candidacies."""
 
-    def leaders_epoch(self) -> int: ...
-    def topic_epochs(self) -> Mapping[tuple[str, str], int]: ...
-    def on_history_read(self, session: PushSession, check: Check) -> None: ...
+    def known_states(self) -> dict[Part, Replicated]: ...
+    def state_at(self, session: PushSession, part: Part) -> Replicated | None: ...
+    def on_history_read(self) -> None: ...
     def on_cluster_changed(self) -> None: ...
 
 
@@ -90,7 +94,7 @@ class ViewSync:
         self._next_catalog: Catalog | None = None
         """The catalog of the view that is being published."""
         self._vouched_at = -math.inf
-        """When the latest request was sent that a trusted seed with a quorum has answered."""
+        """When the latest request was sent that a fully checked seed with a quorum has answered."""
 
     def sessions(self) -> list[PushSession]:
         """Returns the open extended sessions."""
@@ -112,7 +116,7 @@ class ViewSync:
         if session.is_ready:
             self.clusters.record_quorum(session.requested_interval)
         if session.is_settled:
-            self._vouched_at = max(self._vouched_at, sent_at)
+            self._vouch(session, sent_at)
             self._host._history.confirm(sent_at)
             self._host._problems.pop(session.seed, None)
         elif session.trusted_at is not None and not is_ready:
@@ -169,7 +173,8 @@ class ViewSync:
         return self.clusters.own if self._host._view.epoch else None
 
     def poll(self) -> float:
-        """Registers on the sessions of this member's cluster. Returns when to call it again."""
+        """Continues the checks, and registers on the sessions of this member's cluster. Returns when to repeat."""
+        self._compare_pushed()
         named = {session: session.cluster for session in self.sessions() if session.cluster is not None}
         if self.joined_cluster() is None:
             all_sessions = self._host._sessions.values()
@@ -238,31 +243,53 @@ class ViewSync:
         if is_new and (history.has_diverged or not held.epoch):
             self._take(session, roster, session.services)
             self._trust(session)
+        elif is_new and self._listener.known_states():
+            self._read(session, own, Check(roster, session.services, epoch=0))
         elif is_new:
-            # A join needs no read, because it was written to the log. The changes say how the missing members ended.
-            self._catch_up(session, Check(roster, session.services, epoch=0, leaders_epoch=0))
+            # The view needs no read, because the join is in the log. The changes say how the missing members ended.
+            self._catch_up(session, Check(roster, session.services, epoch=0))
         elif session.opened_at <= self._vouched_at and self._can_apply_changes():
+            session.uncompared.clear()
             if roster.epoch > held.epoch:
                 session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
             self._trust(session)
         elif session.trusted_at is None:
-            epochs = self._listener.leaders_epoch(), self._listener.topic_epochs()
-            session.check = Check(roster, session.services, held.epoch, *epochs)
-            session.connection.say("COTERIE_CONFIRM", id_fields(own))
+            self._read(session, own, Check(roster, session.services, held.epoch))
+
+    def _read(self, session: PushSession, own: MemberId, check: Check) -> None:
+        session.check, session.uncompared = check, self._listener.known_states()
+        session.connection.say("COTERIE_CONFIRM", id_fields(own))
+
+    def _compare_pushed(self) -> None:
+        """Compares the leaders and topics that each seed has sent after its read. No other seed's copy can stand in."""
+        for session in (it for it in self.trusted() if it.uncompared):
+            known = self._listener.known_states()
+            for part, own in list(session.uncompared.items()):
+                if part in known:
+                    if (theirs := self._listener.state_at(session, part)) is None:
+                        continue
+                    if went_back(own.epoch, theirs.epoch) or contradicts(own, theirs):
+                        return self._on_rollback(session, "/".join(part), own.epoch, theirs.epoch)
+                del session.uncompared[part]
+            self._vouch(session, session.registered_at)
+
+    def _vouch(self, session: PushSession, sent_at: float) -> None:
+        """Lets the sessions that were open at `sent_at` skip the check, if `session` has passed all of it."""
+        if not session.uncompared:
+            self._vouched_at = max(self._vouched_at, sent_at)
 
     def _contradicts(self, session: PushSession, roster: Roster) -> bool:
         """Returns whether a seed's whole view, or the catalog that came with it, belongs to another history."""
         return _differs(roster, session.services, self._host._history.roster, self._host._view, self.catalog)
 
     def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
-        # Another seed may have pushed changes since the read was sent.
-        if epoch < check.epoch or (not is_member and epoch <= self._host._view.epoch):
+        if went_back(check.epoch, epoch) or (not is_member and epoch <= self._host._view.epoch):
             self._on_diverged(session, epoch)
         elif not is_member:
             self._host._on_removed()
         else:
             if session.opened_at > self._vouched_at:
-                self._listener.on_history_read(session, check)
+                self._listener.on_history_read()
             self._catch_up(session, check)
 
     def _can_apply_changes(self) -> bool:
@@ -310,20 +337,19 @@ class ViewSync:
 
     def _trust(self, session: PushSession) -> None:
         self._host._problems.pop(session.seed, None)
-        self._vouched_at = max(self._vouched_at, session.registered_at)
+        self._vouch(session, session.registered_at)
         # The answer to this ping follows the leaders and the missed changes.
         session.check, session.trusted_at, session.pinged_at = None, time.monotonic(), -math.inf
         self._adopt_seed_list(session)
 
     def _on_diverged(self, session: PushSession, epoch: int) -> None:
+        self._on_rollback(session, "the view", self._host._view.epoch, epoch)
+
+    def _on_rollback(self, session: PushSession, part: str, own: int, theirs: int) -> None:
+        """Discards all state from the seeds and rejoins, whichever part proves the rollback."""
         host = self._host
-        _log.warning(
-            "%s: the view of seed %s at epoch %d does not continue the view of epoch %d; rejoining",
-            host.address,
-            session.seed,
-            epoch,
-            host._view.epoch,
-        )
+        text = "%s: %s of seed %s at epoch %d does not continue %s of epoch %d; rejoining"
+        _log.warning(text, host.address, part, session.seed, theirs, part, own)
         host._history.on_diverged()
         host._rejoin("cluster_changed")
 

@@ -10,6 +10,7 @@ HOST = "127.0.0.1"
 SEED_PORTS = 5000
 RECOVERY_GAP = 1_000_000
 ELECTION = "jobs"
+GROUP, SHARDS = "jobs", 3
 
 
 def seed_address(number):
@@ -20,6 +21,30 @@ def id_of(member):
     return {key: member[key] for key in ("ip", "port", "incarnation")}
 
 
+class Group:
+    """The shard group in a log. Only the case's entries grant its shards."""
+
+    def __init__(self):
+        self.epoch, self.numbers, self.owners = 0, {}, {}
+
+    def grant(self, member, shard):
+        self.epoch += 1
+        self.owners[shard] = {**id_of(member), "number": self.numbers.get(member["port"], 1)}, self.epoch
+
+    def update(self, port, number=None, released=(), **_):
+        """Frees the shards of a member that its candidacy does not keep."""
+        self.numbers[port], before = number, dict(self.owners)
+        for shard, (owner, token) in before.items():
+            if owner["port"] == port and (owner["number"] != number or [shard, token] in released):
+                del self.owners[shard]
+        self.epoch += self.owners != before
+
+    def push(self, needs_lease):
+        owned = [{**owner, "grants": [[shard, token, False]]} for shard, (owner, token) in self.owners.items()]
+        state = {"epoch": self.epoch, "previous": None, "shards": SHARDS, "owned": owned, "unowned": []}
+        return [("TOPIC", {"kind": "shard_groups", "name": GROUP, "needs_lease": needs_lease, **state})]
+
+
 class Log:
     """The state that a cluster has committed. Members and changes have their form on the wire."""
 
@@ -28,13 +53,15 @@ class Log:
         self.seeds, self.seeds_since = seeds, 1
         self.epoch, self.members, self.services, self.advertised_at = 0, {}, {}, {}
         self.floor, self.changes, self.ended, self.ended_runs = 0, [], [], set()
-        self.leaders_epoch, self.queue, self.sequences = 0, [], {}
+        self.leaders_epoch, self.queue_index, self.queue, self.sequences = 0, 0, [], {}
+        self.group = Group()
 
     def successor(self, cluster, seeds, keeps_members):
         log = copy.deepcopy(self)
         log.cluster, log.predecessors = cluster, [*self.predecessors, self.cluster]
         log.seeds, log.seeds_since = seeds, self.seeds_since + RECOVERY_GAP
-        log.leaders_epoch, log.queue = self.leaders_epoch + RECOVERY_GAP, []
+        log.queue_index += RECOVERY_GAP
+        log.leaders_epoch, log.queue = log.queue_index, []
         log.epoch += RECOVERY_GAP
         if not keeps_members:
             log.ended = []
@@ -59,6 +86,8 @@ class Log:
             self.update(int(port), tags={"role": tag})
         elif kind == "advertise":
             self.set_services(int(port), 1, {"web": {"port": int(tag or 80), "healthy": True}})
+        elif kind == "grant":
+            self.group.grant(self.members[int(port)], int(tag))
         elif kind == "lapse":
             self.set_campaigns(int(port), [])
         else:
@@ -78,6 +107,7 @@ class Log:
 
     def remove(self, port, what):
         self.set_campaigns(port, [])
+        self.group.update(port)
         member = self.members.pop(port)
         self.services.pop(port, None)
         self.sequences.pop(port, None)
@@ -99,10 +129,13 @@ class Log:
             self.advertised_at[port] = self.epoch
 
     def set_campaigns(self, port, numbers):
-        first = self.queue[:1]
+        before = self.queue
         self.queue = [it for it in self.queue if it[0] != port or it[1] in numbers]
-        self.queue += [(port, number) for number in numbers if (port, number) not in self.queue]
-        self.leaders_epoch += self.queue[:1] != first
+        new = [number for number in numbers if all(it[:2] != (port, number) for it in before)]
+        self.queue += [(port, number, self.queue_index + 1) for number in new]
+        self.queue_index += self.queue != before
+        if self.queue[:1] != before[:1]:
+            self.leaders_epoch = self.queue_index
 
     def rebuild(self):
         def is_kept(change):
@@ -134,8 +167,8 @@ class Log:
 
     def leaders(self):
         elections = {}
-        for port, number in self.queue[:1]:
-            elections[ELECTION] = {**id_of(self.members[port]), "number": number, "token": self.leaders_epoch}
+        for port, number, token in self.queue[:1]:
+            elections[ELECTION] = {**id_of(self.members[port]), "number": number, "token": token}
         fields = {"epoch": self.leaders_epoch, "needs_lease": self.has_leases, "elections": elections}
         return [("LEADERS", fields)] if self.leaders_epoch else []
 
@@ -147,6 +180,7 @@ class Seed:
     has_quorum: bool
     behind: Log | None
     is_rejoining: bool
+    pushes_topics: bool
 
 
 class Session:
@@ -155,6 +189,7 @@ class Session:
         self.connection = Connection(seed_address(seed.number), self.on_request)
         self.member = None
         self.sent_epoch = None
+        self.has_topic = False
 
     def send(self, messages):
         for kind, fields in messages:
@@ -173,6 +208,7 @@ class Session:
                 self.send(log.changes_since(self.sent_epoch))
                 self.sent_epoch = log.epoch
             self.send(log.seed_list() + log.leaders())
+            self.send(log.group.push(log.has_leases) if self.has_topic else [])
             if not log.has(self.member):
                 self.close(reason="ended", epoch=log.epoch)
 
@@ -181,7 +217,7 @@ class Session:
             return
         kind, log = request["type"].removeprefix("COTERIE_"), self.seed.log
         if kind == "EXTEND":
-            self.send([("EXTENDED", {"version": 4})])
+            self.send([("EXTENDED", {"version": 5})])
         elif kind == "PING":
             self.on_ping(request.get("nonce"))
         elif kind == "CLUSTER" and log is not None:
@@ -192,12 +228,15 @@ class Session:
                 self.close(reason="recovered" if is_successor else "other_cluster", cluster=log.cluster)
         elif kind == "CHANGES_SINCE":
             self.send(log.changes_since(request["epoch"]))
+        elif kind == "SUBSCRIBE":
+            self.has_topic = self.seed.pushes_topics
+            self.push()
         elif self.seed.has_quorum:
             self.on_quorum_request(kind, request)
 
     def on_ping(self, nonce):
         log = self.seed.log
-        self.send([("CLUSTER_VERSION", {"version": 4}), ("PONG", {"ready": self.seed.has_quorum})])
+        self.send([("CLUSTER_VERSION", {"version": 5}), ("PONG", {"ready": self.seed.has_quorum})])
         if nonce and log is not None and log.has_leases:
             granted = self.member["incarnation"] if self.member and log.has(self.member) else None
             grant = {"nonce": nonce, "ms": 1000, "granted": granted, "seed": self.seed.number, "voters": [log.seeds]}
@@ -208,6 +247,7 @@ class Session:
             self.seed.log = self.seed.behind or self.seed.log
             self.seeds.push()
         log, port = self.seed.log, request.get("port")
+        self.seeds.update_count += kind.startswith("SET_")
         if kind == "REGISTER":
             self.register(port, request["life"])
         elif kind == "CONFIRM":
@@ -219,6 +259,10 @@ class Session:
         elif kind == "SET_SERVICES" and log.has(request):
             log.set_services(port, request["sequence"], request["services"])
             self.seeds.push()
+        elif kind == "SET_RECORD" and log.has(request):
+            log.group.update(port, **next(iter(request["record"]["shard_groups"]), {}))
+            self.seeds.push()
+            self.send([("RECORD_UPDATED", {"kind": "shard_groups", "sequence": request["sequence"], "refused": []})])
         elif kind == "SET_CAMPAIGNS" and log.has(request):
             if request["sequence"] > log.sequences.get(port, 0):
                 log.sequences[port] = request["sequence"]
@@ -243,6 +287,7 @@ class Seeds:
 
     def __init__(self):
         self.logs, self.running, self.sessions = {"empty": None}, {}, []
+        self.update_count = 0
 
     def connect(self, address):
         if address not in self.running:
@@ -270,6 +315,9 @@ class Seeds:
             self.commit(self.logs[words[0]], words[1:])
         elif verb in ("rebuild", "compact"):
             getattr(self.logs[words[0]], verb)()
+        elif verb == "isolate":
+            seed = self.running[seed_address(words[0])]
+            seed.log, seed.has_quorum = self.logs[words[1]], False
         elif verb in ("start", "stop"):
             for session in self.sessions_of(words[0]):
                 session.close()
@@ -278,7 +326,8 @@ class Seeds:
                 if verb == "start":
                     log, behind = self.logs[words[1]], self.logs[options.get("behind", "empty")]
                     has_quorum = log is not None and "no-quorum" not in words
-                    self.running[seed_address(number)] = Seed(number, log, has_quorum, behind, "rejoining" in words)
+                    seed = Seed(number, log, has_quorum, behind, "rejoining" in words, "no-topics" not in words)
+                    self.running[seed_address(number)] = seed
         else:
             assert verb == "push", verb
             log, (session,) = self.logs[words[1]], self.sessions_of(words[0])

@@ -9,7 +9,7 @@ from unittest import mock
 from test_member import ROOT  # isort: skip (makes the client importable)
 
 import simulated_loop
-from model_seeds import ELECTION, HOST, Seeds, seed_address
+from model_seeds import ELECTION, GROUP, HOST, SHARDS, Seeds, seed_address
 
 import coterie.aio
 
@@ -47,11 +47,13 @@ class Program:
 
     def __init__(self, seeds):
         self.seeds = seeds
-        self.member = self.leadership = None
+        self.member = None
         self.tasks, self.changes = [], []
+        self.campaigns, self.resigned, self.tokens, self.shards = [], 0, [], []
 
     def start(self, work):
         self.tasks.append(asyncio.create_task(work))
+        return self.tasks[-1]
 
     async def join(self, seeds):
         self.member = await coterie.aio.join(OWN_ADDRESS, seeds=map(seed_address, seeds), leases=True)
@@ -60,13 +62,25 @@ class Program:
                 self.changes.append(change)
 
     async def campaign(self):
-        self.leadership = None
-        self.leadership = await self.member.election(ELECTION).campaign()
+        leadership = await self.member.election(ELECTION).campaign()
+        self.tokens.append(leadership.token)
+        return leadership
+
+    def resign(self):
+        oldest, self.resigned = self.campaigns[self.resigned], self.resigned + 1
+        if not oldest.cancel():
+            self.start(oldest.result().resign())
+
+    async def work(self):
+        async for shard in await self.member.shard_group(GROUP, SHARDS).join():
+            self.shards.append(shard)
 
     async def stop(self):
         for task in self.tasks:
             task.cancel()
         results = await asyncio.gather(*self.tasks, return_exceptions=True)
+        for shard in self.shards:
+            shard.release()
         if self.member is not None:
             await self.member.leave()
         assert not any(isinstance(result, Exception) for result in results), results
@@ -77,7 +91,8 @@ class Program:
         view, own, leader = self.member.view(), self.member.id(), self.member.election(ELECTION).leader()
         changes, self.changes = self.changes, []
         tags = {member: "".join(f"+{tag}" for tag in view.tags_of(member).values()) for member in view.members.values()}
-        running = sorted(self.seeds.running.items())
+        logs = [seed.log for _, seed in sorted(self.seeds.running.items())[:1] if seed.log]
+        leadership = next((task.result() for task in self.campaigns[-1:] if task.done() and not task.cancelled()), None)
         return {
             "cluster": view.cluster,
             "epoch": str(view.epoch),
@@ -87,10 +102,16 @@ class Program:
             "services": listed(short(instance.member) for instance in self.member.catalog().instances("web")),
             "active": "yes" if self.member.is_active() else "no",
             "leader": short(leader.id.address) if leader else "none",
-            "campaign": (await self.leadership.lost(timeout=0) or "leading") if self.leadership else "waiting",
+            "campaign": (await leadership.lost(timeout=0) or "leading") if leadership else "waiting",
             "changes": listed(sorted(f"{change.what}:{short(change.member)}" for change in changes)),
             "views": listed(dict.fromkeys(str(change.view.epoch) for change in changes)),
-            "queue": listed(str(port) for _, seed in running[:1] if seed.log for port, _ in seed.log.queue),
+            "queue": listed(str(port) for log in logs for port, _, _ in log.queue),
+            "queued": listed(str(token) for log in logs for _, _, token in log.queue),
+            "tokens": listed(map(str, self.tokens)),
+            "shards": listed([await it.lost(timeout=0) or f"{it.index}@{it.token}" for it in self.shards]),
+            "owners": listed(str(it["port"]) for log in logs for _, (it, _) in sorted(log.group.owners.items())),
+            "ports": listed(short(instance.address) for instance in self.member.catalog().instances("web")),
+            "updates": str(self.seeds.update_count),
         }
 
 
@@ -107,11 +128,15 @@ class ConformanceTest(unittest.TestCase):
                 if verb == "member":
                     program.start(program.join(options["seeds"].split(",")))
                 elif verb == "campaign":
-                    program.start(program.campaign())
+                    program.campaigns.append(program.start(program.campaign()))
                 elif verb == "resign":
-                    program.start(program.leadership.resign())
+                    program.resign()
+                elif verb == "work":
+                    program.start(program.work())
+                elif verb == "release":
+                    program.shards.pop(0).release()
                 elif verb == "advertise":
-                    program.start(program.member.advertise("web", 80))
+                    program.start(program.member.advertise("web", int(words[0]) if words else 80))
                 elif verb == "after":
                     await asyncio.sleep(int(words[0][:-2]) / 1000 if words[0].endswith("ms") else int(words[0][:-1]))
                     observed = await program.observe()

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use coterie_common::message::ClusterId;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::platform::{Readers, read_text, replace_file};
+use coterie_common::rollback::went_back;
 use coterie_common::{Epoch, Timestamp};
 
 /// A position in a cluster's history. `--on-death` has handled all deaths up to and including `epoch`.
@@ -30,7 +31,7 @@ impl Checkpoint {
     pub(crate) fn is_in(&self, record: &Departures) -> bool {
         let is_remembered = record.past.iter().any(|past| past.at.is_some() && past.epoch <= self.epoch);
         let is_same = self.made_at.is_none() || !is_remembered || Checkpoint::at(record, self.epoch) == *self;
-        record.epoch() >= self.epoch && is_same
+        !went_back(self.epoch, record.epoch()) && is_same
     }
 
     /// The last epoch that the restored history in `record` shares with this position's, if the time is known.

@@ -228,18 +228,8 @@ impl Elections {
         }
     }
 
-    /// Handles the linearizable read of a history check. A restore of all seeds can discard campaigns and resignations
-    /// without changing the view.
-    ///
-    /// `known` is the epoch of the leaders when the read was sent. `announced` are the leaders that its seed has
-    /// announced, which are no older unless the seeds were restored.
-    pub(crate) fn handle_history_read(&mut self, cx: &mut Context, known: Epoch, announced: Arc<Leaders>) {
-        if announced.epoch < known || (announced.epoch == self.leaders.epoch && announced != self.leaders) {
-            self.interrupt(cx, LossReason::ClusterChanged);
-            self.leaders = Arc::clone(&announced);
-            cx.emit(Effect::Leaders(announced));
-        }
-        // The leaders do not show whether the seeds still have the campaigns that wait, so send the set again.
+    /// Sends the set again after a history check. A rollback can discard waiting campaigns without changing a leader.
+    pub(crate) fn handle_history_read(&mut self) {
         if self.sequence > 0 {
             self.resubmit();
         }

@@ -293,6 +293,11 @@ impl Peer {
         self.topics.state(topic).cloned().map(Ok).or_else(|| self.unsupported(topic.kind).map(Err))
     }
 
+    /// Returns the newest known state of each topic in use.
+    pub fn topics(&self) -> impl Iterator<Item = (&Topic, &TopicState)> {
+        self.topics.states()
+    }
+
     /// Returns this peer's incarnation while it is a member, including while it leaves.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.membership.incarnation()

@@ -10,6 +10,8 @@ use coterie_common::{
     Incarnation, Leaders, Member, MemberId, RunId, Service, ServiceUpdate, Tags, Wire,
 };
 
+use super::group::Group;
+
 pub(super) const ELECTION: &str = "jobs";
 
 /// The port of seed 0.
@@ -28,8 +30,8 @@ pub(super) fn seed_names(seeds: &[u16]) -> Vec<String> {
 }
 
 /// Returns the one service that members advertise.
-pub(super) fn web() -> Advertisement {
-    let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
+pub(super) fn web(port: u16) -> Advertisement {
+    let services = [("web".to_owned(), Service { port, is_healthy: true })].into();
     Advertisement { services, is_draining: false }
 }
 
@@ -51,8 +53,11 @@ pub(super) struct Log {
     pub(super) ended: Vec<Ended>,
     pub(super) ended_runs: BTreeSet<(u16, RunId)>,
     leaders_epoch: u64,
-    /// The port and the number of each campaign.
-    pub(super) queue: Vec<(u16, u64)>,
+    /// The number of entries that have changed the queue.
+    queue_index: u64,
+    /// The port, the number and the token of each campaign.
+    pub(super) queue: Vec<(u16, u64, u64)>,
+    pub(super) group: Group,
     /// The sequence number of each member's last set of campaigns.
     pub(super) sequences: BTreeMap<u16, u64>,
 }
@@ -66,7 +71,8 @@ impl Log {
         let mut log = Log { seeds, queue: Vec::new(), ..self.clone() };
         log.clusters.push(name.as_bytes()[0]);
         log.seeds_since += SUCCESSOR_INDEX_GAP;
-        log.leaders_epoch += SUCCESSOR_INDEX_GAP;
+        log.queue_index += SUCCESSOR_INDEX_GAP;
+        log.leaders_epoch = log.queue_index;
         log.epoch.0 += SUCCESSOR_INDEX_GAP;
         if !keeps_members {
             log.ended.clear();
@@ -104,11 +110,11 @@ impl Log {
             "tag" => self.update(port, [("role".to_owned(), tag.to_owned())].into()),
             "advertise" => {
                 let member = self.members[&port].id;
-                let mut advertisement = web();
-                advertisement.services.values_mut().for_each(|it| it.port = tag.parse().unwrap_or(it.port));
+                let advertisement = web(tag.parse().unwrap_or(80));
                 self.set_services(ServiceUpdate { member, sequence: 1, advertisement });
             }
             "campaign" => self.set_campaigns(port, &[1]),
+            "grant" => self.group.grant(self.members[&port].id, tag.parse().unwrap()),
             "lapse" => self.set_campaigns(port, &[]),
             _ => panic!("unknown entry {kind:?}"),
         }
@@ -132,6 +138,7 @@ impl Log {
     fn remove(&mut self, port: u16, how: Ending) {
         self.set_campaigns(port, &[]);
         let member = self.members.remove(&port).unwrap();
+        self.group.update(member.id, None);
         self.services.remove(&port);
         self.sequences.remove(&port);
         self.ended.push(Ended { id: member.id, epoch: self.epoch, how });
@@ -160,14 +167,14 @@ impl Log {
     }
 
     pub(super) fn set_campaigns(&mut self, port: u16, numbers: &[u64]) {
-        let first = self.queue.first().copied();
-        self.queue.retain(|(candidate, number)| *candidate != port || numbers.contains(number));
-        for number in numbers {
-            if !self.queue.contains(&(port, *number)) {
-                self.queue.push((port, *number));
-            }
+        let before = self.queue.clone();
+        self.queue.retain(|(candidate, number, _)| *candidate != port || numbers.contains(number));
+        let new = numbers.iter().filter(|number| before.iter().all(|it| (it.0, it.1) != (port, **number)));
+        self.queue.extend(new.map(|number| (port, *number, self.queue_index + 1)));
+        self.queue_index += u64::from(self.queue != before);
+        if self.queue.first() != before.first() {
+            self.leaders_epoch = self.queue_index;
         }
-        self.leaders_epoch += u64::from(self.queue.first().copied() != first);
     }
 
     pub(super) fn rebuild(&mut self) {
@@ -220,11 +227,11 @@ impl Log {
     }
 
     pub(super) fn leaders(&self) -> Option<SessionMessage> {
-        let token = self.leaders_epoch;
-        let first = self.queue.first().map(|(port, number)| {
-            (ELECTION.to_owned(), Campaign { member: self.members[port].id, number: *number, token })
+        let epoch = self.leaders_epoch;
+        let first = self.queue.first().map(|&(port, number, token)| {
+            (ELECTION.to_owned(), Campaign { member: self.members[&port].id, number, token })
         });
-        let leaders = Arc::new(Leaders { epoch: Epoch(token), elections: first.into_iter().collect() });
-        (token > 0).then_some(SessionMessage::Leaders { leaders, needs_lease: self.has_leases })
+        let leaders = Arc::new(Leaders { epoch: Epoch(epoch), elections: first.into_iter().collect() });
+        (epoch > 0).then_some(SessionMessage::Leaders { leaders, needs_lease: self.has_leases })
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the peer's core through the cases that the Python client runs too. `cases.txt` explains their steps.
 
+mod group;
 mod log;
 mod seeds;
 
@@ -7,8 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::{Catalog, Epoch, Event, Instant, MemberId};
-use coterie_peer::core::{CampaignId, CampaignState, Config, DialFailure, Effect, Input, Peer};
+use coterie_peer::core::{
+    CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, Config, DialFailure, Effect,
+    Input, LossReason, Peer,
+};
 
+use group::{GROUP, SHARDS};
 use log::{ELECTION, address, numbers, seed_names, web};
 use seeds::Seeds;
 
@@ -90,8 +95,25 @@ fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
                 program.campaign = (CampaignId(program.campaign.0.0 + 1), CampaignState::Waiting);
                 seeds.inputs.push_back(Input::Campaign(program.campaign.0, ELECTION.to_owned()));
             }
-            ("resign", Some(program)) => seeds.inputs.push_back(Input::Resign(program.campaign.0)),
-            ("advertise", _) => seeds.inputs.push_back(Input::SetServices(web())),
+            ("resign", Some(program)) => {
+                program.resigned += 1;
+                seeds.inputs.push_back(Input::Resign(CampaignId(program.resigned)));
+            }
+            ("advertise", _) => {
+                let port = step.words.get(1).map_or(80, |port| port.parse().unwrap());
+                seeds.inputs.push_back(Input::SetServices(web(port)));
+            }
+            ("work", _) => {
+                let join = CandidacyRequest::Join { group: GROUP.to_owned(), shards: SHARDS };
+                seeds.inputs.push_back(Input::Candidacy(CandidacyId(1), join));
+            }
+            ("release", Some(program)) => {
+                let (shard, token, _) = program.shards.remove(0);
+                seeds.inputs.push_back(Input::Candidacy(
+                    CandidacyId(1),
+                    CandidacyRequest::Release(vec![(shard, token)]),
+                ));
+            }
             ("after", Some(program)) => {
                 let end = program.now + humantime::parse_duration(step.words[1]).unwrap();
                 program.run_until(end, &mut seeds);
@@ -116,6 +138,12 @@ struct Program {
     resets: usize,
     is_active: bool,
     campaign: (CampaignId, CampaignState),
+    /// The number of resigned campaigns. They are the oldest.
+    resigned: u64,
+    /// The token of each leadership so far.
+    tokens: Vec<u64>,
+    /// The shards that are not released, oldest first, each with its token and its loss.
+    shards: Vec<(u32, u64, Option<LossReason>)>,
     /// The catalog that the shell serves, or `None` until the join returns.
     catalog: Option<Arc<Catalog>>,
     /// The changes of other members since the last check, each with the epoch of its view.
@@ -131,6 +159,9 @@ impl Program {
             resets: 0,
             is_active: false,
             campaign: (CampaignId(0), CampaignState::Waiting),
+            resigned: 0,
+            tokens: Vec::new(),
+            shards: Vec::new(),
             catalog: None,
             changes: Vec::new(),
         }
@@ -168,7 +199,20 @@ impl Program {
             }
             Effect::EpochsReset => self.resets += 1,
             Effect::Active(activity) => self.is_active = activity.is_some(),
-            Effect::Campaign(id, state) if id == self.campaign.0 => self.campaign.1 = state,
+            Effect::Campaign(id, state) => {
+                if let CampaignState::Leading { token, .. } = state {
+                    self.tokens.push(token);
+                }
+                if id == self.campaign.0 {
+                    self.campaign.1 = state;
+                }
+            }
+            Effect::Candidacy(_, CandidacyEvent::Granted { shards, .. }) => {
+                self.shards.extend(shards.into_iter().map(|(shard, token)| (shard, token, None)));
+            }
+            Effect::Candidacy(_, CandidacyEvent::Lost(reason)) => {
+                self.shards.iter_mut().for_each(|(_, _, loss)| *loss = loss.or(Some(reason)));
+            }
             Effect::Exit(result) => panic!("the peer exits with {result:?}"),
             _ => {}
         }
@@ -209,7 +253,23 @@ impl Program {
                 changes
             }
             "views" => self.changes.chunk_by(|a, b| a.0 == b.0).map(|batch| batch[0].0.to_string()).collect(),
-            "queue" => seeds.first_log().unwrap().queue.iter().map(|(port, _)| port.to_string()).collect(),
+            "queue" => seeds.first_log().unwrap().queue.iter().map(|it| it.0.to_string()).collect(),
+            "queued" => seeds.first_log().unwrap().queue.iter().map(|it| it.2.to_string()).collect(),
+            "tokens" => self.tokens.iter().map(u64::to_string).collect(),
+            "shards" => {
+                let shards = self.shards.iter();
+                shards
+                    .map(|(shard, token, loss)| loss.map_or(format!("{shard}@{token}"), |it| it.to_string()))
+                    .collect()
+            }
+            "owners" => {
+                let owners = seeds.first_log().unwrap().group.owners.values();
+                owners.map(|(owner, _)| owner.member.address.port().to_string()).collect()
+            }
+            "ports" => {
+                catalog.instances("web").map(|instance| instance.address().port().to_string()).collect()
+            }
+            "updates" => vec![seeds.updates.to_string()],
             _ => panic!("unknown key {key:?}"),
         };
         if items.is_empty() { "none".to_owned() } else { items.join(",") }

@@ -7,6 +7,7 @@ use coterie_common::message::{
     CloseReason, Joiner, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics, SeedStatus,
     SessionMessage,
 };
+use coterie_common::record::{Record, RecordAnswer};
 use coterie_common::rejoin::REJOIN_WARNING;
 use coterie_common::{Address, Epoch, MemberId, Message, RejectReason, RunId, Version};
 use coterie_peer::core::{Input, SeedSlot};
@@ -20,6 +21,7 @@ struct Seed {
     has_quorum: bool,
     behind: Option<String>,
     is_rejoining: bool,
+    pushes_topics: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -27,6 +29,7 @@ struct Session {
     seed: u16,
     member: Option<MemberId>,
     sent_epoch: Option<Epoch>,
+    has_topic: bool,
 }
 
 /// All logs and seeds of one case.
@@ -35,6 +38,8 @@ pub(super) struct Seeds {
     logs: BTreeMap<String, Log>,
     running: BTreeMap<u16, Seed>,
     sessions: BTreeMap<SeedSlot, Session>,
+    /// The number of updates that the peer has sent about itself.
+    pub(super) updates: usize,
     /// The inputs that the peer has yet to get.
     pub(super) inputs: VecDeque<Input>,
 }
@@ -59,6 +64,10 @@ impl Seeds {
             "commit" => self.commit(step),
             "rebuild" => self.logs.get_mut(&word(1)).unwrap().rebuild(),
             "compact" => self.logs.get_mut(&word(1)).unwrap().compact(),
+            "isolate" => {
+                let seed = self.running.get_mut(&word(1).parse().unwrap()).unwrap();
+                (seed.log, seed.has_quorum) = (word(2), false);
+            }
             "stop" => numbers(&word(1)).into_iter().for_each(|seed| self.stop(seed)),
             "start" => {
                 for seed in numbers(&word(1)) {
@@ -66,7 +75,16 @@ impl Seeds {
                     let has_quorum = word(2) != "empty" && !step.has("no-quorum");
                     let behind = step.option("behind").map(str::to_owned);
                     let is_rejoining = step.has("rejoining");
-                    self.running.insert(seed, Seed { log: word(2), has_quorum, behind, is_rejoining });
+                    self.running.insert(
+                        seed,
+                        Seed {
+                            log: word(2),
+                            has_quorum,
+                            behind,
+                            is_rejoining,
+                            pushes_topics: !step.has("no-topics"),
+                        },
+                    );
                 }
             }
             "push" => {
@@ -112,7 +130,7 @@ impl Seeds {
     pub(super) fn open(&mut self, slot: SeedSlot, name: &str) {
         let seed = name.parse::<Address>().unwrap().port() - SEED_PORTS;
         if self.running.contains_key(&seed) {
-            self.sessions.insert(slot, Session { seed, member: None, sent_epoch: None });
+            self.sessions.insert(slot, Session { seed, member: None, sent_epoch: None, has_topic: false });
             self.inputs.push_back(Input::SessionUp { seed: slot });
         } else {
             self.inputs.push_back(Input::SessionDown { seed: slot, reason: "is not running".to_owned() });
@@ -169,6 +187,7 @@ impl Seeds {
             self.subscribe(slot, None, log.epoch);
         }
         self.send(slot, [log.seed_list()].into_iter().chain(log.leaders()));
+        self.send(slot, self.sessions[&slot].has_topic.then(|| log.group.push(log.has_leases)));
     }
 
     // ---- requests ----
@@ -188,7 +207,7 @@ impl Seeds {
     fn handle_ping(&mut self, slot: SeedSlot, nonce: u64) {
         let Session { seed, member, .. } = self.sessions[&slot];
         let (address, ready) = (address(SEED_PORTS + seed), self.seed(slot).has_quorum);
-        self.send(slot, [SessionMessage::ClusterVersion(Version::FOURTH)]);
+        self.send(slot, [SessionMessage::ClusterVersion(Version::FIFTH)]);
         self.send_frame(slot, Message::Pong { nonce, address, run_id: None, incarnation: None, ready });
         if let Some(log) = self.logs.get(&self.seed(slot).log).filter(|log| log.has_leases) {
             let granted = member.filter(|id| log.get(*id).is_some()).map(|id| id.incarnation);
@@ -216,10 +235,15 @@ impl Seeds {
             SessionMessage::ListRequest { .. } => {
                 self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::List(log.roster().into())]);
             }
+            SessionMessage::Subscribe(_) if self.seed(slot).pushes_topics => {
+                self.sessions.get_mut(&slot).unwrap().has_topic = true;
+                self.push(slot);
+            }
             _ if !self.seed(slot).has_quorum => {}
             SessionMessage::Register(joiner) => self.handle_register(slot, &joiner),
             SessionMessage::Confirm(member) => self.handle_read(slot, member),
             SessionMessage::Own(request) if log.get(request.member()).is_some() => {
+                self.updates += 1;
                 self.handle_own_request(slot, request.action);
             }
             _ => {}
@@ -270,7 +294,19 @@ impl Seeds {
     fn handle_own_request(&mut self, slot: SeedSlot, action: OwnAction) {
         let log = self.log(slot);
         match action {
-            OwnAction::Record(update) => panic!("no case uses a record: {update:?}"),
+            OwnAction::Record(update) => {
+                let Record::ShardGroups(candidacies) = &update.record else {
+                    panic!("no step causes {update:?}")
+                };
+                log.group.update(update.member, candidacies.first());
+                self.push_all();
+                let answer = RecordAnswer {
+                    kind: update.record.kind(),
+                    sequence: update.sequence,
+                    result: Ok(Vec::new()),
+                };
+                self.send(slot, [SessionMessage::RecordUpdated(answer)]);
+            }
             OwnAction::Services(update) => {
                 log.set_services(update);
                 self.push_all();

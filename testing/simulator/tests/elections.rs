@@ -221,5 +221,5 @@ fn elections_converge_after_a_restore_of_all_seeds() {
         (AT + 1_000, Fault::RestoreSeeds(100 * MS)),
     ]));
     assert_eq!(order[..3], [0, 1, 2]);
-    assert_eq!(marks.get("epoch_resets"), 0);
+    assert_eq!(marks.get("epoch_resets"), PEERS as u64);
 }

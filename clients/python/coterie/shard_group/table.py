@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import NamedTuple
 
 from .. import wire
@@ -32,7 +33,16 @@ Table = tuple[Grant | None, ...]
 
 
 def group_topic(name: str) -> Topic[Table]:
-    return Topic(KIND, name, _apply)
+    return Topic(KIND, name, _apply, _can_precede)
+
+
+def _can_precede(state: TopicState[Table], later: Table) -> bool:
+    """A token is the index of its grant, so `state` has every later owner whose token is within its epoch."""
+    return all(
+        old is not None and (old.member, old.number, old.token) == (new.member, new.number, new.token)
+        for old, new in zip_longest(state.content, later)
+        if new is not None and new.token <= state.epoch
+    )
 
 
 def _apply(table: Table | None, push: wire.Json) -> Table:

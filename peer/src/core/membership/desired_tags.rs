@@ -127,10 +127,25 @@ fn remove_forbidden(tags: &mut Tags, scope: &Scope) -> Vec<Rejection> {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::{Epoch, Incarnation, MemberId, RunId, Wire};
+
     use super::*;
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn changes_in_a_loop_are_paced() {
+        let id = MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(1) };
+        let own = Member { id, life: RunId(1), wire: Wire::Native, tags: Tags::new(), updated: Epoch(1) };
+        let mut desired = DesiredTags::new(Tags::new());
+        let sent = (0..1_000).filter_map(|ms| {
+            let now = Instant::START + Duration::from_millis(ms);
+            desired.set(now, tags(&[("count", &ms.to_string())]));
+            desired.poll_update(now, &own)
+        });
+        assert_eq!(sent.count(), 16 + 50);
     }
 
     #[test]

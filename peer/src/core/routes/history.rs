@@ -1,14 +1,77 @@
 //! Recovery when the seeds have a different history from this peer's view. `seeds/history` explains the check.
 
+use std::sync::Arc;
+
 use coterie_common::message::Roster;
-use coterie_common::{CatalogUpdate, Ended, Epoch, EventLine, Incarnation, MemberId};
+use coterie_common::record::TopicUpdate;
+use coterie_common::rollback::contradicts;
+use coterie_common::{CatalogUpdate, Ended, Epoch, EventLine, Incarnation, Leaders, MemberId, View};
 
 use crate::core::Counter;
 use crate::core::Peer;
-use crate::core::effect::{Effect, SeedSlot};
-use crate::core::seeds::Comparison;
+use crate::core::effect::{Effect, LossReason, SeedSlot};
+use crate::core::seeds::{Comparison, Part, PartEpochs, Rollback};
+use crate::core::topics::Topics;
+
+/// Lists every part of the seeds' state that a peer holds.
+fn known_epochs(view: &View, leaders: &Leaders, topics: &Topics) -> PartEpochs {
+    let topics = topics.states().map(|(topic, state)| (Part::Topic(topic.clone()), state.epoch));
+    let parts = [(Part::View, view.epoch), (Part::Leaders, leaders.epoch)].into_iter().chain(topics);
+    parts.filter(|(_, epoch)| *epoch > Epoch(0)).collect()
+}
 
 impl Peer {
+    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves.
+    pub(super) fn poll_history(&mut self, own: Option<MemberId>) {
+        let view = self.membership.view();
+        let known = || known_epochs(view, self.elections.leaders(), &self.topics);
+        self.seeds.poll_history(&mut self.cx, own, view, known);
+    }
+
+    /// Compares what this peer holds with the answer to the read, if the history check has one.
+    pub(super) fn poll_history_read(&mut self) {
+        let view = self.membership.view();
+        let known = || known_epochs(view, self.elections.leaders(), &self.topics);
+        let compared = self
+            .seeds
+            .compare_read(&mut self.cx, view.len(), known, |seed, topic| self.topics.epoch_at(seed, topic));
+        if let Err(rollback) = compared {
+            self.handle_rollback(&rollback);
+        }
+    }
+
+    /// Returns whether an admission at `epoch` replaces all that this peer holds, so that no history check is needed.
+    pub(super) fn is_replaced_by_admission(&self, epoch: Epoch) -> bool {
+        let known = known_epochs(self.membership.view(), self.elections.leaders(), &self.topics);
+        known.iter().all(|(part, own)| *part == Part::View && *own <= epoch)
+    }
+
+    /// Handles a seed's announcement of the leaders.
+    pub(super) fn handle_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>, needs_lease: bool) {
+        let known = self.elections.leaders();
+        if contradicts(known.as_ref(), leaders.as_ref()) {
+            let was_joining = self.membership.is_joining();
+            self.handle_rollback(&Rollback { part: Part::Leaders, own: known.epoch, theirs: leaders.epoch });
+            if !was_joining {
+                return;
+            }
+        }
+        self.seeds.record_leaders(seed, Arc::clone(&leaders));
+        let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
+        self.elections.handle_leaders(&mut self.cx, leaders, needs_lease);
+    }
+
+    /// Handles a seed's push of a topic.
+    pub(super) fn handle_topic(&mut self, seed: SeedSlot, update: &TopicUpdate) {
+        if let Err(own) = self.topics.handle_update(seed, update) {
+            self.handle_rollback(&Rollback {
+                part: Part::Topic(update.topic.clone()),
+                own,
+                theirs: update.epoch,
+            });
+        }
+    }
+
     /// Handles the answer to a linearizable read about `member`.
     pub(super) fn handle_confirmed(
         &mut self,
@@ -20,20 +83,14 @@ impl Peer {
         if self.membership.id() != Some(member) {
             return;
         }
-        let leaders = self.seeds.leaders_of_read(seed);
-        match self.seeds.handle_confirmed(&mut self.cx, seed, self.membership.view(), epoch, is_member) {
-            Comparison::Consistent => {
-                if let Some((known, announced)) = leaders {
-                    self.elections.handle_history_read(&mut self.cx, known, announced);
-                    self.topics.handle_history_read(seed);
-                    self.shard_groups.handle_history_read();
-                    if self.topics.needs_another_read() {
-                        self.seeds.repeat_history_check(self.cx.now);
-                    }
-                }
+        match self.seeds.handle_confirmed(seed, self.membership.view(), epoch, is_member) {
+            Some(Comparison::Consistent) => {
+                self.elections.handle_history_read();
+                self.shard_groups.handle_history_read();
             }
-            Comparison::Removed => self.handle_own_removal(epoch, member.incarnation, 1),
-            Comparison::Diverged => self.reset_epochs(epoch),
+            Some(Comparison::Removed) => self.handle_own_removal(epoch, member.incarnation, 1),
+            Some(Comparison::Diverged) => self.reset_epochs(epoch),
+            None => {}
         }
     }
 
@@ -57,13 +114,9 @@ impl Peer {
         services: Option<&CatalogUpdate>,
     ) {
         if self.contradicts_view(seed, &roster, ended) {
-            // A leaving peer does not rejoin. It keeps its view, because no changes lead to the seed's.
-            if self.membership.is_leaving() {
-                return;
-            }
-            let was_member = self.membership.is_member();
+            let was_joining = self.membership.is_joining();
             self.reset_epochs(roster.epoch);
-            if was_member {
+            if !was_joining {
                 return;
             }
         }
@@ -150,17 +203,24 @@ impl Peer {
         self.cx.set_warning("this peer's view is incomplete", self.rejoin.is_withholding().then(reason));
     }
 
-    /// Discards the view and all state derived from it, because the seeds' Raft log no longer continues that view. A
-    /// member rejoins with a new incarnation. `seeds_epoch` is the epoch that the seeds reported.
-    pub(super) fn reset_epochs(&mut self, seeds_epoch: Epoch) {
-        let own_epoch = self.membership.view().epoch;
+    /// Handles a rollback that the seeds' view at epoch `theirs` proves.
+    pub(super) fn reset_epochs(&mut self, theirs: Epoch) {
+        self.handle_rollback(&Rollback { part: Part::View, own: self.membership.view().epoch, theirs });
+    }
+
+    /// Discards all state from the seeds, whichever part proves the rollback. A member rejoins on new sessions with a new
+    /// incarnation. A joiner keeps its sessions.
+    fn handle_rollback(&mut self, Rollback { part, own, theirs }: &Rollback) {
+        // A leaving peer does not rejoin. It keeps its view, because no changes lead to the seeds'.
+        if self.membership.is_leaving() {
+            return;
+        }
         let members = self.membership.view().len();
-        self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), false);
-        self.forget_records_history();
+        self.forget_history(false);
         self.cx.count(Counter::EpochResets);
-        self.cx.log(EventLine::new("EPOCHS_RESET").with("from", own_epoch).with("to", seeds_epoch));
+        self.cx.log(EventLine::new("EPOCHS_RESET").with("from", *own).with("to", *theirs));
         self.cx.warn(format!(
-            "the seeds' view at epoch {seeds_epoch} does not continue this peer's view at epoch {own_epoch}. The seeds \
+            "the seeds' {part} at epoch {theirs} does not continue this peer's {part} at epoch {own}. The seeds \
              were probably restored from an older copy, so epochs and incarnations may repeat. Rejoining"
         ));
         if self.membership.is_member() {
@@ -172,8 +232,19 @@ impl Peer {
         }
         self.seeds.forget_history();
         self.membership.forget_view(&mut self.cx);
-        self.services.forget_history();
-        self.instances.forget_history();
         self.gossip.reset_epochs(self.membership.run_id());
+    }
+
+    /// Resets the modules that hold records or pushed state, after a rollback or a change of cluster. A successor cluster
+    /// continues the view, so the catalog stays in that case.
+    pub(super) fn forget_history(&mut self, is_successor: bool) {
+        self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), is_successor);
+        self.elections.handle_cluster_changed(&mut self.cx);
+        self.shard_groups.handle_removed(&mut self.cx, LossReason::ClusterChanged);
+        self.topics.forget_history();
+        if !is_successor {
+            self.services.forget_history();
+            self.instances.forget_history();
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
 use coterie_common::record::seeds_too_old;
-use coterie_common::{CatalogUpdate, Epoch, Message, RejectReason, Rejection, Token};
+use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -36,11 +36,9 @@ impl Peer {
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
                 self.token.handle_admission();
                 self.adopt_scope(scope);
-                // A history check may not follow, so nothing else would find a topic from before a restore.
-                self.topics.forget_history();
-                let keeps_state =
-                    roster.epoch < self.membership.view().epoch || self.elections.leaders().epoch > Epoch(0);
-                self.seeds.handle_admission(self.cx.now, seed, !keeps_state);
+                self.topics.resubscribe();
+                let is_verified = self.is_replaced_by_admission(roster.epoch);
+                self.seeds.handle_admission(self.cx.now, seed, is_verified);
                 self.seeds.record_quorum(&self.cx, cluster, seed);
                 // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
                 self.overlay.sample_wanted(&mut self.cx);
@@ -101,6 +99,7 @@ impl Peer {
         if self.membership.is_stopped() {
             return;
         }
+        self.poll_history_read();
         if let Some(own) = self.membership.cluster()
             && let Some(other) = self.seeds.to_follow(self.cx.now, own)
             && !self.membership.is_leaving()
@@ -137,10 +136,7 @@ impl Peer {
             LeaveAction::GiveUp => self.finish(),
         }
         let own = self.membership.id().filter(|_| self.membership.is_member());
-        if self.seeds.poll_history(&mut self.cx, own, self.membership.view(), self.elections.leaders().epoch)
-        {
-            self.topics.handle_history_read_sent();
-        }
+        self.poll_history(own);
         let health_score = self.failure.health_score(self.cx.now);
         // A leaving member gives up its lease, because the seeds commit a leave without waiting for their grants.
         self.seeds.poll(&mut self.cx, own.map(|own| own.incarnation), health_score);

@@ -42,7 +42,7 @@ impl Peer {
         }
     }
 
-    /// Subscribes on new sessions, and interrupts the candidacies if a topic shows that the seeds were restored.
+    /// Subscribes on new sessions.
     pub(super) fn poll_topics(&mut self) {
         if self.topics.is_empty() {
             return;
@@ -53,21 +53,11 @@ impl Peer {
         for (seed, message) in messages {
             self.seeds.send(&mut self.cx, seed, Message::Session(message));
         }
-        if self.topics.poll_history() {
-            self.shard_groups.interrupt(&mut self.cx, LossReason::ClusterChanged);
-        }
     }
 
     /// Ends what this peer holds through the seeds, because they have removed it.
     pub(super) fn handle_records_dropped(&mut self) {
         self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
-    }
-
-    /// Ends what this peer holds through the seeds and forgets what they have pushed, because they have another history.
-    pub(super) fn forget_records_history(&mut self) {
-        self.elections.handle_cluster_changed(&mut self.cx);
-        self.shard_groups.handle_removed(&mut self.cx, LossReason::ClusterChanged);
-        self.topics.forget_history();
     }
 }

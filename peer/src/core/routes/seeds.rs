@@ -147,9 +147,7 @@ impl Peer {
                 self.services.handle_rejected(self.cx.now, sequence, rejection);
             }
             SessionMessage::Leaders { leaders, needs_lease } => {
-                self.seeds.record_leaders(seed, leaders.clone());
-                let needs_lease = self.seeds.record_needs_lease(seed, needs_lease);
-                self.elections.handle_leaders(&mut self.cx, leaders, needs_lease);
+                self.handle_leaders(seed, leaders, needs_lease)
             }
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
@@ -163,7 +161,7 @@ impl Peer {
                 self.scope.log_refusals(&mut self.cx, refused.iter().map(|(_, rejection)| rejection));
                 self.services.handle_refused(self.cx.now, sequence, refused);
             }
-            SessionMessage::Topic(update) => self.topics.handle_update(seed, &update),
+            SessionMessage::Topic(update) => self.handle_topic(seed, &update),
             SessionMessage::RecordUpdated(answer) => self.handle_record_answer(answer),
             SessionMessage::Status(status) if status.is_in_rejoin_period() => {
                 if !self.membership.was_member() {
@@ -333,8 +331,7 @@ impl Peer {
     /// Moves to another cluster. If that cluster is the successor of this peer's, the peer keeps its incarnation, links
     /// and view. Otherwise the seeds bootstrapped again, and the peer joins as a new member.
     pub(super) fn follow_cluster(&mut self, ClusterSwitch { cluster, is_successor, .. }: ClusterSwitch) {
-        self.rejoin.handle_new_history(self.membership.view(), self.services.catalog(), is_successor);
-        self.forget_records_history();
+        self.forget_history(is_successor);
         if is_successor {
             self.membership.switch_cluster(&mut self.cx, cluster);
             self.seeds.forget_former_cluster(cluster);
@@ -346,8 +343,6 @@ impl Peer {
             let _ = self.membership.begin_rejoin(&mut self.cx, 0);
         }
         self.membership.follow_cluster(&mut self.cx, cluster);
-        self.services.forget_history();
-        self.instances.forget_history();
         self.seeds.restart_sessions(&mut self.cx);
         self.gossip.clear();
     }

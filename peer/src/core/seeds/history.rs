@@ -7,25 +7,28 @@
 //! ```text
 //! peer                              seed
 //!   | Confirm(own id) --------------> |   a linearizable read
-//!   | <------------- Confirmed(epoch) |   older than the view: the seeds were restored
+//!   | <--- Leaders, Topic, Confirmed  |   a part is older than it was before the read: a rollback
 //!   | ListRequest ------------------> |
-//!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: the seeds were restored
+//!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: a rollback
 //! ```
 //!
-//! The first step is cheap and finds most restores. The second finds those where the seeds have already passed the
-//! peer's epoch again. A lagging seed cannot cause a false alarm, because it answers the read only after it has caught
-//! up. A read that fails is repeated.
+//! [`coterie_common::rollback`] has both comparisons. The first step is cheap and finds most rollbacks. The second finds
+//! those where the seeds have already passed the view's epoch again. Leaders and topics need no second step, because
+//! the peer compares each push of them. A check that loses its session starts again with the read.
 //!
 //! Each step starts after a random delay that grows with the cluster, which bounds the load on the seeds. A verified
 //! session vouches for other sessions, so a failover or a rolling restart usually needs no check.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::REGISTRATION_TIME_MAX;
 use coterie_common::message::SessionMessage;
-use coterie_common::{Address, Epoch, Instant, Leaders, MemberId, Message, View};
+use coterie_common::record::Topic;
+use coterie_common::rollback::{contradicts, went_back};
+use coterie_common::{Address, Epoch, Instant, MemberId, Message, View};
 use rand::RngExt;
 
 use super::SeedSessions;
@@ -44,10 +47,41 @@ const LISTED_PER_SECOND: Knob<u32> = Knob::new("LISTED_PER_SECOND", 1_000_000);
 /// The pause after a step that failed or was inconclusive.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// A part of the seeds' state that has its own epoch.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    View,
+    Leaders,
+    Topic(Topic),
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Part::View => f.write_str("view"),
+            Part::Leaders => f.write_str("list of leaders"),
+            Part::Topic(topic) => write!(f, "shard group {}", topic.name),
+        }
+    }
+}
+
+/// The epochs of the parts that this peer knows. A part at epoch 0 is omitted, because every history has that state.
+pub(crate) type PartEpochs = BTreeMap<Part, Epoch>;
+
+/// The proof of a rollback: the seeds' `part` at epoch `theirs` does not continue this peer's at epoch `own`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rollback {
+    pub(crate) part: Part,
+    pub(crate) own: Epoch,
+    pub(crate) theirs: Epoch,
+}
+
 /// The progress of the check that the seeds were not restored from an older copy.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCheck {
     step: Step,
+    /// The known epochs when the latest read was sent.
+    before_read: PartEpochs,
     /// No check starts before this time.
     not_before: Instant,
     /// When this peer was last admitted.
@@ -62,11 +96,14 @@ enum Step {
     ReadDue {
         at: Instant,
     },
-    /// The read was sent when the view was at `epoch` and the leaders of the elections were at `leaders`.
     Reading {
         seed: SeedSlot,
-        epoch: Epoch,
-        leaders: Epoch,
+        until: Instant,
+    },
+    /// The seed has answered the read with the epoch of its `view`. Its first push of a topic may come later.
+    Comparing {
+        seed: SeedSlot,
+        view: Epoch,
         until: Instant,
     },
     ListDue {
@@ -93,8 +130,10 @@ pub(crate) enum Comparison {
 impl HistoryCheck {
     /// Abandons a check that uses the session with `ended`.
     pub(super) fn handle_session_ended(&mut self, now: Instant, ended: SeedSlot) {
-        if let Step::Reading { seed, .. } | Step::ListDue { seed, .. } | Step::Listing { seed, .. } =
-            self.step
+        if let Step::Reading { seed, .. }
+        | Step::Comparing { seed, .. }
+        | Step::ListDue { seed, .. }
+        | Step::Listing { seed, .. } = self.step
             && seed == ended
         {
             self.retry(now);
@@ -110,7 +149,9 @@ impl HistoryCheck {
         match self.step {
             Step::Idle => Instant::NEVER,
             Step::ReadDue { at } | Step::ListDue { at, .. } => at,
-            Step::Reading { until, .. } | Step::Listing { until, .. } => until,
+            Step::Reading { until, .. } | Step::Comparing { until, .. } | Step::Listing { until, .. } => {
+                until
+            }
         }
     }
 }
@@ -167,23 +208,22 @@ impl SeedSessions {
     /// Forgets what was learned from the former history: the verified sessions, the lease grants and the seed list.
     pub(crate) fn forget_history(&mut self) {
         self.slots.iter_mut().for_each(|slot| slot.is_verified = false);
+        self.history.step = Step::Idle;
         self.leases.clear();
         self.slots.reset_to_initial_list();
     }
 
-    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves. `leaders` is the
-    /// epoch of the known leaders. Returns whether it has sent a read.
-    #[must_use]
+    /// Starts or continues the history check. `own` is `None` while this peer joins or leaves.
     pub(crate) fn poll_history(
         &mut self,
         cx: &mut Context,
         own: Option<MemberId>,
         view: &View,
-        leaders: Epoch,
-    ) -> bool {
+        known: impl FnOnce() -> PartEpochs,
+    ) {
         let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
             self.history.step = Step::Idle;
-            return false;
+            return;
         };
         let ready = self.introduced().find(|seed| self.slots.get(*seed).is_ready);
         if self.history.step == Step::Idle && ready.is_some() {
@@ -191,7 +231,7 @@ impl SeedSessions {
             self.history.step = Step::ReadDue { at };
         }
         if cx.now < self.history.deadline() {
-            return false;
+            return;
         }
         // The seed gives up a read after `REGISTRATION_TIME_MAX`.
         let until = cx.now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER;
@@ -199,8 +239,8 @@ impl SeedSessions {
             (Step::ReadDue { .. }, Some(seed)) => {
                 cx.count(Counter::HistoryChecks);
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
-                self.history.step = Step::Reading { seed, epoch: view.epoch, leaders, until };
-                return true;
+                self.history.step = Step::Reading { seed, until };
+                self.history.before_read = known();
             }
             (Step::ListDue { seed, .. }, _) => {
                 // The seed omits the requester from the list. No member has this address, so the list is complete.
@@ -212,46 +252,67 @@ impl SeedSessions {
             (Step::Reading { seed, .. } | Step::Listing { seed, .. }, _) => {
                 self.close(cx, seed, "did not answer a read");
             }
+            (Step::Comparing { .. }, _) => self.history.retry(cx.now),
             (Step::ReadDue { .. } | Step::Idle, _) => self.history.step = Step::Idle,
         }
-        false
     }
 
-    /// Starts the check again after a pause, because its read was inconclusive.
-    pub(crate) fn repeat_history_check(&mut self, now: Instant) {
-        self.history.retry(now);
-    }
-
-    /// If a read is pending at `from`, returns the epoch that the known leaders had when it was sent, and the leaders
-    /// that the seed has announced.
-    pub(crate) fn leaders_of_read(&self, from: SeedSlot) -> Option<(Epoch, Arc<Leaders>)> {
-        let Step::Reading { seed, leaders, .. } = self.history.step else { return None };
-        (seed == from).then(|| (leaders, Arc::clone(&self.slots.get(seed).leaders)))
-    }
-
-    /// Compares a seed's answer to the linearizable read with the view.
+    /// Handles a seed's answer to the linearizable read. Returns `None` if no read is pending at `from`.
     #[must_use]
     pub(crate) fn handle_confirmed(
         &mut self,
-        cx: &mut Context,
         from: SeedSlot,
         view: &View,
         read_epoch: Epoch,
         is_member: bool,
-    ) -> Comparison {
-        let Step::Reading { seed, epoch, .. } = self.history.step else { return Comparison::Consistent };
+    ) -> Option<Comparison> {
+        let Step::Reading { seed, until } = self.history.step else { return None };
         if seed != from {
-            return Comparison::Consistent;
-        }
-        // Compare with the epoch at the time of the read, because another seed may have pushed changes since.
-        if read_epoch < epoch || (!is_member && read_epoch <= view.epoch) {
-            return Comparison::Diverged;
+            return None;
         }
         if !is_member {
-            return Comparison::Removed;
+            return Some(if read_epoch <= view.epoch { Comparison::Diverged } else { Comparison::Removed });
         }
-        self.history.step = Step::ListDue { seed, at: cx.now + list_delay(cx, view.len()) };
-        Comparison::Consistent
+        self.history.step = Step::Comparing { seed, view: read_epoch, until };
+        Some(Comparison::Consistent)
+    }
+
+    /// Compares each `known` part with that of the seed which has answered the read. The check continues once that seed
+    /// has sent them all. `topic_at` returns the epoch of a topic on a session.
+    pub(crate) fn compare_read(
+        &mut self,
+        cx: &mut Context,
+        members: usize,
+        known: impl FnOnce() -> PartEpochs,
+        topic_at: impl Fn(SeedSlot, &Topic) -> Option<Epoch>,
+    ) -> Result<(), Rollback> {
+        let Step::Comparing { seed: reader, view, .. } = self.history.step else { return Ok(()) };
+        let epoch_at = |seed: SeedSlot, part: &Part| match part {
+            Part::View => Some(view),
+            Part::Leaders => Some(self.slots.get(seed).leaders.epoch),
+            // The cluster of such a seed has never had the topic.
+            Part::Topic(topic) if self.version_of(seed) < topic.kind.version() => Some(Epoch(0)),
+            Part::Topic(topic) => topic_at(seed, topic),
+        };
+        let (mut is_complete, mut needs_another_read) = (true, false);
+        for (part, own) in known() {
+            let Some(theirs) = epoch_at(reader, &part) else {
+                is_complete = false;
+                continue;
+            };
+            if self.history.before_read.get(&part).is_some_and(|before| went_back(*before, theirs)) {
+                return Err(Rollback { part, own, theirs });
+            }
+            // A session that has ended since pushed this state during the read. The list step covers that for the view.
+            needs_another_read |=
+                part != Part::View && self.open().all(|seed| epoch_at(seed, &part) < Some(own));
+        }
+        if needs_another_read {
+            self.history.retry(cx.now);
+        } else if is_complete {
+            self.history.step = Step::ListDue { seed: reader, at: cx.now + list_delay(cx, members) };
+        }
+        Ok(())
     }
 
     /// Compares the seed's list with the view. The seed sends pending changes first, so the epochs usually match.
@@ -267,7 +328,7 @@ impl SeedSessions {
         if !matches!(self.history.step, Step::Listing { seed, .. } if seed == from) {
             return Comparison::Consistent;
         }
-        if has_other_services || !view.is_consistent_with(list, &[]) {
+        if has_other_services || contradicts(view, list) {
             return Comparison::Diverged;
         }
         if list.epoch == view.epoch {
@@ -277,5 +338,86 @@ impl SeedSessions {
             self.history.step = Step::ListDue { seed: from, at };
         }
         Comparison::Consistent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Incarnation, LocalHealth, Version};
+
+    use super::*;
+    use crate::core::config::Config;
+    use crate::core::effect::Effect;
+
+    const READER: SeedSlot = SeedSlot(0);
+
+    fn known(epoch: u64) -> PartEpochs {
+        [(Part::Topic(Topic::shard_group("jobs")), Epoch(epoch))].into()
+    }
+
+    /// Sessions with two seeds, of which only `READER` is ready.
+    struct Check(SeedSessions, Context);
+
+    impl Check {
+        /// Sends the read while the peer has a topic at epoch 5.
+        fn start() -> Self {
+            let config =
+                Config { seeds: vec!["10.0.0.1:1".into(), "10.0.0.2:1".into()], ..Config::default() };
+            let mut cx = Context::new(Address::new([127, 0, 0, 1].into(), 1), config.clone(), [1; 32]);
+            let mut sessions = SeedSessions::new(&config, &mut cx.rng);
+            sessions.poll(&mut cx, None, LocalHealth::HEALTHY);
+            for seed in [READER, SeedSlot(1)] {
+                sessions.handle_opened(&mut cx, seed);
+                sessions.slots.get_mut(seed).version = Version::LATEST;
+                sessions.mark_introduced(seed);
+            }
+            sessions.handle_pong(READER, cx.now, true);
+            let mut check = Check(sessions, cx);
+            assert!(check.sends_read(5));
+            check
+        }
+
+        /// Lets the pause before a retry pass, and returns whether the peer then sends a read.
+        fn sends_read(&mut self, own: u64) -> bool {
+            let Check(sessions, cx) = self;
+            cx.now = cx.now + RETRY_AFTER;
+            let me = MemberId { address: cx.me, incarnation: Incarnation(1) };
+            sessions.poll_history(cx, Some(me), &View::default(), || known(own));
+            cx.take_effects().iter().any(|it| {
+                matches!(it, Effect::SendToSeed { message: Message::Session(SessionMessage::Confirm(_)), .. })
+            })
+        }
+
+        /// Answers the read, with the topic's epochs at the peer and on both sessions.
+        fn finds_rollback(&mut self, own: u64, reader: Option<u64>, other: Option<u64>) -> bool {
+            let Check(sessions, cx) = self;
+            let _ = sessions.handle_confirmed(READER, &View::default(), Epoch(0), true);
+            let topic_at = |seed, _: &Topic| (if seed == READER { reader } else { other }).map(Epoch);
+            sessions.compare_read(cx, 0, || known(own), topic_at).is_err()
+        }
+    }
+
+    #[test]
+    fn push_after_the_read_is_no_rollback() {
+        let mut check = Check::start();
+        assert!(!check.finds_rollback(7, Some(5), Some(7)));
+        assert!(!check.sends_read(7));
+    }
+
+    #[test]
+    fn second_read_decides_about_the_push_of_an_ended_session() {
+        for (epoch, is_rollback) in [(7, false), (5, true)] {
+            let mut check = Check::start();
+            assert!(!check.finds_rollback(7, Some(5), None));
+            assert!(check.sends_read(7));
+            assert_eq!(check.finds_rollback(7, Some(epoch), None), is_rollback);
+        }
+    }
+
+    #[test]
+    fn only_the_seed_that_answered_the_read_counts() {
+        let mut check = Check::start();
+        assert!(!check.finds_rollback(5, None, Some(4)));
+        assert!(check.finds_rollback(5, Some(4), Some(5)));
     }
 }

@@ -28,8 +28,8 @@ use rand::{Rng, RngExt};
 use clusters::Clusters;
 pub(crate) use clusters::{ClusterSwitch, SeedCluster};
 use digests::DigestCache;
-pub(crate) use history::Comparison;
 use history::HistoryCheck;
+pub(crate) use history::{Comparison, Part, PartEpochs, Rollback};
 use lease::LeaseGrants;
 use reasons::SessionErrors;
 use registration::RegistrationAttempt;
@@ -435,7 +435,7 @@ impl SeedSessions {
     }
 
     /// Records an admission by `seed`, which now knows this member. `is_verified` is false if the peer keeps a view
-    /// that is newer than the seed's, or leaders of elections. An admission replaces neither, so they need a history
+    /// that is newer than the seed's, or leaders or topics. An admission replaces none of these, so they need a history
     /// check.
     pub(crate) fn handle_admission(&mut self, now: Instant, seed: SeedSlot, is_verified: bool) {
         self.verify_by_admission(now, seed, is_verified);

@@ -101,6 +101,8 @@ pub enum Observed<'a> {
     OutgoingCut { peer: Address },
     /// A running peer had the given view when all seeds were restored, or when a recovery lost entries.
     SurvivedRestore { peer: Address, view: &'a View },
+    /// A peer that ran during a restore has leaders or a shard table that the present history lacks.
+    HoldsDiscardedPush { peer: Address },
     /// A peer has discarded its view, because it found that the seeds have another history.
     EpochsReset { peer: Address, start: u64 },
     /// A step of a peer changed its view or reported a change, and had these effects.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::message::SeedId;
+use coterie_common::record::{Topic, TopicState};
 use coterie_common::shard_group::{CandidateSummary, ShardTable};
 use coterie_common::{
     Address, Catalog, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId,
@@ -166,6 +167,18 @@ impl Truth {
     /// Returns the owners of `group`, if the log changed them at `epoch`.
     pub fn shard_table_at(&self, group: &str, epoch: Epoch) -> Option<&ShardTable> {
         self.history.shard_tables.get(group)?.get(&epoch).map(Arc::as_ref)
+    }
+
+    /// Returns whether the present history has this state of a shard group. For a group that does not exist, only the
+    /// latest state counts, because its earlier epochs are not recorded.
+    pub(crate) fn has_topic(&self, topic: &Topic, state: &TopicState) -> bool {
+        match self.shard_table_at(&topic.name, state.epoch) {
+            Some(table) => state.shard_table() == Some(table),
+            None => {
+                state.shard_table() == Some(&ShardTable::default())
+                    && state.epoch == self.registry().records().epoch(topic)
+            }
+        }
     }
 
     /// Returns whether the present history has granted `shard` of `group` to `member` with `token`.

@@ -14,7 +14,7 @@ use crate::check::truth::Truth;
 
 #[derive(Default)]
 pub(super) struct Restores {
-    /// The peers that had a view outside the present history since their last reset.
+    /// The peers that had a view, leaders or a shard table outside the present history since their last reset.
     diverged: BTreeSet<Address>,
     /// Whether a program before version 5 has run. Its history check misses a difference in the catalog alone.
     has_old_program: bool,
@@ -34,12 +34,13 @@ impl Invariant for Restores {
             {
                 self.diverged.insert(*peer);
             }
+            Observed::HoldsDiscardedPush { peer } => drop(self.diverged.insert(*peer)),
             // A stale peer with the right view still has a session on which a discarded view can arrive late.
             Observed::EpochsReset { peer, .. }
                 if !self.diverged.remove(peer) && !truth.may_be_stale(*peer) =>
             {
                 return Err(format!(
-                    "{peer} reset its epochs although its view belongs to the seeds' history"
+                    "{peer} reset its epochs although all its state belongs to the seeds' history"
                 ));
             }
             Observed::Logged { by, line } if line.event() == "DECLARED_DEAD" => {

@@ -274,7 +274,7 @@ impl Simulation {
         }
     }
 
-    /// Ends a peer's exemption from the invariants about views. That happens as soon as its view belongs to the
+    /// Ends a peer's exemption from the invariants about views. That happens as soon as its state belongs to the
     /// present history and no message of a former history can reach it any more.
     pub(super) fn update_staleness(&mut self, index: usize) {
         let peer = &self.peers[index];
@@ -300,7 +300,12 @@ impl Simulation {
             })
         };
         let is_stale = has_former_session || has_former_cluster || peer.waiting() > 0;
-        if !is_stale && truth.has_view(core.view()) && !has_former_services() {
+        let has_former_leaders =
+            core.leaders().epoch > Epoch(0) && truth.leaders_at(core.leaders().epoch) != Some(core.leaders());
+        let has_former_table = core.topics().any(|(topic, state)| !truth.has_topic(topic, state));
+        if has_former_leaders || has_former_table {
+            self.checker.observe(self.now, &Observed::HoldsDiscardedPush { peer: peer.address });
+        } else if !is_stale && truth.has_view(core.view()) && !has_former_services() {
             self.checker.truth_mut().set_current(peer.address);
         }
     }

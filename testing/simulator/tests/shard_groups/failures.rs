@@ -53,6 +53,15 @@ fn paused_or_cut_off_owner_stops_before_its_successors_start() {
     }
 }
 
+/// The seeds have no quorum, but a renewal needs no Raft.
+#[test]
+fn owners_continue_while_the_seeds_cannot_reach_each_other() {
+    let split = (1..SEEDS)
+        .map(|seed| (AT, Fault::Partition(vec![Host::Seed(seed)], (0..seed).map(Host::Seed).collect())));
+    let timeline = Timeline::of(&exclusive(split.chain([(AT + 7_000, Fault::Heal)])));
+    assert_eq!((timeline.counts(AT + 6_999), losses(&timeline, LossReason::LeaseLapsed)), ([4, 4, 4], 0));
+}
+
 #[test]
 fn owner_whose_lease_lapses_gets_shards_under_new_tokens() {
     let timeline =
@@ -152,5 +161,6 @@ fn owners_notice_a_restore_of_all_seeds() {
     ]));
     assert_eq!((timeline.counts(AT + 999), timeline.counts(END)), ([6, 6, 0], [6, 6, 0]));
     assert!(losses(&timeline, LossReason::ClusterChanged) + losses(&timeline, LossReason::Removed) > 0);
-    assert_eq!(timeline.marks.get("epoch_resets"), 0);
+    // Both owners and the watcher have the discarded table.
+    assert_eq!(timeline.marks.get("epoch_resets"), 3);
 }
