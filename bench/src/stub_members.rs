@@ -9,7 +9,7 @@ use coterie_common::message::CloseReason;
 use coterie_common::net::Failure;
 use coterie_common::{Address, Instant, Message, Tags};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep_until, timeout, timeout_at};
+use tokio::time::{sleep_until, timeout};
 
 use super::light_member::{Config, LightMember, Received, address_of};
 use super::stub_peer::run_id_at;
@@ -134,9 +134,7 @@ impl StubMembers {
 
     /// Runs `member` until its next message or ping. `counted` is its share of the served sessions.
     async fn step(&self, member: &mut LightMember<'_>, counted: &mut u32) -> Result<(), String> {
-        let next_ping = self.clock.timer(member.poll_pings());
-        let Ok(received) = timeout_at(next_ping, member.next()).await else { return Ok(()) };
-        if let Some(Received::Other(Some(message))) = received?
+        if let Some(Received::Other(Some(message))) = member.next_before_ping().await?
             && let Message::Close(reason) = *message
             && reason != CloseReason::ShuttingDown
         {

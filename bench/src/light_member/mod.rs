@@ -18,7 +18,7 @@ use coterie_common::{
     Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Version,
     majority,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 
 pub(crate) use decode::Received;
 pub(crate) use socket::{Socket, address_of, connect_from};
@@ -106,7 +106,8 @@ impl<'a> LightMember<'a> {
         loop {
             self.dial(SessionMessage::Register(joiner.clone())).await?;
             while !self.sessions.is_empty() {
-                self.next().await?;
+                // A seed also counts the wait for the admission as silence.
+                self.next_before_ping().await?;
                 if self.id.incarnation != Incarnation::NONE {
                     return Ok(());
                 }
@@ -146,6 +147,12 @@ impl<'a> LightMember<'a> {
     pub(crate) fn send_to_all(&mut self, message: SessionMessage) {
         let message = Message::Session(message);
         self.sessions.iter_mut().for_each(|session| session.socket.send(&message));
+    }
+
+    /// Sends the pings that are due. Then works like [`next`](Self::next), but also returns `None` when a ping is due.
+    pub(crate) async fn next_before_ping(&mut self) -> Result<Option<Received>, String> {
+        let next_ping = self.poll_pings();
+        timeout_at(self.config.clock.timer(next_ping), self.next()).await.unwrap_or(Ok(None))
     }
 
     /// Handles and returns the next message, or returns `None` if a session has ended. It is safe to cancel.
@@ -205,4 +212,43 @@ async fn receive(sessions: &mut [Session]) -> (usize, Result<Option<Bytes>, Stri
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
     .await
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use coterie_common::codec;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn member_pings_while_it_waits_for_admission() {
+        let seed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let seeds = [seed.local_addr().unwrap().into()];
+        let mut member = LightMember::new(Config {
+            number: 0,
+            port: 1,
+            run_id: RunId(1),
+            seeds: &seeds,
+            links: &[],
+            reads_services: false,
+            clock: Clock::start(),
+        });
+        let two_pings = async {
+            let (mut stream, _) = seed.accept().await.unwrap();
+            let mut pings = 0;
+            while pings < 2 {
+                let mut payload = vec![0; stream.read_u32().await.unwrap() as usize];
+                stream.read_exact(&mut payload).await.unwrap();
+                pings +=
+                    u32::from(matches!(codec::decode(&payload).unwrap().message, Some(Message::Ping { .. })));
+            }
+        };
+        tokio::select! {
+            result = member.join(Tags::new()) => panic!("the join ended without an answer: {result:?}"),
+            result = timeout(30 * PING_EVERY, two_pings) => result.expect("the member sent fewer than two pings"),
+        }
+    }
 }
