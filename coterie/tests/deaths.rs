@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 
 use crate::member::{id, wait_for_change};
 
-const WRITERS: usize = 6;
+const WRITERS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_calls_lose_no_death() {

@@ -10,8 +10,8 @@ use coterie_common::{Epoch, Timestamp};
 
 use crate::enter;
 
-/// The pause between two updates: short enough to catch any outage, long enough to add no noticeable load.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause between two updates. With a shorter one, the member's pacing would delay them.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One committed tag update of the canary. The seeds push it to every member.
 #[derive(Clone, Copy, Debug)]
