@@ -298,6 +298,8 @@ class Extension:
 
     def _on_whole_message(self, session: PushSession, message: wire.Json) -> None:
         kind = message["type"].removeprefix("COTERIE_")
+        if kind in ("CHANGES", "VIEW", "LEADERS", "TOPIC"):
+            session.pushed_at = time.monotonic()
         if kind == "SESSION_TIMEOUT":
             session.timeout = max(wire.unsigned(message["ms"]) / 1000, RECONNECT_DELAY_MIN)
         elif kind == "PING_EVERY":

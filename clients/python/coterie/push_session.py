@@ -67,6 +67,10 @@ class PushSession(session.Session):
         self._reads_services = True
         self.opened_at = time.monotonic()
         self.pinged_at = 0.0
+        self.alive_at = self.opened_at
+        """When the latest answered ping was sent. The seed's process still ran then."""
+        self.pushed_at = self.opened_at
+        """When the latest push of the view, the leaders or a topic arrived."""
         self.is_extended: bool | None = None
         """Whether the seed supports the extension, or None until it has answered."""
         self.version = 0
@@ -123,7 +127,8 @@ class PushSession(session.Session):
 
     def on_pong(self) -> float:
         """Records a `PONG` and returns when its ping was sent. A seed answers pings in order."""
-        return self._pings_sent_at.popleft() if self._pings_sent_at else self.pinged_at
+        self.alive_at = self._pings_sent_at.popleft() if self._pings_sent_at else self.pinged_at
+        return self.alive_at
 
     def next_ping_at(self) -> float:
         interval = max(self.requested_interval, min(PING_INTERVAL, self.timeout / PINGS_PER_TIMEOUT))

@@ -7,7 +7,7 @@ has the history of the view. All seeds may have been restored from older copies,
 2. The seed's changes must lead from the view to the members that its admission listed. If changes cannot lead there,
    as after a recovery, the seed's whole view replaces the member's unless it contradicts it.
 3. The seed's leaders and topics must continue those that the member had when it sent the read. The member subscribes
-   only on a trusted session, so this step follows the trust. It ends before the member acts on the pushed state.
+   only on a trusted session, so this step follows the trust. The member compares each part before it acts on that part.
 
 `rollback` has the comparisons. A rollback restarts every seed. A session therefore needs no check if a seed that has
 passed all steps has answered since the session opened.
@@ -93,6 +93,8 @@ class ViewSync:
         self.catalog = Catalog()
         self._next_catalog: Catalog | None = None
         """The catalog of the view that is being published."""
+        self._last_trusted: list[PushSession] = []
+        """The trusted sessions at the last poll."""
         self._vouched_at = -math.inf
         """When the latest request was sent that a fully checked seed with a quorum has answered."""
 
@@ -174,6 +176,7 @@ class ViewSync:
 
     def poll(self) -> float:
         """Continues the checks, and registers on the sessions of this member's cluster. Returns when to repeat."""
+        self._repeat_overtaken_checks()
         self._compare_pushed()
         named = {session: session.cluster for session in self.sessions() if session.cluster is not None}
         if self.joined_cluster() is None:
@@ -272,6 +275,17 @@ class ViewSync:
                         return self._on_rollback(session, "/".join(part), own.epoch, theirs.epoch)
                 del session.uncompared[part]
             self._vouch(session, session.registered_at)
+
+    def _repeat_overtaken_checks(self) -> None:
+        """Closes the sessions whose check may have missed a late push from before a rollback. They then check again.
+
+        Such a push comes from a seed that has answered nothing since they opened, and whose session has now ended.
+        """
+        for ended in (it for it in self._last_trusted if it.connection.is_closed):
+            for session in self.sessions():
+                if ended.alive_at < session.opened_at < ended.pushed_at:
+                    session.connection.close()
+        self._last_trusted = self.trusted()
 
     def _vouch(self, session: PushSession, sent_at: float) -> None:
         """Lets the sessions that were open at `sent_at` skip the check, if `session` has passed all of it."""

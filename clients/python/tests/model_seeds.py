@@ -1,5 +1,6 @@
 """Seeds that answer from the logs of a conformance case. peer/tests/conformance/seeds.rs does the same for Rust."""
 
+import asyncio
 import copy
 import json
 from dataclasses import dataclass
@@ -179,8 +180,7 @@ class Seed:
     log: Log | None
     has_quorum: bool
     behind: Log | None
-    is_rejoining: bool
-    pushes_topics: bool
+    flags: list[str]
 
 
 class Session:
@@ -213,11 +213,11 @@ class Session:
                 self.close(reason="ended", epoch=log.epoch)
 
     def on_request(self, request):
-        if self not in self.seeds.sessions:
+        if self not in self.seeds.sessions or "deaf" in self.seed.flags:
             return
         kind, log = request["type"].removeprefix("COTERIE_"), self.seed.log
         if kind == "EXTEND":
-            self.send([("EXTENDED", {"version": 5})])
+            self.send([("EXTENDED", {"version": 4 if "version-4" in self.seed.flags else 5})])
         elif kind == "PING":
             self.on_ping(request.get("nonce"))
         elif kind == "CLUSTER" and log is not None:
@@ -229,8 +229,9 @@ class Session:
         elif kind == "CHANGES_SINCE":
             self.send(log.changes_since(request["epoch"]))
         elif kind == "SUBSCRIBE":
-            self.has_topic = self.seed.pushes_topics
+            self.has_topic = "no-topics" not in self.seed.flags
             self.push()
+            self.has_topic &= "topics-once" not in self.seed.flags
         elif self.seed.has_quorum:
             self.on_quorum_request(kind, request)
 
@@ -248,7 +249,9 @@ class Session:
             self.seeds.push()
         log, port = self.seed.log, request.get("port")
         self.seeds.update_count += kind.startswith("SET_")
-        if kind == "REGISTER":
+        if kind == "REGISTER" and "slow" in self.seed.flags:
+            asyncio.get_running_loop().call_later(0.1, self.register, port, request["life"])
+        elif kind == "REGISTER":
             self.register(port, request["life"])
         elif kind == "CONFIRM":
             self.send([("CONFIRMED", {**id_of(request), "epoch": log.epoch, "is_member": log.has(request)})])
@@ -278,7 +281,7 @@ class Session:
             log.join(port, life)
             self.seeds.push()
         self.member, self.sent_epoch = log.members[port], log.epoch
-        self.send([("REJOINING", {})] if self.seed.is_rejoining else [])
+        self.send([("REJOINING", {})] if "rejoining" in self.seed.flags else [])
         self.send(log.view("ADMITTED", incarnation=self.member["incarnation"]) + log.seed_list() + log.leaders())
 
 
@@ -315,6 +318,8 @@ class Seeds:
             self.commit(self.logs[words[0]], words[1:])
         elif verb in ("rebuild", "compact"):
             getattr(self.logs[words[0]], verb)()
+        elif verb == "deafen":
+            self.running[seed_address(words[0])].flags.append("deaf")
         elif verb == "isolate":
             seed = self.running[seed_address(words[0])]
             seed.log, seed.has_quorum = self.logs[words[1]], False
@@ -326,8 +331,7 @@ class Seeds:
                 if verb == "start":
                     log, behind = self.logs[words[1]], self.logs[options.get("behind", "empty")]
                     has_quorum = log is not None and "no-quorum" not in words
-                    seed = Seed(number, log, has_quorum, behind, "rejoining" in words, "no-topics" not in words)
-                    self.running[seed_address(number)] = seed
+                    self.running[seed_address(number)] = Seed(number, log, has_quorum, behind, list(words))
         else:
             assert verb == "push", verb
             log, (session,) = self.logs[words[1]], self.sessions_of(words[0])

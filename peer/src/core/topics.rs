@@ -95,6 +95,17 @@ impl Topics {
         Some(self.0.get(topic)?.sessions.get(&seed)?.state.as_ref()?.epoch)
     }
 
+    /// Subscribes again where the copy of `seed` is behind after its answer to a read. That copy may be left from an
+    /// earlier subscription, which the seed no longer updates, so it proves no rollback.
+    pub(crate) fn handle_history_read(&mut self, seed: SeedSlot) {
+        for Subscription { current, sessions, .. } in self.0.values_mut() {
+            let copy = sessions.get(&seed).and_then(|copy| copy.state.as_ref());
+            if copy.zip(current.as_ref()).is_some_and(|(copy, known)| copy.epoch < known.epoch) {
+                sessions.remove(&seed);
+            }
+        }
+    }
+
     /// Makes the next poll subscribe again. The known states stay, for the history check.
     pub(crate) fn resubscribe(&mut self) {
         self.0.values_mut().for_each(|subscription| subscription.sessions.clear());

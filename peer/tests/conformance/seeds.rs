@@ -9,7 +9,7 @@ use coterie_common::message::{
 };
 use coterie_common::record::{Record, RecordAnswer};
 use coterie_common::rejoin::REJOIN_WARNING;
-use coterie_common::{Address, Epoch, MemberId, Message, RejectReason, RunId, Version};
+use coterie_common::{Address, Build, Epoch, MemberId, Message, RejectReason, RunId, Version};
 use coterie_peer::core::{Input, SeedSlot};
 
 use super::Step;
@@ -20,8 +20,9 @@ struct Seed {
     log: String,
     has_quorum: bool,
     behind: Option<String>,
-    is_rejoining: bool,
-    pushes_topics: bool,
+    /// The step that started it, which has its other options.
+    start: Step,
+    is_deaf: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -64,6 +65,7 @@ impl Seeds {
             "commit" => self.commit(step),
             "rebuild" => self.logs.get_mut(&word(1)).unwrap().rebuild(),
             "compact" => self.logs.get_mut(&word(1)).unwrap().compact(),
+            "deafen" => self.running.get_mut(&word(1).parse().unwrap()).unwrap().is_deaf = true,
             "isolate" => {
                 let seed = self.running.get_mut(&word(1).parse().unwrap()).unwrap();
                 (seed.log, seed.has_quorum) = (word(2), false);
@@ -74,16 +76,9 @@ impl Seeds {
                     self.stop(seed);
                     let has_quorum = word(2) != "empty" && !step.has("no-quorum");
                     let behind = step.option("behind").map(str::to_owned);
-                    let is_rejoining = step.has("rejoining");
                     self.running.insert(
                         seed,
-                        Seed {
-                            log: word(2),
-                            has_quorum,
-                            behind,
-                            is_rejoining,
-                            pushes_topics: !step.has("no-topics"),
-                        },
+                        Seed { log: word(2), has_quorum, behind, start: step.clone(), is_deaf: false },
                     );
                 }
             }
@@ -193,10 +188,13 @@ impl Seeds {
     // ---- requests ----
 
     pub(super) fn handle(&mut self, slot: SeedSlot, message: Message) {
-        if !self.sessions.contains_key(&slot) {
+        if !self.sessions.contains_key(&slot) || self.seed(slot).is_deaf {
             return;
         }
         match message {
+            Message::Versions(_) if self.seed(slot).start.has("version-4") => {
+                self.send_frame(slot, Message::Versions(Build::own(Version::FOURTH)));
+            }
             Message::Versions(_) => self.send_frame(slot, message),
             Message::Ping { nonce } => self.handle_ping(slot, nonce),
             Message::Session(request) if self.seed(slot).log != "empty" => self.handle_request(slot, request),
@@ -235,9 +233,10 @@ impl Seeds {
             SessionMessage::ListRequest { .. } => {
                 self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::List(log.roster().into())]);
             }
-            SessionMessage::Subscribe(_) if self.seed(slot).pushes_topics => {
+            SessionMessage::Subscribe(_) if !self.seed(slot).start.has("no-topics") => {
                 self.sessions.get_mut(&slot).unwrap().has_topic = true;
                 self.push(slot);
+                self.sessions.get_mut(&slot).unwrap().has_topic = !self.seed(slot).start.has("topics-once");
             }
             _ if !self.seed(slot).has_quorum => {}
             SessionMessage::Register(joiner) => self.handle_register(slot, &joiner),
@@ -274,7 +273,7 @@ impl Seeds {
         let member = log.members[&port].id;
         let admitted =
             Registration::Admitted { incarnation: member.incarnation, roster: log.roster().into() };
-        self.send(slot, self.seed(slot).is_rejoining.then(rejoin_notice));
+        self.send(slot, self.seed(slot).start.has("rejoining").then(rejoin_notice));
         self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::Registered(admitted)]);
         self.subscribe(slot, Some(member), log.epoch);
         self.push(slot);

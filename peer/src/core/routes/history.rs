@@ -85,6 +85,7 @@ impl Peer {
         }
         match self.seeds.handle_confirmed(seed, self.membership.view(), epoch, is_member) {
             Some(Comparison::Consistent) => {
+                self.topics.handle_history_read(seed);
                 self.elections.handle_history_read();
                 self.shard_groups.handle_history_read();
             }
