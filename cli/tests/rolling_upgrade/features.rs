@@ -1,4 +1,4 @@
-//! The load and the checks for services, elections and leases, and for the features that the upgrade enables.
+//! The load and the checks for services, elections, shards and leases, and for the features that the upgrade enables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,8 +17,8 @@ const CANDIDATES: usize = 3;
 /// How long each of them leads.
 const TURN: Duration = Duration::from_millis(100);
 
-/// The size of the shard group.
-const SHARDS: u32 = 8;
+/// The size of each shard group.
+pub(crate) const SHARDS: u32 = 8;
 
 /// The peers' service `db` is healthy while this file exists in the cluster's directory.
 pub(crate) const HEALTH_FILE: &str = "healthy";
@@ -115,6 +115,37 @@ impl Mixed {
         instances
             .map(|it| (it["member"].as_str().unwrap().to_owned(), it["healthy"].as_bool().unwrap()))
             .collect()
+    }
+
+    /// Waits until every node has the instance of each running peer, and the same owners for all shards. Checks that a
+    /// shard's token has risen if its owner has changed.
+    pub(crate) fn check_shards_and_instances(&mut self) {
+        let running = self.running();
+        let peers = self.cluster.peers().into_iter().filter(|peer| running.contains(peer));
+        let peers: BTreeMap<_, _> =
+            peers.map(|peer| (self.cluster.address(peer).to_string(), true)).collect();
+        for node in &running {
+            wait_until("the peers' instances", || self.health_at(*node, "queue?instance_tag=blue") == peers);
+        }
+        let mut owners = Vec::new();
+        wait_until("the running peers to share all shards", || {
+            owners = self.owners_at(running[0]);
+            let addresses: BTreeSet<_> = owners.iter().filter_map(|it| it["address"].as_str()).collect();
+            addresses.into_iter().eq(peers.keys())
+                && owners.iter().all(|owner| owner["releasing"] == false)
+                && running.iter().all(|node| self.owners_at(*node) == owners)
+        });
+        for (before, now) in self.owners.iter().zip(&owners) {
+            assert!(now == before || now["token"].as_u64() > before["token"].as_u64(), "{before} {now}");
+        }
+        self.owners = owners;
+    }
+
+    /// Returns the owner of each shard of the peers' group, as `node` has it.
+    fn owners_at(&self, node: usize) -> Vec<Value> {
+        let (_, _, body) = get(http_address(&self.cluster, node), "/v1/shard-groups/work/owners");
+        let group: Value = serde_json::from_str(&body).unwrap();
+        group["owners"].as_array().into_iter().flatten().map(|it| it["owner"].clone()).collect()
     }
 
     /// Waits until every writer and every running peer holds a lease.

@@ -1,16 +1,18 @@
 //! Upgrades a running cluster of each release under load, with a snapshot sent in each direction and one rollback.
 //!
 //! The load changes tags. If the release has services and elections, it also changes health and hands a leadership over.
+//! If the release has shard groups and registered instances, every peer owns shards and has an instance.
 //!
-//! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877` and `COTERIE_PROGRAM_5F91E979`.
-//! `.ci/full upgrade` builds them and runs the tests.
+//! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877`, `COTERIE_PROGRAM_5F91E979` and
+//! `COTERIE_PROGRAM_FCC609FA`. `.ci/full upgrade` builds them and runs the tests.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod features;
+mod raft;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -23,8 +25,9 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::common::http::{get, http_address};
-use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, program, unique_ip, wait_until};
-use crate::features::{HEALTH_FILE, Turns};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, unique_ip, wait_until};
+use crate::features::{HEALTH_FILE, SHARDS, Turns};
+use crate::raft::{old_and_new_programs, snapshots_installed};
 
 /// A seed takes a snapshot every 5,000 entries and keeps at most 1,256 entries before it. A seed that misses this many
 /// can therefore catch up only from a snapshot.
@@ -47,6 +50,7 @@ struct Release {
 
 const CA2E877: Release = Release { variable: "COTERIE_PROGRAM_CA2E877", version: Version::FIRST };
 const R5F91E979: Release = Release { variable: "COTERIE_PROGRAM_5F91E979", version: Version::FOURTH };
+const FCC609FA: Release = Release { variable: "COTERIE_PROGRAM_FCC609FA", version: Version::FIFTH };
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -87,8 +91,11 @@ impl Views {
 struct Mixed {
     cluster: TestCluster,
     old: PathBuf,
+    new: PathBuf,
     /// Whether each peer advertises a service and campaigns.
     has_services: bool,
+    /// Whether each peer owns shards and has a registered instance.
+    has_shards: bool,
     has_leases: bool,
     runtime: Runtime,
     writers: Vec<LocalMember>,
@@ -99,15 +106,16 @@ struct Mixed {
     /// The health that each writer last gave its service `api`, by address.
     health: Arc<Mutex<BTreeMap<String, bool>>>,
     turns: Arc<Mutex<Turns>>,
+    /// The owner of each shard of the peers' group at the last check.
+    owners: Vec<Value>,
 }
 
 impl Mixed {
     fn start(release: Release, secure: bool) -> Self {
-        let old =
-            std::env::var_os(release.variable).unwrap_or_else(|| panic!("{} is not set", release.variable));
-        let old = PathBuf::from(old);
         let has_services = release.version >= Version::FOURTH;
+        let has_shards = release.version >= Version::FIFTH;
         let directory = tempfile::tempdir().unwrap();
+        let [old, new] = old_and_new_programs(release, directory.path());
         let check =
             format!("--health-check=db=cmd:test -e '{}'", directory.path().join(HEALTH_FILE).display());
         let features: &[&str] = if has_services {
@@ -115,13 +123,12 @@ impl Mixed {
         } else {
             &[]
         };
-        let args = |own: &[&str]| {
-            [&["--http", "0"], &TIMEOUTS[..], own].concat().into_iter().map(String::from).collect()
-        };
+        let group = format!("--shard-group=work:{SHARDS}");
+        let records: &[&str] = if has_shards { &[&group, "--service=queue:5672,id=q,tag=blue"] } else { &[] };
         let layout = Layout {
             ip: unique_ip(),
-            seed_args: args(if secure { &["--lease", "5s"] } else { &[] }),
-            peer_args: args(&[&["--messages", "0"], features].concat()),
+            seed_args: node_args(if secure { &["--lease", "5s"] } else { &[] }),
+            peer_args: node_args(&[&["--messages", "0"], features, records].concat()),
             program: old.clone(),
             secure,
             ..Layout::for_current_exe(3, 3).unwrap()
@@ -133,7 +140,9 @@ impl Mixed {
         let mut mixed = Mixed {
             cluster,
             old,
+            new,
             has_services,
+            has_shards,
             has_leases: secure,
             runtime,
             writers: Vec::new(),
@@ -142,6 +151,7 @@ impl Mixed {
             views,
             health,
             turns,
+            owners: Vec::new(),
         };
         (0..WRITERS).for_each(|_| mixed.add_writer());
         if has_services {
@@ -229,6 +239,9 @@ impl Mixed {
             self.check_health();
             self.check_elections();
         }
+        if self.has_shards {
+            self.check_shards_and_instances();
+        }
         if self.has_leases {
             self.wait_for_leases();
         }
@@ -258,30 +271,45 @@ impl Mixed {
         leader
     }
 
-    /// Starts a stopped seed with `program`, and waits until it is ready.
-    fn start_seed(&mut self, seed: usize, program: PathBuf) {
-        let mark = self.cluster.mark();
-        self.cluster.cluster.layout.program = program;
-        self.cluster.start(seed);
-        self.cluster.wait_for("the seed to listen", mark, &[seed], |_, event| event.event == "LISTENING");
-        let http = http_address(&self.cluster, seed);
-        wait_until("the seed to be ready", || get(http, "/ready").0 == 200);
+    /// Stops a seed until the others have purged the entries that it lacks, and starts it with `program`.
+    fn catch_up_by_snapshot(&mut self, seed: usize, program: &Path) {
+        assert_eq!(self.cluster.stop(seed), Some(0));
+        let before = snapshots_installed(&self.cluster, seed);
+        self.write(ENTRIES_FOR_SNAPSHOT);
+        start_seed(&mut self.cluster, seed, program);
+        wait_until("the seed to install a snapshot", || snapshots_installed(&self.cluster, seed) > before);
+        self.wait_for_agreement();
     }
 
-    fn restart_seed(&mut self, seed: usize, program: PathBuf) {
+    fn restart_seed(&mut self, seed: usize, program: &Path) {
         assert_eq!(self.cluster.stop(seed), Some(0));
-        self.start_seed(seed, program);
+        start_seed(&mut self.cluster, seed, program);
         self.write(100);
     }
 
-    fn add_peer(&mut self, program: PathBuf) -> usize {
-        self.cluster.cluster.layout.program = program;
+    fn add_peer(&mut self, program: &Path) -> usize {
+        self.cluster.cluster.layout.program = program.into();
         self.cluster.add_peer()
     }
 
     fn upgrade(&self) -> Output {
         command().arg("upgrade").current_dir(self.cluster.path()).output().unwrap()
     }
+}
+
+/// Returns the options of every node, followed by `own`.
+fn node_args(own: &[&str]) -> Vec<String> {
+    [&["--http", "0"], &TIMEOUTS[..], own].concat().into_iter().map(String::from).collect()
+}
+
+/// Starts a stopped seed with `program`, and waits until it is ready.
+fn start_seed(cluster: &mut TestCluster, seed: usize, program: &Path) {
+    let mark = cluster.mark();
+    cluster.cluster.layout.program = program.into();
+    cluster.start(seed);
+    cluster.wait_for("the seed to listen", mark, &[seed], |_, event| event.event == "LISTENING");
+    let http = http_address(cluster, seed);
+    wait_until("the seed to be ready", || get(http, "/ready").0 == 200);
 }
 
 fn text(output: &Output) -> String {
@@ -293,27 +321,24 @@ fn upgrade_from(release: Release, secure: bool) {
     // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
     let leader = (mixed.has_services && !secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
-    let old = mixed.old.clone();
+    let (old, new) = (mixed.old.clone(), mixed.new.clone());
+    if mixed.has_shards {
+        mixed.check_shards_and_instances();
+    }
 
     // Both other seeds are old, so an old seed sends the snapshot.
-    assert_eq!(mixed.cluster.stop(0), Some(0));
-    mixed.write(ENTRIES_FOR_SNAPSHOT);
-    mixed.start_seed(0, program());
-    mixed.wait_for_agreement();
-    mixed.add_peer(program());
-    mixed.restart_seed(1, program());
+    mixed.catch_up_by_snapshot(0, &new);
+    mixed.add_peer(&new);
+    mixed.restart_seed(1, &new);
     let refused = mixed.upgrade();
     assert!(!refused.status.success(), "{refused:?}");
     assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
 
     // Both other seeds are new, so a new seed sends the snapshot.
-    assert_eq!(mixed.cluster.stop(2), Some(0));
-    mixed.write(ENTRIES_FOR_SNAPSHOT);
-    mixed.start_seed(2, old.clone());
-    mixed.wait_for_agreement();
+    mixed.catch_up_by_snapshot(2, &old);
 
     // The old program opens the log and the snapshot that the new one wrote.
-    mixed.restart_seed(0, old.clone());
+    mixed.restart_seed(0, &old);
     mixed.wait_for_agreement();
     let old_seed = mixed.cluster.address(0).to_string();
     for (overview, expected) in [("status", "3 of 3 voters"), ("top", "3 of 3 seeds answer")] {
@@ -321,10 +346,12 @@ fn upgrade_from(release: Release, secure: bool) {
             || command().args([overview, "--seed", &old_seed]).current_dir(mixed.cluster.path()).output();
         wait_until(expected, || text(&show().unwrap()).contains(expected));
     }
-    mixed.restart_seed(0, program());
-    mixed.restart_seed(2, program());
+    mixed.restart_seed(0, &new);
+    mixed.restart_seed(2, &new);
 
-    mixed.check_version_5_is_refused();
+    if !mixed.has_shards {
+        mixed.check_version_5_is_refused();
+    }
 
     let old_peer = mixed.cluster.peers()[0];
     let mut upgraded = None;
@@ -338,16 +365,16 @@ fn upgrade_from(release: Release, secure: bool) {
     // The new command changes an old peer, or says why it cannot.
     let address = mixed.cluster.address(old_peer).to_string();
     let if_supported = |outcome| if mixed.has_services { outcome } else { "does not support version 4" };
-    for (options, outcome) in [
-        (&["--resign"][..], "--resign needs a member of release 0.2.0"),
-        (&[], if_supported("is draining")),
-        (&["--undo"], if_supported("is not draining")),
-    ] {
+    // A peer that supports `--resign` would end the leadership that must outlast the upgrade.
+    let resign = (release.version < Version::FIFTH)
+        .then_some((&["--resign"][..], "--resign needs a member of release 0.2.0"));
+    let drains = [(&[][..], if_supported("is draining")), (&["--undo"], if_supported("is not draining"))];
+    for (options, outcome) in resign.into_iter().chain(drains) {
         let drain =
             command().args(["drain", &address]).args(options).current_dir(mixed.cluster.path()).output();
         assert!(text(drain.as_ref().unwrap()).contains(outcome), "{drain:?}");
     }
-    mixed.add_peer(old.clone());
+    mixed.add_peer(&old);
     mixed.wait_for_agreement();
 
     mixed.check_version_5_works();
@@ -358,7 +385,7 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.cluster.start(1);
     wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
     assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
-    mixed.start_seed(1, program());
+    start_seed(&mut mixed.cluster, 1, &new);
     mixed.wait_for_agreement();
 
     let mark = mixed.cluster.mark();
@@ -368,6 +395,8 @@ fn upgrade_from(release: Release, secure: bool) {
     assert_eq!(mixed.writers.iter().map(LocalMember::id).collect::<Vec<_>>(), ids);
     if let Some(leader) = leader {
         assert_eq!(mixed.wait_for_services_and_leader(), leader);
+        let lost = mixed.cluster.seen.iter().find(|(_, event)| event.event == "SHARDS_LOST");
+        assert!(lost.is_none(), "{lost:?}");
     }
 
     // Old and new nodes still detect a death together.
@@ -408,4 +437,14 @@ fn insecure_cluster_of_5f91e979_upgrades_without_removals() {
 #[test]
 fn secure_cluster_with_leases_of_5f91e979_upgrades_without_removals() {
     upgrade_from(R5F91E979, true);
+}
+
+#[test]
+fn insecure_cluster_of_fcc609fa_upgrades_without_removals() {
+    upgrade_from(FCC609FA, false);
+}
+
+#[test]
+fn secure_cluster_with_leases_of_fcc609fa_upgrades_without_removals() {
+    upgrade_from(FCC609FA, true);
 }
