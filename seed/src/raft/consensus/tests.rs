@@ -21,6 +21,7 @@ impl Transport for Unreachable {
 async fn start(
     directory: &std::path::Path,
     options: &Options,
+    transport: impl Transport,
     initial_voters: Option<Vec<SeedId>>,
 ) -> Consensus {
     let (owner, mut requests) = mpsc::channel(16);
@@ -40,12 +41,12 @@ async fn start(
     });
     let store = Store::open(directory).unwrap();
     let owner = Owner { requests: owner, notices };
-    Consensus::start(SeedId(0), options, store, owner, Arc::new(Unreachable), initial_voters).await.unwrap()
+    Consensus::start(SeedId(0), options, store, owner, Arc::new(transport), initial_voters).await.unwrap()
 }
 
 /// Starts Raft with a single voter, and waits until it leads.
 async fn single_voter(directory: &std::path::Path) -> Consensus {
-    let log = start(directory, &Options::default(), Some(vec![SeedId(0)])).await;
+    let log = start(directory, &Options::default(), Unreachable, Some(vec![SeedId(0)])).await;
     assert!(timeout(DEADLINE, log.leadership.wait_until_elected()).await.unwrap());
     commit(&log).await;
     log
@@ -115,7 +116,7 @@ async fn call(log: &Consensus, request: Request) -> Reply {
 
 /// Starts a seed that has just received a heartbeat. The leader's lease outlasts the test.
 async fn follower(directory: &std::path::Path) -> Consensus {
-    let log = start(directory, &Options::new(Duration::from_secs(3_600)), None).await;
+    let log = start(directory, &Options::new(Duration::from_secs(3_600)), Unreachable, None).await;
     let vote = Vote::new_committed(TERM, 1);
     let heartbeat =
         AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
@@ -158,4 +159,49 @@ async fn crash_overrides_only_that_leaders_lease() {
     assert!(!request_vote(&log, TERM + 1, None).await);
     log.ignore_leader(TERM);
     assert!(request_vote(&log, TERM + 1, None).await);
+}
+
+/// A network whose seeds grant every vote and accept every entry, but never take over.
+struct PassiveVoters;
+
+impl Transport for PassiveVoters {
+    fn call(&self, _: SeedId, request: Bytes) -> oneshot::Receiver<Bytes> {
+        let reply = match from_bytes(&request).unwrap() {
+            Request::Append(_) => Reply::Append(AppendReply::Success),
+            Request::Vote(candidacy) | Request::PreVote(candidacy) => {
+                Reply::Vote(VoteResponse::new(candidacy.into_request(None).vote, None, true).into())
+            }
+            Request::Transfer(_) => Reply::Transfer(Ok(())),
+            Request::Snapshot { .. } | Request::ReadIndex => Reply::Failed("unexpected".to_owned()),
+        };
+        let (sender, receiver) = oneshot::channel();
+        sender.send(to_bytes(&reply).into()).unwrap();
+        receiver
+    }
+}
+
+/// Starts the leader of two `PassiveVoters`. Returns it with its term.
+async fn leader_of_passive_voters(directory: &std::path::Path) -> (Consensus, u64) {
+    let log = start(directory, &Options::default(), PassiveVoters, Some((0..3).map(SeedId).collect())).await;
+    commit(&log).await;
+    let term = log.metrics().current_term;
+    (log, term)
+}
+
+#[tokio::test]
+async fn leader_campaigns_again_after_failed_transfer() {
+    let directory = tempfile::tempdir().unwrap();
+    let (log, term) = leader_of_passive_voters(directory.path()).await;
+    log.leadership.transfer(LAG_MAX).await;
+    commit(&log).await;
+    assert!(log.metrics().current_term > term);
+    assert!(!log.is_transferring());
+}
+
+#[tokio::test]
+async fn stopping_leader_does_not_campaign() {
+    let directory = tempfile::tempdir().unwrap();
+    let (log, term) = leader_of_passive_voters(directory.path()).await;
+    log.stop().await;
+    assert_eq!(log.metrics().current_term, term);
 }
