@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::common::http::{get, http_address};
-use crate::common::{ClusterLogs, DEADLINE, TestCluster, command, unique_ip, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true, command, unique_ip, wait_until};
 use crate::features::{HEALTH_FILE, SHARDS, Turns};
 use crate::raft::{old_and_new_programs, snapshots_installed};
 
@@ -309,7 +309,8 @@ fn start_seed(cluster: &mut TestCluster, seed: usize, program: &Path) {
     cluster.start(seed);
     cluster.wait_for("the seed to listen", mark, &[seed], |_, event| event.event == "LISTENING");
     let http = http_address(cluster, seed);
-    wait_until("the seed to be ready", || get(http, "/ready").0 == 200);
+    let is_ready = became_true(|| get(http, "/ready").0 == 200);
+    assert!(is_ready, "seed {seed} is not ready: {}\n{}", get(http, "/ready").2, cluster.stderr());
 }
 
 fn text(output: &Output) -> String {
