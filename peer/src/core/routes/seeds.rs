@@ -147,7 +147,7 @@ impl Peer {
                 self.services.handle_rejected(self.cx.now, sequence, rejection);
             }
             SessionMessage::Leaders { leaders, needs_lease } => {
-                self.handle_leaders(seed, leaders, needs_lease)
+                self.handle_leaders(seed, leaders, needs_lease);
             }
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
