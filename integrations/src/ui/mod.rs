@@ -24,7 +24,7 @@ const D3: &str = concat!(
 );
 
 /// The URL path, media type and content of each file.
-const FILES: [(&str, &str, &str); 19] = [
+const FILES: [(&str, &str, &str); 20] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -32,6 +32,7 @@ const FILES: [(&str, &str, &str); 19] = [
     ("/page/api.js", SCRIPT, include_str!("page/api.js")),
     ("/page/cluster.js", SCRIPT, include_str!("page/cluster.js")),
     ("/page/death.js", SCRIPT, include_str!("page/death.js")),
+    ("/page/degrees.js", SCRIPT, include_str!("page/degrees.js")),
     ("/page/dom.js", SCRIPT, include_str!("page/dom.js")),
     ("/page/drawing.js", SCRIPT, include_str!("page/drawing.js")),
     ("/page/elections.js", SCRIPT, include_str!("page/elections.js")),

@@ -2,6 +2,7 @@
 
 import { refusal } from './api.js';
 import { abbreviate, Cluster, escapeControls, isReady, nameOf } from './cluster.js';
+import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
@@ -196,6 +197,7 @@ const show = () => {
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
   cluster.elections.show({ isHidden: past !== null, blocked: blockedElections(cluster), labelOf, select: choose });
   showShardGroups(past === null ? cluster.shardGroups : [], labelOf);
+  showDegrees(past === null && cluster.hasLinks ? members.map(({ address }) => address) : [], links);
 
   const [state, text] = agreement();
   the('agreement').dataset.state = state;
@@ -260,6 +262,7 @@ the('play').onclick = play;
 the('live').onclick = () => go(null);
 the('epochs').oninput = ({ target }) => go(cluster.epochs()[target.valueAsNumber]);
 search.oninput = show;
+the('degrees').ontoggle = show;
 the('keys').onclick = () => the('help').showModal();
 window.onhashchange = read;
 document.onkeydown = (event) => {
