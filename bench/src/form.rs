@@ -332,6 +332,8 @@ async fn watch(mut events: Receiver<PeerEvent>, clock: Clock, seen: Arc<Mutex<Se
             }
             Ok(
                 PeerEvent::Message(_)
+                | PeerEvent::Sent(_)
+                | PeerEvent::Missed(_)
                 | PeerEvent::Complete
                 | PeerEvent::Reset
                 | PeerEvent::Skipped

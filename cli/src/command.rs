@@ -232,7 +232,8 @@ pub enum Command {
     /// Broadcast a message to all peers
     ///
     /// Sends the message to a seed, which passes it to one peer for broadcast. The command prints that peer's address
-    /// and does not wait for delivery.
+    /// when the peer has the message, and does not wait for delivery. It fails if the peer does not acknowledge the
+    /// message within 4 s; the peer may then still broadcast it. Release 0.2.0 and older use no acknowledgement.
     #[command(after_help = "Example:\n  coterie send hello")]
     Send {
         #[command(flatten)]

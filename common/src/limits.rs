@@ -74,6 +74,15 @@ pub const MEMBERS_MAX: usize = 25_000;
 /// The maximum number of deaths in one log entry, so that their votes and jurors fit in a frame.
 pub const DEATHS_PER_ENTRY_MAX: usize = 256;
 
+/// How long a seed waits for a peer to acknowledge an observer's broadcast. The observer waits 5 s for the seed.
+pub const RELAY_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The maximum number of broadcasts that wait at a seed for an acknowledgement. A client has one at a time.
+pub const RELAYS_MAX: usize = 1_024;
+
+/// The maximum content of those broadcasts, in bytes. The seed keeps it for another peer, in case the first refuses.
+pub const RELAY_BYTES_MAX: usize = 64 << 20;
+
 /// The maximum number of a peer's links. Only JSON clients and overlay repairs exceed `--max-neighbours`.
 pub const LINKS_MAX: usize = 256;
 
@@ -246,8 +255,14 @@ pub const EARLY_RUMORS_MAX: usize = 256;
 /// The number of departed members whose run IDs a peer keeps to verify their rumors.
 pub const FORMER_MEMBERS_KEPT: usize = 1_024;
 
-/// The number of broadcasting members whose sequence numbers a peer keeps.
-pub const ORIGINS_MAX: Knob<usize> = Knob::new("ORIGINS_MAX", 20_000);
+/// The number of broadcasting members whose sequence numbers a peer keeps: twice the member limit.
+pub const ORIGINS_MAX: Knob<usize> = Knob::new("ORIGINS_MAX", 50_000);
+
+/// The bytes of received gossip that one connection may queue for the core. A larger message is queued alone.
+pub const INBOX_GOSSIP_BYTES_MAX: u32 = 256 << 10;
+
+/// How long a leave waits for a neighbour to confirm the member's broadcasts.
+pub const BROADCAST_FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of rumor IDs in one exchange of recent gossip. At 32 bytes each, they fit in a frame.
 pub const RECENT_MAX: Knob<usize> = Knob::new("RECENT_MAX", 10_000);

@@ -1,7 +1,7 @@
 //! The bytes of every message in binary protocol 5, which ca2e877 released.
 //!
 //! Nodes of two releases talk to each other during an upgrade, so `bytes/messages.txt` is never rewritten. Neither is
-//! `released/5f91e979/messages.txt`, which has versions 2 to 4. The messages of version 5 have their bytes in this file.
+//! `released/5f91e979/messages.txt`, which has versions 2 to 4. Later versions have their own files in `bytes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,12 +12,12 @@ use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
-    DeathReport, DirectoryState, Evidence, ForwardedRequest, History, Joiner, JurorVote, Lapse,
-    LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
-    MemberProgress, MemberReport, MeshMessage, Outages, OwnAction, OwnRequest, ProbeCapacity,
-    RegisterProposal, Registration, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId, SeedChange,
-    SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage, SharedRoster,
-    SoftState, Stages, Subject, TagUpdate, ViewDigest, Vote, VoteReply,
+    DeathReport, DirectoryState, Evidence, Expired, ForwardedRequest, Head, History, Joiner, JurorVote,
+    Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
+    MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity,
+    RegisterProposal, Registration, Relay, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
+    SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
+    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -643,6 +643,54 @@ fn records() -> [Message; 7] {
     .map(Message::Session)
 }
 
+/// Returns the messages that version 6 adds.
+fn sixth_version() -> Vec<Message> {
+    let (origin, span, content) = (id(6001), Span { low: 2, high: 5 }, Bytes::from_static(b"hello"));
+    let rumor = Rumor {
+        id: RumorId::of(origin.address, origin.incarnation, 3, &content),
+        origin: origin.address,
+        incarnation: origin.incarnation,
+        sequence: 3,
+        via: None,
+        content: content.clone(),
+        proof: None,
+    };
+    let summary = OriginSummary {
+        origin,
+        head: Some(Head::new(origin, Span { low: 1, high: 6 }, Some(&SecretKey::from_bytes([7; 32])))),
+        held: Some(span),
+        expired: Some(Expired { sequence: 1, age_ms: 9 }),
+    };
+    let relays = [
+        Relay::Request { number: 4, content, via: "test".to_owned() },
+        Relay::Answer { number: 4, is_accepted: true },
+    ];
+    let syncs = [
+        SyncMessage::Begin,
+        SyncMessage::Rumor { rumor, age_ms: 8 },
+        SyncMessage::Summary(vec![summary]),
+        SyncMessage::Request { origin, spans: vec![span] },
+        SyncMessage::Served { origin, span },
+        SyncMessage::Confirm(span),
+        SyncMessage::Confirmed(5),
+    ];
+    let relays = relays.map(SessionMessage::Relay).map(Message::Session);
+    relays.into_iter().chain(syncs.map(LinkMessage::Sync).map(Message::Link)).collect()
+}
+
+/// Version 6 is not released, so its file may still change.
+#[test]
+fn sixth_version_matches_recorded_bytes() {
+    let mut lines = String::new();
+    for message in sixth_version() {
+        let frames = codec::encode(&message, Wire::Native, at(1));
+        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-6.txt");
+    assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
@@ -682,7 +730,8 @@ fn every_message_kind_is_covered() {
             .into_iter()
             .chain(third_version())
             .chain(fourth_version())
-            .chain(fifth_version());
+            .chain(fifth_version())
+            .chain(sixth_version());
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

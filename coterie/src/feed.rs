@@ -126,11 +126,11 @@ impl<T: FeedItem> FeedReader<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::Delivery;
+    use crate::messages::Queued;
 
     #[test]
     fn subscribe_prunes_dropped_readers() {
-        let feed = Feed::<Delivery>::new();
+        let feed = Feed::<Queued>::new();
         (0..100).for_each(|_| drop(feed.subscribe()));
         assert_eq!(lock(&feed.0).all.len(), 1, "only the last dropped reader awaits pruning");
     }

@@ -21,7 +21,7 @@ use crate::changes::{Changes, ViewChange};
 use crate::error::Error;
 use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
-use crate::messages::{Delivery, Messages};
+use crate::messages::{Messages, Queued};
 
 /// How long one seed may take to accept a connection and answer a request.
 const SEED_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,7 +53,7 @@ pub struct LocalMember {
 #[derive(Debug)]
 pub(crate) struct Feeds {
     pub(crate) changes: Feed<ViewChange>,
-    pub(crate) messages: Feed<Delivery>,
+    pub(crate) messages: Feed<Queued>,
     /// Tag updates that the seeds rejected, each with the reason.
     pub(crate) rejections: Feed<(Tags, String)>,
     /// Held while a view and its changes are published, so that no reader subscribes between the two.
@@ -226,15 +226,20 @@ impl LocalMember {
     }
 
     /// Returns a stream of the messages that other members broadcast from now on.
+    ///
+    /// The stream also [reports](Messages::next_or_missed) when it may have lost messages.
     pub fn messages(&self) -> Messages {
-        Messages(self.feeds.messages.subscribe())
+        Messages::new(self.feeds.messages.subscribe())
     }
 
     /// Sends a message of up to 1 MiB to all other members by gossip.
     ///
-    /// `Ok` means that the message is queued for sending. Receivers do not acknowledge it, so a member that is
-    /// disconnected may miss it. Messages may arrive out of order. Receivers drop duplicates, except that recent
-    /// messages may repeat after [epochs were reset](crate::ViewEvent::EpochsReset).
+    /// `Ok` means that the message is queued for sending. Each other member then receives it, or a
+    /// [notice](Messages::next_or_missed) that it may have missed messages. If this member stops abruptly before a
+    /// neighbour has the message, it can be lost without a notice, so call [`leave`](Self::leave).
+    ///
+    /// Messages may arrive out of order. Receivers drop duplicates, except that recent messages may repeat after
+    /// [epochs were reset](crate::ViewEvent::EpochsReset).
     ///
     /// The call waits behind earlier broadcasts, and while a link to a neighbour is congested: for at most 5 s after a
     /// link last became congested. It never waits for the seeds.
@@ -421,6 +426,9 @@ impl LocalMember {
     }
 
     /// Leaves the cluster gracefully and stops the member, including all clones of this handle.
+    ///
+    /// If no neighbour has confirmed this member's broadcasts yet, the call first waits up to 5 s for that. If the time
+    /// runs out, it logs a `tracing` warning and continues.
     ///
     /// The other members see [`ViewEvent::Left`](crate::ViewEvent::Left). If the seeds do not commit the leave within 2
     /// s, the member stops anyway, and the cluster may record a death instead. Closing the connections takes at most

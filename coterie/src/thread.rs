@@ -15,12 +15,13 @@ use tokio::runtime::Builder;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Mutex, oneshot, watch};
+use tokio::task::coop::unconstrained;
 
 use crate::changes::{ViewChange, ViewEvent};
 use crate::error::Error;
 use crate::feed::Feed;
 use crate::member::{Feeds, LocalMember};
-use crate::messages::Delivery;
+use crate::messages::{Queued, overflow};
 
 /// The channel that sends the started node, or the start-up error, to the caller.
 pub(crate) type Started<T> = oneshot::Sender<Result<T, Error>>;
@@ -95,7 +96,6 @@ pub(crate) async fn run_member(
         view: watch::Sender::default(),
         feeds,
         handle: handle.clone(),
-        lost: 0,
         epoch_resets: 0,
         has_skipped: false,
     };
@@ -137,8 +137,6 @@ struct EventForwarder {
     view: watch::Sender<Arc<View>>,
     feeds: Arc<Feeds>,
     handle: peer::Handle,
-    /// Events dropped since the last message because this thread lagged. Any of them may have been a message.
-    lost: u64,
     /// The peer's count of epoch resets when readers last received a full view.
     epoch_resets: u64,
     /// Whether the next batch of changes omits members that both joined and departed since the previous batch.
@@ -168,7 +166,9 @@ impl EventForwarder {
 
     async fn forward_events(&mut self, events: &mut Receiver<PeerEvent>) {
         loop {
-            self.handle_event(events.recv().await).await;
+            // The peer can send more events in one turn than Tokio's budget would let this task take. Both run on one
+            // thread, so the channel empties and this task yields.
+            self.handle_event(unconstrained(events.recv()).await).await;
         }
     }
 
@@ -180,13 +180,16 @@ impl EventForwarder {
             Ok(PeerEvent::Reset) => self.catch_up().await,
             Ok(PeerEvent::Complete) => {}
             Ok(PeerEvent::Skipped) => self.has_skipped = true,
-            Ok(PeerEvent::Message(rumor)) => {
-                let missed = std::mem::take(&mut self.lost);
-                self.feeds.messages.publish(&Delivery { missed, ..rumor.into() });
+            // The application knows its own messages, but not those that a seed has passed to this member.
+            Ok(PeerEvent::Sent(rumor)) if rumor.via.is_none() => {}
+            Ok(PeerEvent::Message(rumor) | PeerEvent::Sent(rumor)) => {
+                self.feeds.messages.publish(&Queued::new(Ok(rumor.into())));
             }
+            Ok(PeerEvent::Missed(missed)) => self.feeds.messages.publish(&Queued::new(Err(missed))),
             Ok(PeerEvent::TagsRejected { tags, reason }) => self.feeds.rejections.publish(&(tags, reason)),
             Err(RecvError::Lagged(count)) => {
-                self.lost += count;
+                // Any of the dropped events may have been a message or a notice.
+                self.feeds.messages.publish(&Queued::new(Err(overflow(count))));
                 self.catch_up().await;
             }
             // The peer has stopped. The caller sees that through the peer's task.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
-use coterie_common::net::ports;
+use coterie_common::message::SessionMessage;
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Authenticator, ports};
 use coterie_test_support::with_deadline;
 
 /// Polls `condition` until it holds. Panics after `DEADLINE`.
@@ -172,6 +174,40 @@ async fn messages_carry_origin_and_sequence() {
     }
     let long = one.broadcast(vec![0; (1 << 20) + 1]).await.unwrap_err();
     assert_eq!(long.to_string(), "cannot send a message of 1048577 bytes: the limit is 1048576 bytes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_receives_a_seeds_message_but_not_its_own() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = with_deadline("joining", cluster.join().into_future()).await.unwrap();
+    let mut messages = member.messages();
+    member.broadcast("own").await.unwrap();
+    let seed = cluster.seeds[0].address().to_string();
+    let observer = Observer::open(&Authenticator::default(), &seed).await.unwrap();
+    observer.send(SessionMessage::Broadcast { content: "passed".into(), via: "test".to_owned() });
+    let delivery = with_deadline("a message", messages.next()).await.unwrap();
+    assert_eq!((delivery.origin, delivery.content), (id(&member), "passed".into()));
+}
+
+/// The burst is longer than the channel between the peer and the streams.
+#[tokio::test(flavor = "multi_thread")]
+async fn burst_before_a_leave_arrives_without_a_notice() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let [one, two, _three] = join_three(&cluster).await;
+    let mut messages = two.messages();
+    let burst = async {
+        for _ in 0..1_500 {
+            one.broadcast("burst").await.unwrap();
+        }
+        one.leave().await;
+        let mut sequences = Vec::new();
+        while sequences.len() < 1_500 {
+            sequences.push(messages.next_or_missed().await.unwrap().unwrap().sequence);
+        }
+        sequences.sort_unstable();
+        sequences
+    };
+    assert!(with_deadline("the burst", burst).await.into_iter().eq(1..=1_500));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,6 +21,7 @@ mod hooks;
 mod http;
 mod known;
 mod listen_address;
+mod message_history;
 mod metrics;
 mod node;
 mod node_future;
@@ -51,6 +52,7 @@ pub use http::shard_groups::{ShardGroupJson, ShardGroupsJson, shard_groups_unsup
 pub use http::shard_owners::{ShardOwnersJson, ShardSelection};
 pub use known::KnownMembers;
 pub use listen_address::parse_listen_address;
+pub use message_history::MessageHistory;
 pub use metrics::common_metric_catalog;
 pub use node::{KnownTopic, NodeApi};
 pub use node_future::NodeFuture;

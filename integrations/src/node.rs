@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::Metric;
 use crate::candidates::CandidateApi;
 use crate::known::KnownMembers;
+use crate::message_history::MessageHistory;
 use crate::node_future::NodeFuture;
 use crate::registrations::Registrations;
 
@@ -56,6 +57,11 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
 
     /// Broadcasts `content` to all members.
     fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>>;
+
+    /// Returns the history of a peer's broadcasts, which it records from the first call on. Returns `None` for a seed.
+    fn messages(&self) -> Option<watch::Receiver<MessageHistory>> {
+        None
+    }
 
     /// Changes a peer's own state and waits for the commit. Returns `None` for a seed, which has no such state.
     fn change_member(&self, _change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {

@@ -4,6 +4,7 @@
 
 mod conformance;
 mod golden;
+mod gossip;
 mod limits;
 mod program;
 mod released;

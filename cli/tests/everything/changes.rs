@@ -36,6 +36,17 @@ pub(super) fn broadcast(fixture: &mut Fixture, name: &str) {
     }
 }
 
+pub(super) fn messages(fixture: &mut Fixture, name: &str) {
+    let request = format!("{name} HTTP/1.0");
+    assert_eq!(http_request(fixture.http(0), &request, "").0, 404);
+    let stream = BufReader::new(client::send(fixture.http(WEB), &request, ""));
+    // A keep-alive ends the wait.
+    let mut lines = stream.lines().map(Result::unwrap).take_while(|line| line != ":");
+    assert!(lines.any(|line| line == "event: start"));
+    assert_eq!(fixture.write(DRAINED, "POST /v1/broadcast", "to-stream").0, 202);
+    assert!(lines.any(|line| line.contains(r#""content":"to-stream""#)));
+}
+
 /// Checks that `change`, a command with `{}` for the member, says why it cannot change a JSON member.
 ///
 /// Unlike ca2e877, the older member can decode the request. The rolling upgrade test covers that release.

@@ -89,6 +89,7 @@ const CASES: &[Case] = &[
     ("POST /v1/orders", routes::order),
     ("send", changes::send),
     ("POST /v1/broadcast", changes::broadcast),
+    ("GET /v1/messages", changes::messages),
     ("drain", changes::drain),
     ("PUT /v1/drain", changes::start_draining),
     ("DELETE /v1/drain", changes::end_draining),

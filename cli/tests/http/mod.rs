@@ -6,6 +6,7 @@ mod elections;
 mod foreign_files;
 mod hooks;
 mod listeners;
+mod messages;
 mod metrics;
 mod proxies;
 mod reads;
@@ -241,6 +242,26 @@ fn every_seed_accepts_a_broadcast() {
     }
 }
 
+/// The peer has sessions with two seeds, so a retry through the other one would broadcast the message twice.
+#[test]
+fn seed_reports_unacknowledged_broadcast_and_does_not_repeat_it() {
+    let options = ["--http", "0", "--failure-timeout", "60s"];
+    let mut cluster = TestCluster::prepare(3, 1, &options, &options);
+    cluster.start_all();
+    let (seed, peer) = (http_address(&cluster, 0), cluster.peers()[0]);
+    let post = |content| http_request(seed, "POST /v1/broadcast HTTP/1.1", content);
+    wait_until("the seed to accept a message", || post("first").0 == 202);
+    cluster.pause(peer);
+    let (status, _, body) = post("uncertain");
+    assert!(status == 503 && body.contains("did not acknowledge"), "{status} {body}");
+    cluster.resume(peer);
+    assert_eq!(post("last").0, 202);
+    for content in ["uncertain", "last"] {
+        cluster.wait_for("the broadcast", 0, &[peer], |_, e| e.get("content") == content);
+    }
+    assert_eq!(cluster.whole_log(peer).iter().filter(|e| e.get("content") == "uncertain").count(), 1);
+}
+
 /// A new cluster starts at a lower epoch. The HTTP view must follow it and drop the former cluster's members.
 #[test]
 fn http_view_follows_new_cluster() {
@@ -274,10 +295,11 @@ fn documented_http_requests_succeed() {
     let requests: Vec<&str> = requests.into_iter().filter(|line| !line.contains("/candidates")).collect();
     let is_request = |line: &&&str| line.starts_with("GET ") || line.starts_with("POST ");
     let mut requests: Vec<&str> = requests.iter().filter(is_request).copied().collect();
-    assert_eq!(requests.len(), 31);
+    assert_eq!(requests.len(), 32);
     // The peer exits after this request, so it goes last.
     requests.sort_by_key(|request| *request == "POST /v1/leave");
-    for request in requests.into_iter().filter(|request| *request != "GET /v1/events") {
+    let streams = ["GET /v1/events", "GET /v1/messages"];
+    for request in requests.into_iter().filter(|request| !streams.contains(request)) {
         let request = request.replace("127.0.0.1:6001", &cluster.address(1).to_string());
         let request = request.replace("/v1/deaths/4", &format!("/v1/deaths/{dead}"));
         let (status, _, body) = http_request(at, &format!("{request} HTTP/1.1"), "hello");

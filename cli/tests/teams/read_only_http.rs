@@ -63,6 +63,11 @@ fn http_read_token_allows_only_reads() {
     }
     let api = http_address(&cluster, 1);
     assert_eq!(http_request(api, &proxied("POST /v1/broadcast", "writer"), "hello").0, 202);
+    assert_eq!(status(api, "GET /v1/messages", "reade"), 403);
+    for token in ["reader", "writer"] {
+        let stream = BufReader::new(send(api, &proxied("GET /v1/messages", token), ""));
+        assert_eq!(stream.lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
+    }
     fs::write(&read, "renewed").unwrap();
     wait_until("the new token", || status(api, "GET /v1/members", "renewed") == 200);
     assert_eq!(status(api, "GET /v1/members", "reader"), 403);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::fields::{address, invalid_value};
+use super::fields::{address, invalid_value, parse_proof};
 use super::{Json, JsonError, extension};
 use crate::message::{Cause, DeathReport, Joiner, LinkMessage, Rumor, RumorId, SessionMessage};
 use crate::{Address, Build, Incarnation, MemberId, Message, RunId, Timestamp, Version, VersionRange, Wire};
@@ -47,6 +47,7 @@ fn basic(json: Json) -> Result<Option<Message>, JsonError> {
             cluster: None,
         }),
         gossip @ Json::Gossip { .. } => link(LinkMessage::Gossip(rumor(gossip)?)),
+        Json::CoterieSync(sync) => sync.parse()?.map(LinkMessage::Sync).and_then(link),
         Json::Ping { nonce, .. } => Some(Message::Ping { nonce: nonce.unwrap_or(0) }),
         Json::Pong { from_ip, from_port, nonce, life: run_id, incarnation } => Some(Message::Pong {
             nonce: nonce.unwrap_or(0),
@@ -111,9 +112,7 @@ fn rumor(gossip: Json) -> Result<Rumor, JsonError> {
         return Err(invalid_value("id", id, "the SHA-256 of the origin, incarnation, seq and content"));
     }
     let content = Bytes::from(content);
-    let read =
-        |proof: String| proof.parse().map_err(|()| invalid_value("proof", proof, "a key and a signature"));
-    let proof = proof.map(read).transpose()?.map(Box::new);
+    let proof = parse_proof(proof)?;
     Ok(Rumor { id: expected, origin, incarnation, sequence, via, content, proof })
 }
 

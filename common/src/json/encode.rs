@@ -1,6 +1,8 @@
 //! Converts messages to JSON payloads.
 
+use super::sync::JsonSync;
 use super::{Json, JsonPeer};
+use crate::limits::FRAME_BYTES_MAX;
 use crate::message::{LinkMessage, Registration, Roster, RumorId, SessionMessage};
 use crate::{Address, Build, Event, Incarnation, Member, MemberId, Message, RejectReason};
 
@@ -26,7 +28,9 @@ pub(crate) fn encode(message: &Message, me: Address) -> Vec<Vec<u8>> {
         | Message::Mesh(_)
         | Message::Log(_) => Vec::new(),
     };
-    messages.iter().filter_map(|json| serde_json::to_vec(json).ok()).collect()
+    // Escapes can make a text too long for a frame, and the receiver would close the link.
+    let fits = |payload: &Vec<u8>| payload.len() <= FRAME_BYTES_MAX || message.rumor().is_none();
+    messages.iter().filter_map(|json| serde_json::to_vec(json).ok()).filter(fits).collect()
 }
 
 /// Encodes the statement that a native node sends in place of a binary [`Message::Versions`].
@@ -69,6 +73,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
             responder_port: responder.port(),
             incarnation: incarnation_of(*suspect),
         }),
+        LinkMessage::Sync(message) => Some(Json::CoterieSync(JsonSync::new(message))),
         // JSON has no form for these. A JSON client that gets no vote asks other peers.
         LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::SuspectUndecided { .. } => None,
         // Only the operator tools use these, and they use the binary protocol.
@@ -170,6 +175,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::EnableLargeViews
         | SessionMessage::CapacityRequest
         | SessionMessage::Capacity(_)
+        | SessionMessage::Relay(_)
         | SessionMessage::BackupRequest { .. }
         | SessionMessage::Backup(_)
         | SessionMessage::Lease(_)

@@ -8,6 +8,7 @@ mod decode;
 mod encode;
 pub(crate) mod extension;
 mod fields;
+mod sync;
 
 use serde::{Deserialize, Serialize};
 
@@ -134,6 +135,8 @@ enum Json {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<u64>,
     },
+    /// Sent only on a link whose JSON member has asked for it.
+    CoterieSync(sync::JsonSync),
     /// Only native nodes send it.
     CoterieVersions {
         min: u8,

@@ -27,11 +27,14 @@ mod member_change;
 mod member_report;
 mod mesh;
 mod own_request;
+mod relay;
 mod revocation;
 mod roster;
+mod rumor;
 mod seeds;
 mod session;
 mod soft_state;
+mod sync;
 
 use serde::{Deserialize, Serialize};
 
@@ -42,20 +45,23 @@ pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
 pub use joiner::Joiner;
 pub use lease::Lease;
-pub use link::{Cause, LinkMessage, Rumor, RumorId};
+pub use link::{Cause, LinkMessage};
 pub use log::{LogHello, LogMessage};
 pub use member_change::{MemberChange, TagEdits};
 pub use member_report::{MemberReport, ViewDigest};
 pub use mesh::{Answer, DirectoryState, ForwardedRequest, History, MeshMessage, SeedHello, SeedRecord};
 pub use own_request::{OwnAction, OwnRequest, TagUpdate};
+pub use relay::Relay;
 pub use revocation::{Revocation, Revoked};
 pub use roster::{Roster, SharedRoster};
+pub use rumor::{Rumor, RumorId};
 pub use seeds::{LogPosition, SeedChange, SeedId};
 pub use session::{
     Credentials, DeathReport, Links, MemberProgress, Outages, Registration, SeedMetrics, SeedStatus,
     SessionMessage,
 };
 pub use soft_state::{ProbeCapacity, SoftState};
+pub use sync::{Expired, Head, OriginSummary, Span, SyncMessage};
 
 use crate::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};
@@ -139,6 +145,22 @@ impl Message {
             Message::Session(Registered(_) | List(_) | Whole { .. } | Catalog(_) | Instances(_))
         );
         if may_be_large { LARGE_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX }
+    }
+
+    /// Returns the broadcast that this message carries.
+    pub fn rumor(&self) -> Option<&Rumor> {
+        match self {
+            Message::Link(
+                LinkMessage::Gossip(rumor) | LinkMessage::Sync(SyncMessage::Rumor { rumor, .. }),
+            ) => Some(rumor),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this is a broadcast or belongs to their repair. A peer handles all other messages first.
+    pub fn is_gossip(&self) -> bool {
+        use LinkMessage::{Gossip, Recent, Sync, Want};
+        matches!(self, Message::Link(Gossip(_) | Recent(_) | Want(_) | Sync(_)))
     }
 
     /// Returns whether a delay of this message could cause a false death or hold up a decision.

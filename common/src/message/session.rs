@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Capacity, Cause, ClusterId, CompactChange, Evidence, Joiner, JurorVote, Lease, LogPosition, MemberReport,
-    OwnRequest, Revoked, SeedChange, SharedRoster, ViewDigest,
+    OwnRequest, Relay, Revoked, SeedChange, SharedRoster, ViewDigest,
 };
 use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
@@ -116,14 +116,15 @@ pub enum SessionMessage {
     Neighbours(Links),
     /// Seed: orders the peer to dial this address, to repair a split overlay.
     Dial(Address),
-    /// Observer: requests a broadcast. Seed: passes that request to a peer.
+    /// Observer: requests a broadcast. Seed: passes that request to a peer below version 6.
     Broadcast {
         /// The content to broadcast.
         content: Bytes,
         /// The name of the observer.
         via: String,
     },
-    /// Seed: answers `Broadcast` with the peer that it chose, or the reason for choosing none.
+    /// Seed: answers `Broadcast` with the peer that has the message, or the reason why none has it. If the outcome is
+    /// unknown, the seed closes the session instead.
     BroadcastResult(Result<Address, String>),
     /// Observer: asks whether this member is still in the view. The read is linearizable.
     Confirm(MemberId),
@@ -308,6 +309,10 @@ pub enum SessionMessage {
     CapacityRequest,
     /// Seed: answers `CapacityRequest`.
     Capacity(Capacity),
+
+    // ---- version 6 ----
+    /// Both ends: passes an observer's broadcast to a peer, which acknowledges it.
+    Relay(Relay),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -387,6 +392,7 @@ impl SessionMessage {
             | SessionMessage::CapacityRequest
             | SessionMessage::Capacity(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
+            SessionMessage::Relay(_) => Version::SIXTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

@@ -1,5 +1,6 @@
 //! Runs each example as a process and checks its documented behaviour.
 
+mod cache;
 mod queue;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -30,7 +31,7 @@ impl Deadline {
 
 /// A cluster and a directory with its seed list, which the examples find through `COTERIE_CONFIG`.
 struct ExampleCluster {
-    _cluster: TestCluster,
+    cluster: TestCluster,
     directory: tempfile::TempDir,
 }
 
@@ -39,7 +40,7 @@ impl ExampleCluster {
         let cluster = TestCluster::start(1).await.unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config.txt"), cluster.seeds[0].address().to_string()).unwrap();
-        ExampleCluster { _cluster: cluster, directory }
+        ExampleCluster { cluster, directory }
     }
 
     fn path(&self) -> &Path {

@@ -26,6 +26,7 @@ pub(crate) mod fuzz;
 pub(crate) mod instances;
 pub(crate) mod long_poll;
 pub(crate) mod members;
+pub(crate) mod messages;
 pub(crate) mod metrics;
 pub(crate) mod orders;
 pub(crate) mod overlay;

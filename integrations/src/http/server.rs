@@ -20,8 +20,8 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, candidates, deaths, elections, epochs, events, members, metrics, orders, overlay, own_state,
-    prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners, versions,
+    agreement, candidates, deaths, elections, epochs, events, members, messages, metrics, orders, overlay,
+    own_state, prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners, versions,
 };
 use crate::ui;
 
@@ -72,6 +72,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(orders::orders))
         .routes(routes!(orders::order))
         .routes(routes!(broadcast))
+        .routes(routes!(messages::messages))
         .routes(routes!(leave))
         .routes(routes!(own_state::drain, own_state::end_drain))
         .routes(routes!(own_state::edit_tags))

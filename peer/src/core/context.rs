@@ -122,7 +122,13 @@ impl Context {
 
     /// Increments a counter.
     pub(crate) fn count(&mut self, counter: Counter) {
-        *self.counters.entry(counter.name()).or_insert(0) += 1;
+        self.count_many(counter, 1);
+    }
+
+    /// Adds `amount` to a counter.
+    pub(crate) fn count_many(&mut self, counter: Counter, amount: u64) {
+        let count = self.counters.entry(counter.name()).or_insert(0);
+        *count = count.saturating_add(amount);
     }
 
     /// Records a duration in a histogram.

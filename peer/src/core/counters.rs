@@ -19,8 +19,11 @@ coterie_common::counters! {
     GossipHeldOverLimit "gossip_held_over_limit"
         "Broadcasts that were dropped because too many arrived before the link's handshake was complete";
     GossipLeftOut "gossip_left_out" "Broadcasts that were not sent to a neighbour because its send queue was full";
-    GossipRepaired "gossip_repaired" "Broadcasts that were resent to a neighbour that had missed them";
+    GossipMissed "gossip_missed" "Broadcasts that this peer may have missed, as its GOSSIP_MISSED events estimate them";
+    GossipRepaired "gossip_repaired" "Broadcasts that were sent on request, because a neighbour had missed them or they are large";
     GossipReplays "gossip_replays" "Broadcasts that were dropped because their sequence number was already seen";
+    GossipUnknownOrigin "gossip_unknown_origin"
+        "Broadcasts that were dropped because their sender has departed and this peer does not know its key";
     GossipUnsound "gossip_unsound"
         "Broadcasts that were dropped because they were too large or their ID did not match their content";
     HellosOutOfPlace "hellos_out_of_place"

@@ -133,6 +133,42 @@ impl std::fmt::Display for LossReason {
     }
 }
 
+/// A notice that this peer may have missed broadcasts. A message that it covers can still arrive later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Missed {
+    /// The sender of the messages, if it is known.
+    pub origin: Option<MemberId>,
+    /// The estimated number of messages, which is 1 if it is unknown.
+    pub count: u64,
+    /// The cause.
+    pub cause: MissCause,
+}
+
+/// The reason why a peer may have missed broadcasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MissCause {
+    /// The messages exist, and no neighbour supplied them in time.
+    Unrepaired,
+    /// The peer was not a member for a while.
+    Rejoined,
+    /// In a secure cluster, the sender joined and departed between two views of this peer, so its key is unknown.
+    Unverifiable,
+    /// The peer reached its limit of gaps or of senders, and stopped tracking some. Or a reader's queue was full.
+    Overflow,
+}
+
+impl std::fmt::Display for MissCause {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            MissCause::Unrepaired => "unrepaired",
+            MissCause::Rejoined => "rejoined",
+            MissCause::Unverifiable => "unverifiable",
+            MissCause::Overflow => "overflow",
+        })
+    }
+}
+
 /// The reason that a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialFailure {
@@ -295,7 +331,8 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
-    /// Close a connection after flushing it. Neither the core nor the shell refers to it again.
+    /// Close a connection after flushing it. Neither the core nor the shell refers to it again, except as
+    /// [`Peer::accepts_after_close`](super::Peer::accepts_after_close) allows.
     Close(ConnectionId),
     /// Open a connection. Answered by [`Input::Dialled`] or [`Input::DialFailed`].
     Dial {
@@ -348,6 +385,10 @@ pub enum Effect {
     Warn(String),
     /// Deliver a new broadcast to the application. A peer does not deliver its own broadcasts.
     Deliver(Rumor),
+    /// This peer has broadcast a message. Its HTTP clients receive that too, because they need not be the author.
+    Sent(Rumor),
+    /// Notify the application that it may have missed broadcasts.
+    Missed(Missed),
     /// The view has advanced.
     Changed {
         /// The new epoch.

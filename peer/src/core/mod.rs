@@ -54,18 +54,18 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::message::ClusterId;
+use coterie_common::message::{ClusterId, LinkMessage};
 use coterie_common::record::{Topic, TopicState};
 use coterie_common::{
-    Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Rejection,
-    RunId, SecretKey, ServiceError, Tags, Timestamp, View,
+    Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Message,
+    Rejection, RunId, SecretKey, ServiceError, Tags, Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
     Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
-    DialFailure, Effect, Input, LossReason, SeedSlot,
+    DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot,
 };
 pub use instances::InstanceErrors;
 
@@ -184,13 +184,14 @@ impl Peer {
         let demo = if is_member { self.demo.deadline() } else { Instant::NEVER };
         let rejoin = if is_member { self.rejoin.deadline() } else { Instant::NEVER };
         let warnings = if is_member { self.cx.warnings.deadline() } else { Instant::NEVER };
-        let modules = self.overlay.deadline(is_member).min(self.failure.deadline(&self.cx, may_report));
+        let modules = self.overlay.deadline(now, is_member).min(self.failure.deadline(&self.cx, may_report));
         let requests = self
             .elections_deadline()
             .min(self.services_deadline())
             .min(self.instances_deadline())
             .min(self.shard_groups_deadline());
-        own.min(modules).min(demo).min(rejoin).min(warnings).min(requests)
+        let gossip = if self.membership.id().is_some() { self.gossip.deadline(now) } else { Instant::NEVER };
+        own.min(modules).min(gossip).min(demo).min(rejoin).min(warnings).min(requests)
     }
 
     /// Checks the invariants within and across modules.
@@ -326,6 +327,12 @@ impl Peer {
     /// Returns whether `connection` belongs to a link.
     pub fn has_link_on(&self, connection: ConnectionId) -> bool {
         self.overlay.link_on(connection).is_some()
+    }
+
+    /// Returns whether `message` still counts although the core has closed `connection`.
+    pub fn accepts_after_close(&self, connection: ConnectionId, message: &Message) -> bool {
+        matches!(message, Message::Link(LinkMessage::Gossip(_)))
+            && self.gossip.left_link(connection).is_some()
     }
 
     /// Returns the target number of links, which is sampled at admission and 0 before. Inbound links can exceed it.

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use coterie_common::message::MemberChange;
@@ -10,16 +10,19 @@ use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
 use coterie_common::{Address, Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
-    CandidateApi, Integrations, KnownMembers, KnownTopic, Metric, NodeFuture, Registrations, RunningHooks,
+    CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,
+    RunningHooks,
 };
+use tokio::runtime;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
+use tokio::task::coop::unconstrained;
 
 use super::http_candidates::HttpCandidates;
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
 
-/// Starts `integrations` for a running peer.
+/// Starts `integrations` for a running peer. Call it on the peer's runtime.
 pub fn start_integrations(
     integrations: Integrations,
     peer: &Handle,
@@ -38,18 +41,32 @@ pub(super) fn start_with_registrations(
     if integrations.reads_services() {
         peer.services().start_reading();
     }
-    let api = PeerApi(peer.clone(), HttpCandidates::new(peer.clone()), registrations);
+    let api = PeerApi {
+        peer: peer.clone(),
+        candidates: HttpCandidates::new(peer.clone()),
+        registrations,
+        runtime: runtime::Handle::current(),
+        messages: OnceLock::new(),
+    };
     integrations.start(Role::Peer, peer.local_address(), auth, Arc::new(api))
 }
 
 /// A `NodeApi` backed by a running peer.
 #[derive(Debug)]
-struct PeerApi(Handle, HttpCandidates, Option<Registrations>);
+struct PeerApi {
+    peer: Handle,
+    candidates: HttpCandidates,
+    registrations: Option<Registrations>,
+    /// The peer's own runtime.
+    runtime: runtime::Handle,
+    /// The history of broadcasts, once a client has requested them.
+    messages: OnceLock<watch::Receiver<MessageHistory>>,
+}
 
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
-        let handle = self.0.clone();
-        let mut events = self.0.subscribe();
+        let handle = self.peer.clone();
+        let mut events = self.peer.subscribe();
         Box::pin(async move {
             // Read the whole view at the start, and again after a reset or after missing events.
             while let Some(status) = handle.status().await {
@@ -70,7 +87,12 @@ impl coterie_integrations::NodeApi for PeerApi {
                             known.send_modify(|known| known.apply(epoch, &changes, catalog));
                         }
                         Ok(PeerEvent::Skipped) => known.send_modify(KnownMembers::mark_gap),
-                        Ok(PeerEvent::Message(_) | PeerEvent::TagsRejected { .. }) => {}
+                        Ok(
+                            PeerEvent::Message(_)
+                            | PeerEvent::Sent(_)
+                            | PeerEvent::Missed(_)
+                            | PeerEvent::TagsRejected { .. },
+                        ) => {}
                         Ok(PeerEvent::Reset | PeerEvent::Complete) | Err(RecvError::Lagged(_)) => break,
                         Err(RecvError::Closed) => return,
                     }
@@ -80,15 +102,15 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn leaders(&self) -> watch::Receiver<KnownLeaders> {
-        self.0.elections().leaders()
+        self.peer.elections().leaders()
     }
 
     fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
-        self.0.services().catalog()
+        self.peer.services().catalog()
     }
 
     fn watch_topic(&self, topic: Topic) -> watch::Receiver<KnownTopic> {
-        let (topics, (known, receiver)) = (self.0.topics().clone(), watch::channel(None));
+        let (topics, (known, receiver)) = (self.peer.topics().clone(), watch::channel(None));
         tokio::spawn(async move {
             tokio::select! {
                 () = known.closed() => {}
@@ -99,16 +121,16 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn local_address(&self) -> Option<SocketAddr> {
-        Some(self.0.local_address())
+        Some(self.peer.local_address())
     }
 
     fn member_address(&self) -> Option<Address> {
-        Some(self.0.member_address())
+        Some(self.peer.member_address())
     }
 
     fn metrics(&self) -> NodeFuture<Vec<Metric>> {
-        let (handle, candidates) = (self.0.clone(), self.1.metrics());
-        let registered = Registrations::metrics(self.2.as_ref());
+        let (handle, candidates) = (self.peer.clone(), self.candidates.metrics());
+        let registered = Registrations::metrics(self.registrations.as_ref());
         Box::pin(async move {
             let Some(status) = handle.status().await else { return Vec::new() };
             let own = service_metrics(&handle.services().desired(), &handle.services().desired_instances());
@@ -117,12 +139,12 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn seeds(&self) -> NodeFuture<Vec<String>> {
-        let handle = self.0.clone();
+        let handle = self.peer.clone();
         Box::pin(async move { handle.seeds().await.unwrap_or_default() })
     }
 
     fn broadcast(&self, content: Bytes) -> NodeFuture<Result<(), String>> {
-        let handle = self.0.clone();
+        let handle = self.peer.clone();
         Box::pin(async move {
             if handle.status().await.is_none_or(|status| status.incarnation.is_none()) {
                 return Err("this peer is not a member now; retry when /ready returns 200".to_owned());
@@ -132,8 +154,18 @@ impl coterie_integrations::NodeApi for PeerApi {
         })
     }
 
+    fn messages(&self) -> Option<watch::Receiver<MessageHistory>> {
+        let start_recording = || {
+            let (history, receiver) = watch::channel(MessageHistory::default());
+            // The HTTP thread has a low priority, so it would lag behind a burst.
+            self.runtime.spawn(record_messages(self.peer.subscribe(), history));
+            receiver
+        };
+        Some(self.messages.get_or_init(start_recording).clone())
+    }
+
     fn change_member(&self, change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
-        let handle = self.0.clone();
+        let handle = self.peer.clone();
         // A task of its own undoes a rejected change even if the client has disconnected.
         let committing = tokio::spawn(async move { handle.commit_change(change, "http").await });
         Some(Box::pin(async move {
@@ -144,21 +176,44 @@ impl coterie_integrations::NodeApi for PeerApi {
     }
 
     fn candidates(&self) -> Option<&dyn CandidateApi> {
-        Some(&self.1)
+        Some(&self.candidates)
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
-        let handle = self.0.clone();
+        let handle = self.peer.clone();
         Box::pin(async move { handle.set_warning(subject, reason).await })
     }
 
     fn registrations(&self) -> Option<Registrations> {
-        self.2.clone()
+        self.registrations.clone()
     }
 
     fn leave(&self) -> NodeFuture<()> {
-        let handle = self.0.clone();
+        let handle = self.peer.clone();
         Box::pin(async move { handle.stop().await })
+    }
+}
+
+/// Appends each broadcast and each loss to `history`.
+async fn record_messages(mut events: broadcast::Receiver<PeerEvent>, history: watch::Sender<MessageHistory>) {
+    loop {
+        // The peer can send more events in one turn than Tokio's budget would let this task take.
+        match unconstrained(events.recv()).await {
+            Ok(PeerEvent::Message(rumor) | PeerEvent::Sent(rumor)) => {
+                history.send_modify(|history| history.push_message(rumor));
+            }
+            Ok(PeerEvent::Missed(missed)) => history.send_modify(|history| history.push_missed(missed.count)),
+            Ok(
+                PeerEvent::Changed { .. }
+                | PeerEvent::Complete
+                | PeerEvent::Reset
+                | PeerEvent::Skipped
+                | PeerEvent::TagsRejected { .. },
+            ) => {}
+            // Any of the dropped events may have been a message or a notice.
+            Err(RecvError::Lagged(count)) => history.send_modify(|history| history.push_missed(count)),
+            Err(RecvError::Closed) => return,
+        }
     }
 }
 

@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::clock::{Clock, entropy, wall};
-use coterie_common::limits::INBOX_FRAMES_MAX;
+use coterie_common::limits::{INBOX_FRAMES_MAX, INBOX_GOSSIP_BYTES_MAX};
 use coterie_common::message::{ClusterId, Credentials};
 use coterie_common::net::Failure;
-use coterie_common::net::connection::ConnectionWarnings;
+use coterie_common::net::connection::{ConnectionWarnings, QueuedGossip};
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::limiter::ConnectionLimiter;
 use coterie_common::net::notify::Heartbeat;
@@ -72,11 +72,20 @@ const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 /// neighbour.
 const BACKPRESSURE_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// The number of small broadcasts that the application may queue, so that one write carries many.
+const QUEUED_BROADCASTS_MAX: usize = 64;
+
 /// The time limit for flushing the last frames at shutdown.
 const FLUSH_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// The maximum number of events taken from one queue before the loop checks the others and the deadline.
 const BATCH_MAX: usize = 256;
+
+/// The gossip that the loop handles before other tasks run: one large message, or about 100 small ones.
+const GOSSIP_BATCH_BYTES: usize = INBOX_GOSSIP_BYTES_MAX as usize / 2;
+
+/// The time after which sending and receiving gossip lets other tasks run. It bounds a batch on a slow processor.
+const GOSSIP_BATCH_TIME: Duration = Duration::from_millis(2);
 
 /// The number of events that a subscriber may lag behind before it misses some.
 pub(crate) const SUBSCRIBER_LAG_MAX: usize = 1_024;
@@ -165,6 +174,12 @@ pub(crate) fn start_observed(
 /// Both ends of a queue into the node's task.
 type Queue<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
+/// Both ends of the queue of received gossip.
+type GossipQueue = (
+    mpsc::UnboundedSender<QueuedGossip<ConnectionKey>>,
+    mpsc::UnboundedReceiver<QueuedGossip<ConnectionKey>>,
+);
+
 /// The channels between the peer and the application. Broadcasts wait while a link is congested.
 struct AppChannels {
     broadcasts: Queue<Bytes>,
@@ -235,6 +250,7 @@ struct Node {
     /// The address at which the other nodes reach the peer.
     member_address: watch::Sender<Address>,
     inbox: Queue<(ConnectionKey, ConnectionEvent)>,
+    gossip: GossipQueue,
     node_events: Queue<NodeEvent>,
     exit_result: Option<Result<(), String>>,
     observer: Option<StepObserver>,
@@ -261,7 +277,7 @@ impl Node {
         let member_address = watch::Sender::new(options.address);
         let accepting = accept_on(listener, &options.auth, &node_events.0)?;
         let events = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
-        let broadcasts = mpsc::channel(1);
+        let broadcasts = mpsc::channel(QUEUED_BROADCASTS_MAX);
         let (services, services_handle) = ServiceChannels::new();
         let (handle, campaigns, candidacies, topics) = Handle::new(
             node_events.0.clone(),
@@ -308,6 +324,7 @@ impl Node {
             local_address,
             member_address,
             inbox: mpsc::channel(INBOX_FRAMES_MAX),
+            gossip: mpsc::unbounded_channel(),
             node_events,
             exit_result: None,
             observer: None,
@@ -322,10 +339,12 @@ impl Node {
         self.step(Input::Start);
         let mut timer = Timer::new(self.clock);
         let mut heartbeat = Heartbeat::start();
+        let mut yielded_at = self.clock.now();
         while self.exit_result.is_none() {
             // The order matters. Queued events go before the deadline, so that a late loop does not cause timeouts.
             // Frames go before new connections, because a frame may prove a suspect alive. The heartbeat goes first, so
-            // that the watchdog does not restart a peer that is only busy.
+            // that the watchdog does not restart a peer that is only busy. Gossip goes last.
+            let mut gossip = None;
             tokio::select! {
                 biased;
                 () = heartbeat.due() => heartbeat.send(self.service_status()),
@@ -338,8 +357,16 @@ impl Node {
                 Some(content) = self.app.next(&self.clock) => self.step(Input::Broadcast(content)),
                 Some(line) = next_line(&mut lines) => self.step(Input::Console(line)),
                 () = timer.until(self.core.next_deadline()) => self.handle_deadline(),
+                received = self.gossip.1.recv() => gossip = received,
             }
             self.drain_queues();
+            let is_sending =
+                !self.app.broadcasts.1.is_empty() && self.core.now().since(yielded_at) >= GOSSIP_BATCH_TIME;
+            if self.handle_gossip(gossip) || is_sending {
+                // The tasks that read sessions and pings run before the next batch.
+                tokio::task::yield_now().await;
+                yielded_at = self.clock.now();
+            }
         }
         self.flush_and_close().await;
         self.event_log.log(&EventLine::new("SHUTTING_DOWN").with("message", "Shutting down."));
@@ -412,18 +439,42 @@ impl Node {
     /// Handles a batch from each queue. Batching lets the resulting frames go out together. The limit keeps a flood of
     /// frames from starving probe results and new connections.
     fn drain_queues(&mut self) {
-        for _ in 0..BATCH_MAX {
-            match self.inbox.1.try_recv() {
-                Ok((key, event)) if self.exit_result.is_none() => self.handle_event(key, event),
-                Ok(_) | Err(_) => break,
-            }
-        }
+        self.drain_inbox(BATCH_MAX);
         for _ in 0..BATCH_MAX {
             match self.node_events.1.try_recv() {
                 Ok(arrival) if self.exit_result.is_none() => self.handle_node_event(arrival),
                 Ok(_) | Err(_) => break,
             }
         }
+    }
+
+    fn drain_inbox(&mut self, most: usize) {
+        for _ in 0..most {
+            match self.inbox.1.try_recv() {
+                Ok((key, event)) if self.exit_result.is_none() => self.handle_event(key, event),
+                Ok(_) | Err(_) => break,
+            }
+        }
+    }
+
+    /// Handles a batch of gossip that begins with `first`, if that is given. Returns whether more may be waiting.
+    fn handle_gossip(&mut self, mut first: Option<QueuedGossip<ConnectionKey>>) -> bool {
+        let (mut bytes, started) = (0, self.clock.now());
+        while bytes == 0 || bytes < GOSSIP_BATCH_BYTES && self.clock.now().since(started) < GOSSIP_BATCH_TIME
+        {
+            let Some(gossip) = first.take().or_else(|| self.gossip.1.try_recv().ok()) else { return false };
+            // The link's handshake may be among these events.
+            self.drain_inbox(self.inbox.1.len());
+            if self.exit_result.is_some() {
+                return false;
+            }
+            bytes += gossip.bytes();
+            self.handle_event(
+                gossip.key,
+                ConnectionEvent::Message { wire: gossip.wire, message: gossip.message },
+            );
+        }
+        true
     }
 
     /// Closes all connections and waits briefly for their last frames to be written.
@@ -434,6 +485,8 @@ impl Node {
         drop(std::mem::take(&mut self.sessions));
         let (sender, mut inbox) = std::mem::replace(&mut self.inbox, mpsc::channel(1));
         drop(sender);
+        // A connection does not end while its gossip is queued.
+        self.gossip = mpsc::unbounded_channel();
         // Each connection's tasks hold a sender, so the inbox closes when all have ended.
         let all_ended = async { while inbox.recv().await.is_some() {} };
         let _ = timeout(FLUSH_TIME_MAX, all_ended).await;

@@ -208,6 +208,11 @@ impl Player {
                 seeds: list(words.at(2)).into_iter().map(|port| format!("{HOST}{port}")).collect(),
                 keys: BTreeMap::new(),
             },
+            "relay" => SessionMessage::Relay(Relay::Request {
+                number: number(words.at(1)),
+                via: words.at(2).to_owned(),
+                content: words.from(3).text().into(),
+            }),
             "broadcast" => SessionMessage::Broadcast {
                 via: words.at(1).to_owned(),
                 content: words.from(2).text().into(),

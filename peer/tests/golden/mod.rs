@@ -38,7 +38,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::message::{
-    CloseReason, ClusterId, Lease, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SessionMessage,
+    CloseReason, ClusterId, Lease, LinkMessage, Registration, Relay, Roster, Rumor, RumorId, SeedId,
+    SessionMessage,
 };
 use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Wire};
 use coterie_peer::core::{
@@ -299,6 +300,7 @@ impl Player {
             };
             match answer {
                 Some(answer) => answers.push(answer),
+                None if matches!(effect, Effect::Sent(_)) => {}
                 None => lines.push(self.show(&effect)),
             }
         }

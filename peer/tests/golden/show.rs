@@ -1,6 +1,6 @@
 //! Formats each effect of the peer as one line of a script.
 
-use coterie_common::message::{CloseReason, LinkMessage, RumorId, SessionMessage};
+use coterie_common::message::{CloseReason, LinkMessage, Relay, RumorId, SessionMessage};
 use coterie_common::{Message, RunId};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
@@ -78,6 +78,8 @@ impl Player {
                 let changes: Vec<String> = changes.iter().map(show_change).collect();
                 format!("changed {epoch} {}", changes.join(" ")).trim_end().to_owned()
             }
+            Effect::Sent(_) => unreachable!("the `GOSSIP_SENT` line stands for this effect"),
+            Effect::Missed(missed) => format!("missed {} {}", missed.count, missed.cause),
             Effect::ChangesSkipped => "changes skipped".to_owned(),
             Effect::Campaign(id, state) => format!("campaign {} {}", id.0, show_campaign_state(state)),
             Effect::Candidacy(id, event) => format!("candidacy {} {event:?}", id.0),
@@ -129,6 +131,7 @@ impl Player {
                 let via = rumor.via.as_ref().map_or(String::new(), |via| format!(" via={via}"));
                 format!("gossip {name}{via} {:?}", String::from_utf8_lossy(&rumor.content))
             }
+            LinkMessage::Sync(message) => format!("sync {message:?}"),
             LinkMessage::Recent(ids) => format!("recent [{}]", self.show_rumors(ids)),
             LinkMessage::Want(ids) => format!("want [{}]", self.show_rumors(ids)),
             LinkMessage::SuspectRequest { suspect, cause, requester, .. } => {
@@ -177,6 +180,9 @@ impl Player {
             SessionMessage::ListRequest { .. } => "list-request".to_owned(),
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),
             SessionMessage::Hint { suspect, cause } => format!("hint {suspect} {cause}"),
+            SessionMessage::Relay(Relay::Answer { number, is_accepted }) => {
+                format!("relay-{} {number}", if *is_accepted { "accepted" } else { "refused" })
+            }
             SessionMessage::Report(report) => show_report(report),
             SessionMessage::Own(request) => show_own_request(&request.action),
             SessionMessage::Neighbours(links) => {

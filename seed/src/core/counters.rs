@@ -13,6 +13,8 @@ coterie_common::counters! {
     BallotsUndecided "ballots_undecided" "Death ballots in which too few seeds could judge; the leader retries them";
     BallotsWaited "ballots_waited" "Death ballots that were queued because too many were open";
     BallotsWithdrawn "ballots_withdrawn" "Queued death ballots that were cancelled because the member reappeared";
+    BroadcastsUnacknowledged "broadcasts_unacknowledged"
+        "Messages that this seed passed to a peer that did not acknowledge them; each sender got an error";
     CampaignsEnded "campaigns_ended"
         "Members whose campaigns the seeds ended while this seed ran, because they had long had no lease";
     ConnectionsBrokenOff "connections_broken_off" "Connections that ended with a transport or protocol error";

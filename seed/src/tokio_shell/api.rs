@@ -114,7 +114,7 @@ impl coterie_integrations::NodeApi for SeedApi {
 /// Passes `content` to a peer through the seed at `local`, or through another seed if that one has no session with a peer.
 /// Each peer has sessions with only a majority of the seeds.
 ///
-/// A seed that rejects the message has passed it to no peer. After a lost answer, a retry could broadcast it twice.
+/// If a seed rejects the message, no peer has accepted it. After a lost answer, a retry could broadcast it twice.
 async fn broadcast(auth: &Authenticator, local: &str, content: Bytes) -> Result<Result<(), String>, Failure> {
     let request = SessionMessage::Broadcast { content, via: VIA.to_owned() };
     let is_answer = |message| match message {

@@ -1,5 +1,7 @@
 //! Parses script commands into input from sessions, other seeds and Raft.
 
+use coterie_common::message::Relay;
+
 use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;
 
@@ -86,6 +88,10 @@ impl Player {
             "broadcast" => {
                 SessionMessage::Broadcast { via: rest.at(0).to_owned(), content: rest.from(1).text().into() }
             }
+            answer @ ("relay-accepted" | "relay-refused") => SessionMessage::Relay(Relay::Answer {
+                number: number(rest.at(0)),
+                is_accepted: answer == "relay-accepted",
+            }),
             "revoke" => SessionMessage::Revoke(Revoked::Member(words::id(rest.at(0)))),
             "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,

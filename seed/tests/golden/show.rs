@@ -1,7 +1,7 @@
 //! Formats each effect of the seed as one line of a script.
 
 use coterie_common::message::{
-    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Registration, SeedChange,
+    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Registration, Relay, SeedChange,
     SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
@@ -51,6 +51,9 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::Dial(address) => format!("dial {address}"),
         SessionMessage::Broadcast { content, via } => {
             format!("broadcast via={via} {:?}", String::from_utf8_lossy(content))
+        }
+        SessionMessage::Relay(Relay::Request { number, content, via }) => {
+            format!("relay {number} via={via} {:?}", String::from_utf8_lossy(content))
         }
         SessionMessage::BroadcastResult(result) => format!("broadcast-result {result:?}"),
         SessionMessage::Status(status) => {

@@ -5,6 +5,7 @@ mod mass_failure;
 mod one_down;
 mod probes;
 mod rejoin;
+mod relays;
 mod sessions;
 mod topics;
 

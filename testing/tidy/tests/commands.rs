@@ -28,6 +28,7 @@ const RUNNERS: &[(&str, &str)] = &[
         "cluster_recovers_from_leader_and_peer_faults",
     ),
     ("cargo run --profile optimized -p coterie-lab -- soak", "wan_delay_and_loss_remove_no_member"),
+    ("cargo run --release -p coterie-lab -- broadcast", "target/optimized/lab broadcast"),
     ("cargo run$", "readme_block rust,no_run"),
     ("cargo sim --lying-disks", "lying_disks_violate_invariants"),
     ("cargo sim --scenario", "cargo sim --scenario"),
@@ -91,6 +92,7 @@ const RUNNERS: &[(&str, &str)] = &[
     // The browser tests run the manual's nginx and HAProxy configurations.
     ("curl https://ops.example/", "python -m unittest discover -s cli/tests/page"),
     ("curl -N -H", "python -m unittest discover -s cli/tests/page"),
+    ("curl -N localhost:8102/v1/messages", "every_payload_arrives_without_a_seed"),
     ("curl -s", "part_languages"),
     ("curl 'localhost:8500", "parameters_select_and_order_instances"),
     ("curl -i 'localhost:8500", "query_returns_at_a_change_at_its_timeout_or_with_another_index"),

@@ -415,6 +415,7 @@ impl Seen {
                     content,
                 });
             }
+            peer::Effect::Missed(missed) => self.observe(&Observed::Missed { peer: me, missed: *missed }),
             peer::Effect::Exit(_) => {
                 if let Some(member) = was {
                     self.observe(&Observed::LeftGracefully { member });
@@ -431,6 +432,7 @@ impl Seen {
             | peer::Effect::Dial { .. }
             | peer::Effect::Changed { .. }
             | peer::Effect::ChangesSkipped
+            | peer::Effect::Sent(_)
             | peer::Effect::EpochsReset
             | peer::Effect::ReadToken
             | peer::Effect::Campaign(..)

@@ -83,6 +83,31 @@ fn paused_member_is_removed_and_rejoins() {
 }
 
 #[test]
+fn rejoined_member_gets_a_loss_notice() {
+    let (mut cluster, seen) = cluster(7);
+    let causes = Rc::new(RefCell::new(Vec::new()));
+    let recorded = Rc::clone(&causes);
+    cluster.add("reader", move |join| {
+        let recorded = Rc::clone(&recorded);
+        async move {
+            let member = join.tag("name", "reader").await?;
+            let mut messages = member.messages();
+            while let Some(Err(missed)) = messages.next_or_missed().await {
+                recorded.borrow_mut().push(missed.cause);
+            }
+            Ok(())
+        }
+    });
+    cluster.run_until(SOON, || all_see(&seen, &["one"], 4));
+    cluster.run_for(SOON);
+    assert!(causes.borrow().is_empty(), "a healthy cluster raises no notice");
+    cluster.pause("reader");
+    cluster.run_until(SOON, || all_see(&seen, &["one"], 3));
+    cluster.resume("reader");
+    cluster.run_until(SOON, || causes.borrow().contains(&coterie::MissCause::Rejoined));
+}
+
+#[test]
 fn no_removal_without_seed_quorum() {
     let (mut cluster, seen) = cluster(3);
     cluster.cut("seed1", "seed2");

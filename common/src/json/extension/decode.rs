@@ -15,8 +15,8 @@ use crate::message::{
 };
 use crate::record::{Record, RecordUpdate, Topic};
 use crate::{
-    Advertisement, Build, CampaignUpdate, Epoch, Incarnation, MemberId, Message, RunId, Service,
-    ServiceUpdate, Tags, Timestamp, Version, VersionRange, Wire,
+    Advertisement, Build, CampaignUpdate, Epoch, MemberId, Message, RunId, Service, ServiceUpdate, Tags,
+    Timestamp, Version, VersionRange, Wire,
 };
 
 #[derive(Deserialize)]
@@ -191,15 +191,6 @@ fn build(version: u8, release: String) -> Result<Build, JsonError> {
 fn cluster_id(text: String) -> Result<ClusterId, JsonError> {
     let bytes = unhex(&text).and_then(|bytes| bytes.try_into().ok());
     bytes.map(ClusterId).ok_or_else(|| invalid_value("cluster", text, "32 hexadecimal digits"))
-}
-
-impl Id {
-    fn parse(&self) -> Result<MemberId, JsonError> {
-        Ok(MemberId {
-            address: address("ip", &self.ip, self.port)?,
-            incarnation: Incarnation(self.incarnation),
-        })
-    }
 }
 
 impl Suspicion {

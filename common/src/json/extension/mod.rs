@@ -15,21 +15,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use decode::decode;
 pub(crate) use encode::encode;
 
-use crate::MemberId;
-
-/// The fields that identify a member.
-#[derive(Serialize, Deserialize)]
-struct Id {
-    ip: String,
-    port: u16,
-    incarnation: u64,
-}
-
-impl From<MemberId> for Id {
-    fn from(MemberId { address, incarnation }: MemberId) -> Self {
-        Id { ip: address.ip().to_string(), port: address.port(), incarnation: incarnation.0 }
-    }
-}
+use super::fields::Id;
 
 #[derive(Serialize, Deserialize)]
 struct JsonService {

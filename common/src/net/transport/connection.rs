@@ -4,6 +4,7 @@
 //! the inbox is full, the reader stops, so TCP applies backpressure. The writer sends the queued frames in one call,
 //! which combines small frames into one packet.
 
+mod gossip_queue;
 mod warnings;
 
 use std::io;
@@ -16,6 +17,8 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Sleep, sleep, timeout};
 
+use self::gossip_queue::GossipQueue;
+pub use self::gossip_queue::QueuedGossip;
 pub use self::warnings::ConnectionWarnings;
 use super::auth::Authenticator;
 use super::outbox::{ConnectionEvent, Outbox, Recall, write};
@@ -51,6 +54,7 @@ pub struct Handover {
 pub struct Inbox<K> {
     usual: mpsc::Sender<(K, ConnectionEvent)>,
     seed_queues: Option<SeedQueues<K>>,
+    gossip: Option<GossipQueue<K>>,
 }
 
 /// The separate queues for connections from other seeds.
@@ -70,13 +74,38 @@ impl<K> Inbox<K> {
         seed_events: mpsc::Sender<(K, ConnectionEvent)>,
         handovers: mpsc::Sender<Handover>,
     ) -> Self {
-        Inbox { usual, seed_queues: Some(SeedQueues { events: seed_events, handovers }) }
+        Inbox { usual, seed_queues: Some(SeedQueues { events: seed_events, handovers }), gossip: None }
+    }
+
+    /// Creates an inbox with a separate queue for gossip. Other messages overtake gossip, but the connection's end does not.
+    pub fn with_gossip_queue(
+        usual: mpsc::Sender<(K, ConnectionEvent)>,
+        gossip: mpsc::UnboundedSender<QueuedGossip<K>>,
+    ) -> Self {
+        Inbox { usual, seed_queues: None, gossip: Some(GossipQueue::new(gossip)) }
+    }
+
+    /// Queues an event that took `bytes` on the wire. Returns false if the node has stopped.
+    async fn send(&self, key: K, event: ConnectionEvent, bytes: usize) -> bool {
+        if let Some(gossip) = &self.gossip {
+            match event {
+                ConnectionEvent::Message { wire, message } if message.is_gossip() => {
+                    gossip.send(key, wire, message, bytes).await;
+                    return true;
+                }
+                ConnectionEvent::Message { message: Message::Close(_), .. } | ConnectionEvent::Ended(_) => {
+                    gossip.handled().await;
+                }
+                ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}
+            }
+        }
+        self.usual.send((key, event)).await.is_ok()
     }
 }
 
 impl<K> From<mpsc::Sender<(K, ConnectionEvent)>> for Inbox<K> {
     fn from(usual: mpsc::Sender<(K, ConnectionEvent)>) -> Self {
-        Inbox { usual, seed_queues: None }
+        Inbox { usual, seed_queues: None, gossip: None }
     }
 }
 
@@ -183,7 +212,7 @@ impl<K: Copy> Reader<K> {
         {
             let _ = seed_queues.handovers.send(Handover { hello: *hello, stream, frames }).await;
         }
-        let _ = inbox.usual.send((key, ConnectionEvent::Ended(end.err()))).await;
+        inbox.send(key, ConnectionEvent::Ended(end.err()), 0).await;
     }
 
     /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
@@ -224,7 +253,7 @@ impl<K: Copy> Reader<K> {
                 for (wire, message) in [(Wire::Native, versions.take()), (wire, message)] {
                     let Some(message) = message else { continue };
                     let event = ConnectionEvent::Message { wire, message };
-                    if self.inbox.usual.send((self.key, event)).await.is_err() {
+                    if !self.inbox.send(self.key, event, payload.len()).await {
                         return Ok(None);
                     }
                 }
@@ -270,7 +299,7 @@ mod tests {
     use crate::limits::{
         BACKUP_BYTES_MAX, INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX,
     };
-    use crate::message::{DirectoryState, MeshMessage, SeedId, SessionMessage};
+    use crate::message::{CloseReason, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
     use bytes::Bytes;
     use std::net::Ipv4Addr;
     use tokio::io::AsyncWriteExt;
@@ -346,6 +375,25 @@ mod tests {
             assert_eq!(nonce, expected);
         }
         drop(writing.await);
+    }
+
+    #[tokio::test]
+    async fn ping_overtakes_gossip_but_the_end_does_not() {
+        let (mut remote, own) = pair().await;
+        let ((usual, mut events), (queue, mut gossip)) = (mpsc::channel(4), mpsc::unbounded_channel());
+        let _outbox = spawn((), &Authenticator::default(), own, Inbox::with_gossip_queue(usual, queue));
+        let frame = |message| codec::encode(&message, Wire::Native, ME.parse().unwrap());
+        let recent = Message::Link(LinkMessage::Recent(Vec::new()));
+        remote
+            .write_all(&[frame(recent), ping(1), frame(Message::Close(CloseReason::Full))].concat())
+            .await
+            .unwrap();
+        let first = events.recv().await.unwrap().1;
+        assert!(matches!(first, ConnectionEvent::Message { message: Message::Ping { .. }, .. }), "{first:?}");
+        assert!(events.is_empty(), "the close must wait for the gossip");
+        assert!(gossip.recv().await.unwrap().message.is_gossip());
+        let last = events.recv().await.unwrap().1;
+        assert!(matches!(last, ConnectionEvent::Message { message: Message::Close(_), .. }), "{last:?}");
     }
 
     #[tokio::test]

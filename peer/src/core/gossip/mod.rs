@@ -1,37 +1,67 @@
 //! Gossip: sends, receives, forwards and repairs broadcasts.
 //!
-//! A new rumor floods to every neighbour whose link it has not crossed yet. The ends of a new link exchange the IDs of
-//! their recent rumors and request those they missed. That is the anti-entropy of Demers et al., *Epidemic algorithms*,
-//! PODC 1987.
+//! A new rumor floods to every neighbour whose link it has not crossed yet. A large one is only announced, and each peer
+//! fetches it once. Neighbours summarize the sequence numbers that they hold of each origin, and request what they lack.
+//! That is the anti-entropy of Demers et al., *Epidemic algorithms*, PODC 1987. A gap that stays becomes a notice.
+//!
+//! With a neighbour before version 6, only a new link is repaired, from a list of the recent rumors' IDs.
 //!
 //! This module reads the context, membership and the overlay. It does not depend on failure detection: it forwards on
 //! every open link.
 
+mod fetch;
+mod origin;
+mod origins;
+mod own;
 mod rumors;
+mod sent_at;
 mod sequences;
+mod sync;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::limits::{
-    CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAIT_MAX, VIA_BYTES_MAX,
+    BROADCAST_FLUSH_TIME_MAX, CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAIT_MAX,
+    RUMOR_AGE_MAX, VIA_BYTES_MAX,
 };
-use coterie_common::message::{LinkMessage, Rumor, RumorId};
-use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::message::{LinkMessage, Rumor, RumorId, SyncMessage};
+use coterie_common::{Epoch, EventLine, Instant, MemberId, Message, RunId, Version, Wire};
 
+use fetch::Fetcher;
+use own::{Audience, OwnBroadcasts};
 use rumors::{Receipt, Rumors};
+use sent_at::SentAt;
+use sync::{SyncedLink, send_summary};
 
 use crate::core::Counter;
 use crate::core::context::Context;
-use crate::core::effect::{ConnectionId, Effect};
+use crate::core::effect::{ConnectionId, Effect, MissCause, Missed};
 use crate::core::membership::Membership;
 use crate::core::overlay::{Link, LinkNumber, Overlay};
 
-/// The neighbour and the link from which a rumor arrived.
+/// The largest content that a relay sends unasked. Above it, the redundant copies cost more than a round trip.
+const FLOODED_BYTES_MAX: usize = 64 << 10;
+
+/// The minimum time between two sweeps of expired rumors and origins. Any step can sweep, so it needs no deadline.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The number of departed neighbours whose queued rumors still count: the default of `--max-neighbours`.
+const LEFT_LINKS_KEPT: usize = 16;
+
+/// The neighbour and the link from which a rumor arrived, and the rumor's send time according to that neighbour.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RumorSource {
-    pub(crate) neighbour: Address,
-    pub(crate) link: LinkNumber,
+    neighbour: MemberId,
+    link: LinkNumber,
+    sent_at: SentAt,
+}
+
+impl RumorSource {
+    pub(crate) fn new(link: &Link, now: Instant, age_ms: u64) -> Self {
+        RumorSource { neighbour: link.id, link: link.number, sent_at: SentAt::new(now, age_ms) }
+    }
 }
 
 /// The rumors that this peer has seen, and the sequence numbers of its own.
@@ -39,38 +69,96 @@ pub(crate) struct RumorSource {
 pub(crate) struct Gossip {
     /// Survives a rejoin, so that no rumor is delivered twice.
     rumors: Rumors,
-    /// The sequence number of this incarnation's last broadcast. Numbers start above 0, because 0 on the wire means
-    /// unnumbered.
-    sequence: u64,
-    /// The value that `sequence` starts from in each incarnation. 0 until the epochs are reset.
+    own: Option<OwnBroadcasts>,
+    /// The number below each incarnation's first. 0 until the epochs are reset. On the wire, 0 means unnumbered.
     sequence_base: u64,
     /// Rumors whose origin is newer than the view, each with its arrival time and source.
     early: VecDeque<(Instant, Rumor, RumorSource)>,
+    /// The neighbours of version 6. Invariant: `fetcher` has the same ones.
+    synced: BTreeMap<MemberId, SyncedLink>,
+    fetcher: Fetcher,
+    /// The links of the last neighbours that left. The leave may have overtaken their queued rumors.
+    left: VecDeque<Link>,
+    /// The epoch up to which an unverifiable origin needs no notice, because the admission or a notice covers it.
+    covered: Epoch,
+    /// Whether this process has been admitted before, to any cluster.
+    was_member: bool,
+    /// Whether this process has broadcast in the current history.
+    has_sent: bool,
+    /// Whether it has discarded its own broadcasts since its last admission, alone or with their history.
+    has_discarded_own: bool,
+    /// Until when a leave waits for a confirmation.
+    flush_until: Option<Instant>,
+    swept_at: Option<Instant>,
 }
 
 impl Gossip {
-    /// Restarts the sequence numbers for a new incarnation. Drops the early rumors, because their links are closed and
+    /// Handles an admission. Each one after the first raises a notice, because origins may have come and gone unseen.
+    pub(crate) fn handle_admission(&mut self, cx: &mut Context, members: &Membership) {
+        let Some(me) = members.id() else { return };
+        self.rumors.origins.handle_admission(cx.now, me.incarnation);
+        (self.own, self.covered) = (None, members.view().epoch);
+        if std::mem::replace(&mut self.was_member, true) {
+            report_missed(cx, Missed { origin: None, count: 1, cause: MissCause::Rejoined });
+        }
+        // Other members may lack the discarded broadcasts. A number that is stated and never sent gives them a notice.
+        if std::mem::take(&mut self.has_discarded_own) && cx.config.max_version >= Version::SIXTH {
+            let sequence = self.next_sequence(cx, members, me, Audience::Empty);
+            self.rumors.origins.skip_own(cx.now, me, sequence);
+        }
+    }
+
+    /// Takes this incarnation's next sequence number. It skips those that other peers would drop as seen. A process of a
+    /// discarded history can have used them under the same member ID, and so can a forger.
+    fn next_sequence(&mut self, cx: &Context, members: &Membership, me: MemberId, audience: Audience) -> u64 {
+        let previous = self.own.as_ref().map_or(self.sequence_base, |own| own.sent.high);
+        let sequence = self.rumors.origins.first_unseen(me, previous.saturating_add(1));
+        let first = || OwnBroadcasts::new(me, sequence, cx.config.signs.then(|| members.key().clone()));
+        self.own.get_or_insert_with(first).record_sent(cx.now, sequence, audience);
+        self.has_sent = true;
+        sequence
+    }
+
+    /// Remembers the link of a neighbour that has left. An older one does not wait until this peer has its rumors.
+    pub(crate) fn handle_neighbour_left(&mut self, link: &Link) {
+        self.left.truncate(LEFT_LINKS_KEPT - 1);
+        self.left.push_front(link.clone());
+    }
+
+    /// Returns the link that `connection` belonged to, if its neighbour has left recently.
+    pub(crate) fn left_link(&self, connection: ConnectionId) -> Option<&Link> {
+        self.left.iter().find(|link| link.connection == connection)
+    }
+
+    /// Passes on what this peer knows before it leaves, because it may be the only one that has confirmed a rumor.
+    pub(crate) fn handle_leave(&mut self, now: Instant) {
+        self.rumors.origins.hurry_summary(now);
+    }
+
+    /// Ends an incarnation's numbers with a last statement. Drops the early rumors, because their links are closed and
     /// new neighbours offer them again.
-    pub(crate) fn reset_sequence(&mut self) {
-        self.sequence = self.sequence_base;
+    pub(crate) fn reset_sequence(&mut self, now: Instant) {
+        self.own.iter_mut().for_each(OwnBroadcasts::hurry);
+        self.poll_own_head(now);
         self.early.clear();
     }
 
     /// Forgets all rumors when this peer moves to another cluster, so that none leaks into it.
     pub(crate) fn clear(&mut self) {
-        *self = Gossip::default();
+        let has_discarded_own = self.has_discarded_own || self.has_sent;
+        *self = Gossip { was_member: self.was_member, has_discarded_own, ..Gossip::default() };
     }
 
     /// Forgets the rumors of a discarded history. This peer may get an incarnation that its address had before, and
     /// others may remember that incarnation's sequence numbers. So the new numbers start from a base derived from
     /// `run_id`.
     pub(crate) fn reset_epochs(&mut self, run_id: RunId) {
-        let base = (1 << 40) + (run_id.0 >> 24);
-        *self = Gossip { sequence: base, sequence_base: base, ..Gossip::default() };
+        self.clear();
+        self.sequence_base = (1 << 40) + (run_id.0 >> 24);
     }
 
-    /// Broadcasts `content` to all other members, on behalf of an observer if `via` names one. A message that cannot be
-    /// sent is dropped, with a warning or a counter.
+    /// Broadcasts `content` to all other members, on behalf of an observer if `via` names one. Returns false, with a
+    /// warning or a counter, if the message cannot be sent.
     pub(crate) fn broadcast(
         &mut self,
         cx: &mut Context,
@@ -78,31 +166,34 @@ impl Gossip {
         overlay: &Overlay,
         content: Bytes,
         via: Option<String>,
-    ) {
+    ) -> bool {
         let Some(me) = members.id() else {
-            return cx.warn("cannot broadcast: this peer is not a member yet".to_owned());
+            cx.warn("cannot broadcast: this peer is not a member yet".to_owned());
+            // The application may have queued the message just before this peer was removed.
+            self.has_discarded_own |= self.was_member;
+            return false;
         };
         if content.len() > CONTENT_BYTES_MAX {
             let bytes = content.len();
-            return cx
-                .warn(format!("cannot broadcast {bytes} bytes; the limit is {CONTENT_BYTES_MAX} bytes"));
+            cx.warn(format!("cannot broadcast {bytes} bytes; the limit is {CONTENT_BYTES_MAX} bytes"));
+            return false;
         }
         if via.as_ref().is_some_and(|via| via.len() > VIA_BYTES_MAX) {
             // An observer chose the name, so a warning would not help the operator.
-            return cx.count(Counter::MessagesUnfit);
+            cx.count(Counter::MessagesUnfit);
+            return false;
         }
-        // The sequence number distinguishes repeated content. Other peers would drop a number that they have seen. A
-        // process of a discarded history can have used it under the same member ID, and so can a forger.
         let MemberId { address: origin, incarnation } = me;
-        self.sequence = self.rumors.first_unseen(origin, incarnation, self.sequence + 1);
-        let sequence = self.sequence;
+        let sequence = self.next_sequence(cx, members, me, audience(cx, members, overlay));
         let id = RumorId::of(origin, incarnation, sequence, &content);
         let rumor = Rumor { id, origin, incarnation, sequence, via, content, proof: None };
         let rumor = if cx.config.signs { rumor.signed(members.key()) } else { rumor };
         let line = EventLine::new("GOSSIP_SENT").content(&rumor.content);
         cx.log(with_via(line.with("origin", origin).with("from", origin), &rumor));
-        self.rumors.insert(cx.now, &rumor, None);
-        self.forward(cx, overlay, rumor);
+        self.rumors.insert(cx.now, &rumor, SentAt::new(cx.now, 0), None);
+        self.forward(cx, overlay, &rumor, None);
+        cx.emit(Effect::Sent(rumor));
+        true
     }
 
     /// Handles a rumor received on a link. If it is valid and new, delivers and forwards it.
@@ -123,25 +214,28 @@ impl Gossip {
             return cx.count(Counter::GossipUnsound);
         }
         if cx.config.signs {
-            let origin = MemberId { address: rumor.origin, incarnation: rumor.incarnation };
+            let origin = rumor.origin_id();
             let known = members.run_id_of(origin);
             if known.is_none() && origin.incarnation.0 > members.view().epoch.0 {
                 return self.hold_early(cx, rumor, source);
             }
             // If the origin ended before this peer joined, its signature cannot be verified.
-            if known.is_none() || rumor.signer() != known {
+            if known.is_none() {
+                return cx.count(Counter::GossipUnknownOrigin);
+            }
+            if rumor.signer() != known {
                 return cx.count(Counter::GossipForged);
             }
         }
-        match self.rumors.insert(cx.now, &rumor, Some(source.link)) {
+        match self.rumors.insert(cx.now, &rumor, source.sent_at, Some(source.link)) {
             Receipt::Duplicate => return cx.count(Counter::GossipDuplicates),
             Receipt::Replay => return cx.count(Counter::GossipReplays),
             Receipt::New => cx.count(Counter::GossipReceived),
         }
         let line = EventLine::new("GOSSIP").content(&rumor.content);
-        cx.log(with_via(line.with("origin", rumor.origin).with("from", source.neighbour), &rumor));
+        cx.log(with_via(line.with("origin", rumor.origin).with("from", source.neighbour.address), &rumor));
         cx.emit(Effect::Deliver(rumor.clone()));
-        self.forward(cx, overlay, rumor);
+        self.forward(cx, overlay, &rumor, Some(source));
     }
 
     /// Holds a signed rumor whose origin is not in the view yet. Time and space per neighbour are bounded, because the
@@ -164,28 +258,119 @@ impl Gossip {
         }
     }
 
-    /// Sends a rumor on every link that it has not crossed. JSON members receive only UTF-8 content.
+    /// Sends or announces a new rumor on every link that it has not crossed. The basic JSON protocol carries only UTF-8.
     ///
     /// A rumor counts as crossed when it is sent. If the connection loses it, the next link has a new number and
     /// repairs the loss.
-    fn forward(&mut self, cx: &mut Context, overlay: &Overlay, rumor: Rumor) {
-        let is_text = || std::str::from_utf8(&rumor.content).is_ok();
-        let mut to: Vec<ConnectionId> = Vec::new();
+    fn forward(&mut self, cx: &mut Context, overlay: &Overlay, rumor: &Rumor, source: Option<RumorSource>) {
+        let age = source.map_or(Duration::ZERO, |source| source.sent_at.age(cx.now));
+        // An origin sends its rumors whole, so that its links slow it down. An old rumor could expire before the request.
+        let is_announced = rumor.content.len() > FLOODED_BYTES_MAX
+            && rumor.sequence != 0
+            && source.is_some()
+            && age < RUMOR_AGE_MAX.get() / 8 * 7;
+        let (mut plain, mut with_age, mut announced) = (Vec::new(), Vec::new(), Vec::new());
         for link in overlay.links() {
-            if (link.wire == Wire::Native || is_text()) && self.rumors.mark_crossed(rumor.id, link.number) {
-                to.push(link.connection);
-            }
+            let group = match (link.syncs, link.wire) {
+                (true, _) if is_announced => &mut announced,
+                (true, Wire::Native) if age.is_zero() => &mut plain,
+                (true, _) => &mut with_age,
+                // Without its age, a rumor from before the join would start a new lifetime there.
+                (false, Wire::Json)
+                    if source.is_some_and(|it| {
+                        self.rumors.origins.is_before_join(rumor.origin_id(), it.sent_at)
+                    }) =>
+                {
+                    continue;
+                }
+                (false, Wire::Json) if std::str::from_utf8(&rumor.content).is_err() => continue,
+                (false, _) => &mut plain,
+            };
+            // Only `Want` consults the record, and a neighbour of version 6 does not use that for numbered rumors.
+            let is_new = if link.syncs && rumor.sequence != 0 {
+                source.is_none_or(|source| source.link != link.number && link.id != rumor.origin_id())
+            } else {
+                self.rumors.mark_crossed(rumor.id, link.number)
+            };
+            group.extend(is_new.then_some(link.connection));
         }
-        if !to.is_empty() {
-            cx.emit(Effect::SendMany { to, message: Message::Link(LinkMessage::Gossip(rumor)) });
+        if !plain.is_empty() {
+            cx.emit(Effect::SendMany {
+                to: plain,
+                message: Message::Link(LinkMessage::Gossip(rumor.clone())),
+            });
+        }
+        if !with_age.is_empty() {
+            let message = SyncMessage::Rumor { rumor: rumor.clone(), age_ms: age.as_millis() as u64 };
+            cx.emit(Effect::SendMany { to: with_age, message: Message::Link(LinkMessage::Sync(message)) });
+        }
+        if !announced.is_empty() {
+            let entry = self.rumors.origins.summary_of(cx.now, rumor.origin_id());
+            send_summary(cx, &announced, entry.as_slice());
         }
     }
 
-    // ---- repair ----
+    // ---- due work ----
 
-    /// Sends a neighbour the IDs of the recent rumors. Both ends of a new link do this.
-    pub(crate) fn send_recent(&mut self, cx: &mut Context, to: ConnectionId) {
-        let recent = self.rumors.recent(cx.now);
+    /// Does the due work of a member. Call it at the end of each step, when the links are final.
+    pub(crate) fn poll(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay) {
+        if members.id().is_none() {
+            return;
+        }
+        self.rumors.origins.enforce_limit(cx.now, |id| members.view().get(id).is_some());
+        self.poll_sync(cx, members, overlay);
+        while let Some(missed) =
+            self.rumors.origins.poll_missed(cx.now, |origin, number| self.fetcher.is_offered(origin, number))
+        {
+            report_missed(cx, missed);
+        }
+        if self.swept_at.is_none_or(|at| cx.now.since(at) >= SWEEP_INTERVAL) {
+            self.swept_at = Some(cx.now);
+            self.rumors.evict_expired(cx.now);
+            self.rumors.origins.remove_departed(cx.now, |id| members.run_id_of(id).is_some());
+        }
+    }
+
+    /// States this peer's numbers if that is due, and then returns its ID.
+    fn poll_own_head(&mut self, now: Instant) -> Option<MemberId> {
+        let own = self.own.as_mut()?;
+        let head = own.poll_head(now)?;
+        self.rumors.origins.set_head(now, own.id, head);
+        Some(own.id)
+    }
+
+    /// Returns whether this peer may leave. Its neighbours close their links when the leave commits, so it first waits
+    /// until one of them has its broadcasts. That one supplies the others.
+    #[must_use]
+    pub(crate) fn poll_flush(&mut self, cx: &Context, members: &Membership, overlay: &Overlay) -> bool {
+        let Some(own) = self.own.as_mut().filter(|_| members.is_member()) else { return true };
+        if own.unconfirmed().is_some() {
+            own.hurry();
+            own.record_audience(audience(cx, members, overlay));
+        }
+        own.unconfirmed().is_none()
+            || cx.now >= *self.flush_until.get_or_insert(cx.now + BROADCAST_FLUSH_TIME_MAX)
+    }
+
+    /// Warns at the exit if broadcasts may not have left this peer.
+    pub(crate) fn handle_exit(&self, cx: &mut Context) {
+        if let Some(text) = self.own.as_ref().and_then(|own| own.leave_warning(cx.now)) {
+            cx.warn(text);
+        }
+    }
+
+    /// Returns when a member next has work.
+    pub(crate) fn deadline(&self, now: Instant) -> Instant {
+        let own = self.own.as_ref().map_or(Instant::NEVER, OwnBroadcasts::deadline);
+        let flush = self.flush_until.filter(|until| now < *until).unwrap_or(Instant::NEVER);
+        own.min(flush).min(self.fetcher.deadline()).min(self.rumors.origins.deadline())
+    }
+
+    // ---- repair by IDs ----
+
+    /// Sends a neighbour the IDs of the recent rumors that no summary covers. Both ends of a new native link do this.
+    pub(crate) fn send_recent(&mut self, cx: &mut Context, overlay: &Overlay, to: ConnectionId) {
+        let recent = self.rumors.recent(cx.now, !overlay.link_on(to).is_some_and(|link| link.syncs));
         cx.send(to, Message::Link(LinkMessage::Recent(recent)));
     }
 
@@ -219,6 +404,30 @@ impl Gossip {
         let early = self.early.len();
         assert!(early <= EARLY_RUMORS_MAX, "{early} early rumors; the limit is {EARLY_RUMORS_MAX}");
     }
+}
+
+/// Returns what this peer's neighbours can confirm now.
+fn audience(cx: &Context, members: &Membership, overlay: &Overlay) -> Audience {
+    let may_confirm =
+        overlay.links().len() == 0 || overlay.links().any(|link| link.syncs || link.may_begin_sync(cx));
+    if members.view().len() <= 1 {
+        Audience::Empty
+    } else if may_confirm && cx.config.max_version >= Version::SIXTH {
+        Audience::Confirming
+    } else {
+        Audience::Older
+    }
+}
+
+/// Notifies the application and the operator of a possible loss.
+fn report_missed(cx: &mut Context, missed: Missed) {
+    let mut line = EventLine::new("GOSSIP_MISSED").with("count", missed.count).show("cause", missed.cause);
+    if let Some(origin) = missed.origin {
+        line = line.with("origin", origin.address);
+    }
+    cx.log(line);
+    cx.count_many(Counter::GossipMissed, missed.count);
+    cx.emit(Effect::Missed(missed));
 }
 
 /// Adds the observer's name to a log line, if the rumor has one.

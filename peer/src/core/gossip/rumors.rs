@@ -1,6 +1,6 @@
 //! The cache of recent rumors, and of the links that each has crossed.
 //!
-//! A rumor crosses a link at most once in each direction, even if a new link's repair exchange overtakes the flood. The
+//! The flood sends a rumor over a link at most once in each direction, and a neighbour can request it once more. The
 //! cache is bounded by count, bytes and age. The sequence numbers of each origin outlive the cache, so detecting a
 //! replay needs no clock.
 //!
@@ -11,11 +11,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::{ORIGINS_MAX, RECENT_MAX, RUMOR_AGE_MAX, RUMOR_BYTES_MAX, RUMORS_MAX};
+use coterie_common::limits::{LINKS_MAX, RECENT_MAX, RUMOR_AGE_MAX, RUMOR_BYTES_MAX, RUMORS_MAX};
 use coterie_common::message::{Rumor, RumorId};
-use coterie_common::{Address, Incarnation, Instant};
+use coterie_common::{Address, Instant};
 
-use super::sequences::SequenceSet;
+use super::origins::Origins;
+use super::sent_at::SentAt;
 use crate::core::overlay::LinkNumber;
 
 /// Returns how long a rumor without a sequence number is offered to new neighbours.
@@ -52,9 +53,7 @@ pub(super) struct Rumors {
     /// The unnumbered rumors that no numbered twin has claimed.
     unnumbered: BTreeSet<(Address, RumorId)>,
     /// The sequence numbers seen per origin. They outlive the cached rumors.
-    sequences: BTreeMap<(Address, Incarnation), SequenceSet>,
-    /// The origins in order of their first rumor, which is the order of eviction.
-    origins: VecDeque<(Address, Incarnation)>,
+    pub(super) origins: Origins,
     /// The IDs of recent replays. They keep this peer from requesting the same old rumor on every new link.
     replays: BTreeSet<RumorId>,
     replay_order: VecDeque<RumorId>,
@@ -64,27 +63,56 @@ pub(super) struct Rumors {
 #[derive(Clone, Debug)]
 struct CachedRumor {
     rumor: Rumor,
-    crossed: BTreeSet<LinkNumber>,
+    sent_at: SentAt,
+    crossed: LinkSet,
+    /// The links on which a request has fetched it.
+    served: LinkSet,
+}
+
+impl CachedRumor {
+    /// Returns whether the rumor is young enough to be offered and sent on request.
+    fn is_current(&self, now: Instant) -> bool {
+        self.sent_at.age(now) <= RUMOR_AGE_MAX.get()
+    }
+}
+
+/// The last [`LINKS_MAX`] links that were inserted.
+#[derive(Clone, Debug, Default)]
+struct LinkSet(Vec<LinkNumber>);
+
+impl LinkSet {
+    /// Returns whether the link is new.
+    fn insert(&mut self, link: LinkNumber) -> bool {
+        if self.0.contains(&link) {
+            return false;
+        }
+        if self.0.len() == LINKS_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(link);
+        true
+    }
 }
 
 impl Rumors {
     /// Classifies and caches a rumor from a link or from this peer. The ID is checked before the sequence number,
     /// because a duplicate would otherwise look like a replay.
-    pub(super) fn insert(&mut self, now: Instant, rumor: &Rumor, from: Option<LinkNumber>) -> Receipt {
+    pub(super) fn insert(
+        &mut self,
+        now: Instant,
+        rumor: &Rumor,
+        sent_at: SentAt,
+        from: Option<LinkNumber>,
+    ) -> Receipt {
         self.evict_expired(now);
-        if rumor.sequence == 0
-            && let Some(id) = self.numbered_twin(rumor)
-        {
-            if let Some(known) = self.known.get_mut(&id) {
-                known.crossed.extend(from);
+        let twin = (rumor.sequence == 0).then(|| self.numbered_twin(rumor)).flatten();
+        if let Some(known) = self.known.get_mut(&twin.unwrap_or(rumor.id)) {
+            if let Some(link) = from {
+                known.crossed.insert(link);
             }
             return Receipt::Duplicate;
         }
-        if let Some(known) = self.known.get_mut(&rumor.id) {
-            known.crossed.extend(from);
-            return Receipt::Duplicate;
-        }
-        if rumor.sequence != 0 && !self.sequences_of(rumor.origin, rumor.incarnation).insert(rumor.sequence) {
+        if rumor.sequence != 0 && !self.origins.insert(now, rumor, sent_at) {
             self.record_replay(rumor.id);
             return Receipt::Replay;
         }
@@ -96,16 +124,11 @@ impl Rumors {
         }
         self.bytes += rumor.bytes();
         self.order.push_back((now, rumor.id));
-        self.known
-            .insert(rumor.id, CachedRumor { rumor: rumor.clone(), crossed: from.into_iter().collect() });
+        let (crossed, served) = (LinkSet(from.into_iter().collect()), LinkSet::default());
+        self.known.insert(rumor.id, CachedRumor { rumor: rumor.clone(), sent_at, crossed, served });
         // Evict after inserting, so that the limits cover the new rumor.
         self.evict_overflow();
         if twin { Receipt::Duplicate } else { Receipt::New }
-    }
-
-    /// Returns the lowest sequence number of an origin, from `number` on, that this peer has not seen.
-    pub(super) fn first_unseen(&self, origin: Address, incarnation: Incarnation, number: u64) -> u64 {
-        self.sequences.get(&(origin, incarnation)).map_or(number, |seen| seen.first_missing(number))
     }
 
     /// Returns whether the rumor is cached, and if so records that it crossed `from`.
@@ -144,12 +167,20 @@ impl Rumors {
         self.known.get_mut(&id).is_some_and(|known| known.crossed.insert(link))
     }
 
+    /// Returns a rumor and its age in milliseconds for a request on `link`, unless an earlier request has fetched it. The
+    /// neighbour may have dropped the copy that the flood sent.
+    pub(super) fn serve(&mut self, now: Instant, id: RumorId, link: LinkNumber) -> Option<(Rumor, u64)> {
+        let known = self.known.get_mut(&id).filter(|known| known.is_current(now))?;
+        known.served.insert(link).then(|| (known.rumor.clone(), known.sent_at.age_ms(now)))
+    }
+
     /// Returns the IDs of the rumors to offer to a new neighbour, newest last.
-    pub(super) fn recent(&mut self, now: Instant) -> Vec<RumorId> {
+    pub(super) fn recent(&mut self, now: Instant, with_numbered: bool) -> Vec<RumorId> {
         self.evict_expired(now);
-        let has_number = |id: &RumorId| self.known.get(id).is_some_and(|known| known.rumor.sequence != 0);
-        let is_offered =
-            |(at, id): &&(Instant, RumorId)| now.since(*at) <= unnumbered_offer_time() || has_number(id);
+        let is_offered = |(at, id): &&(Instant, RumorId)| match self.known.get(id) {
+            Some(known) if known.rumor.sequence != 0 => with_numbered && known.is_current(now),
+            Some(_) | None => now.since(*at) <= unnumbered_offer_time(),
+        };
         let skip = self.order.len().saturating_sub(RECENT_MAX.get());
         self.order.iter().skip(skip).filter(is_offered).map(|(_, id)| *id).collect()
     }
@@ -164,21 +195,6 @@ impl Rumors {
     pub(super) fn get(&mut self, now: Instant, id: RumorId) -> Option<&Rumor> {
         self.evict_expired(now);
         self.known.get(&id).map(|known| &known.rumor)
-    }
-
-    /// Returns an origin's sequence numbers, adding the origin if it is new. That may evict the oldest origin, whose
-    /// duplicates only the cache then detects.
-    fn sequences_of(&mut self, address: Address, incarnation: Incarnation) -> &mut SequenceSet {
-        let origin = (address, incarnation);
-        if !self.sequences.contains_key(&origin) {
-            self.origins.push_back(origin);
-            if self.origins.len() > ORIGINS_MAX.get()
-                && let Some(oldest) = self.origins.pop_front()
-            {
-                self.sequences.remove(&oldest);
-            }
-        }
-        self.sequences.entry(origin).or_default()
     }
 
     fn record_replay(&mut self, id: RumorId) {
@@ -205,7 +221,7 @@ impl Rumors {
             assert_eq!(self.bytes, bytes, "the byte count must match the cached rumors");
         }
         assert!(self.numbered.len() <= self.known.len(), "the numbered index is larger than the cache");
-        assert_eq!(self.origins.len(), self.sequences.len(), "the eviction order must list each origin once");
+        self.origins.verify();
         assert_eq!(
             self.replay_order.len(),
             self.replays.len(),
@@ -213,8 +229,8 @@ impl Rumors {
         );
     }
 
-    /// Evicts the expired rumors. It runs on every access, so it needs no deadline.
-    fn evict_expired(&mut self, now: Instant) {
+    /// Evicts the expired rumors. It runs on every insertion, so it needs no deadline.
+    pub(super) fn evict_expired(&mut self, now: Instant) {
         while self.order.front().is_some_and(|(at, _)| now.since(*at) > RUMOR_AGE_MAX.get()) {
             self.evict_oldest();
         }
@@ -232,6 +248,7 @@ impl Rumors {
         let Some((_, id)) = self.order.pop_front() else { panic!("cannot evict from an empty cache") };
         let known = self.known.remove(&id);
         let Some(known) = known else { panic!("{id:?} is in the eviction order but not in the cache") };
+        self.origins.evict(&known.rumor);
         let Rumor { origin, content, .. } = &known.rumor;
         self.unnumbered.remove(&(*origin, id));
         self.numbered.remove(&(*origin, content.clone(), id));
@@ -243,7 +260,15 @@ impl Rumors {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::Incarnation;
+
     use super::*;
+
+    impl Rumors {
+        fn insert_fresh(&mut self, now: Instant, rumor: &Rumor, from: Option<LinkNumber>) -> Receipt {
+            self.insert(now, rumor, SentAt::new(now, 0), from)
+        }
+    }
 
     fn rumor(sequence: u64, bytes: usize) -> Rumor {
         let origin = "127.0.0.1:1".parse().unwrap();
@@ -255,9 +280,9 @@ mod tests {
     #[test]
     fn repeated_content_is_a_new_rumor() {
         let mut rumors = Rumors::default();
-        assert_eq!(rumors.insert(Instant::START, &rumor(1, 5), None), Receipt::New);
-        assert_eq!(rumors.insert(Instant::START, &rumor(2, 5), None), Receipt::New);
-        assert_eq!(rumors.insert(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
+        assert_eq!(rumors.insert_fresh(Instant::START, &rumor(1, 5), None), Receipt::New);
+        assert_eq!(rumors.insert_fresh(Instant::START, &rumor(2, 5), None), Receipt::New);
+        assert_eq!(rumors.insert_fresh(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
     }
 
     #[test]
@@ -265,7 +290,7 @@ mod tests {
         let mut rumors = Rumors::default();
         let from = LinkNumber(1);
         let to = LinkNumber(2);
-        rumors.insert(Instant::START, &rumor(1, 5), Some(from));
+        rumors.insert_fresh(Instant::START, &rumor(1, 5), Some(from));
         assert!(!rumors.mark_crossed(rumor(1, 5).id, from), "the rumor arrived on this link");
         assert!(rumors.mark_crossed(rumor(1, 5).id, to));
         assert!(!rumors.mark_crossed(rumor(1, 5).id, to));
@@ -275,7 +300,7 @@ mod tests {
     fn known_id_with_other_content_is_not_a_duplicate() {
         let mut rumors = Rumors::default();
         let (real, honest, forger) = (rumor(1, 5), LinkNumber(1), LinkNumber(2));
-        rumors.insert(Instant::START, &real, None);
+        rumors.insert_fresh(Instant::START, &real, None);
         assert!(rumors.mark_if_known(Instant::START, &real, honest));
         assert!(!rumors.mark_crossed(real.id, honest), "the duplicate arrived on this link");
         assert!(!rumors.mark_if_known(Instant::START, &Rumor { id: real.id, ..rumor(1, 6) }, forger));
@@ -291,18 +316,21 @@ mod tests {
             ..rumor
         };
         let mut numbered_first = Rumors::default();
-        assert_eq!(numbered_first.insert(Instant::START, &rumor(1, 5), None), Receipt::New);
-        assert_eq!(numbered_first.insert(Instant::START, &stripped(rumor(1, 5)), None), Receipt::Duplicate);
-        let mut stripped_first = Rumors::default();
-        assert_eq!(stripped_first.insert(Instant::START, &stripped(rumor(1, 5)), None), Receipt::New);
-        assert_eq!(stripped_first.insert(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
+        assert_eq!(numbered_first.insert_fresh(Instant::START, &rumor(1, 5), None), Receipt::New);
         assert_eq!(
-            stripped_first.insert(Instant::START, &rumor(1, 5), None),
+            numbered_first.insert_fresh(Instant::START, &stripped(rumor(1, 5)), None),
+            Receipt::Duplicate
+        );
+        let mut stripped_first = Rumors::default();
+        assert_eq!(stripped_first.insert_fresh(Instant::START, &stripped(rumor(1, 5)), None), Receipt::New);
+        assert_eq!(stripped_first.insert_fresh(Instant::START, &rumor(1, 5), None), Receipt::Duplicate);
+        assert_eq!(
+            stripped_first.insert_fresh(Instant::START, &rumor(1, 5), None),
             Receipt::Duplicate,
             "a second numbered copy"
         );
         assert_eq!(
-            stripped_first.insert(Instant::START, &rumor(2, 5), None),
+            stripped_first.insert_fresh(Instant::START, &rumor(2, 5), None),
             Receipt::New,
             "the same content with a new number"
         );
@@ -311,12 +339,12 @@ mod tests {
     #[test]
     fn sequence_number_detects_evicted_replay() {
         let mut rumors = Rumors::default();
-        rumors.insert(Instant::START, &rumor(1, 5), None);
+        rumors.insert_fresh(Instant::START, &rumor(1, 5), None);
         let later = Instant::START + RUMOR_AGE_MAX.get() + Duration::from_secs(1);
-        assert_eq!(rumors.insert(later, &rumor(2, 5), None), Receipt::New);
+        assert_eq!(rumors.insert_fresh(later, &rumor(2, 5), None), Receipt::New);
         assert!(rumors.get(later, rumor(1, 5).id).is_none(), "the rumor has expired");
         assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 1, "its ID was evicted");
-        assert_eq!(rumors.insert(later, &rumor(1, 5), None), Receipt::Replay);
+        assert_eq!(rumors.insert_fresh(later, &rumor(1, 5), None), Receipt::Replay);
         assert_eq!(rumors.missing(vec![rumor(1, 5).id]).len(), 0, "a replay is not requested again");
     }
 
@@ -327,12 +355,12 @@ mod tests {
         let words = Bytes::from_static(b"hi");
         let id = RumorId::of_content(&words);
         let bare = Rumor { id, incarnation: Incarnation::NONE, sequence: 0, content: words, ..rumor(1, 5) };
-        rumors.insert(Instant::START, &bare, None);
-        rumors.insert(Instant::START, &rumor(1, 5), None);
+        rumors.insert_fresh(Instant::START, &bare, None);
+        rumors.insert_fresh(Instant::START, &rumor(1, 5), None);
         let at = |part| Instant::START + RUMOR_AGE_MAX.get() / 8 * part + Duration::from_nanos(1);
-        assert_eq!(rumors.recent(Instant::START), [bare.id, rumor(1, 5).id]);
-        assert_eq!(rumors.recent(at(1)), [rumor(1, 5).id]);
-        assert_eq!(rumors.recent(at(8)), []);
+        assert_eq!(rumors.recent(Instant::START, true), [bare.id, rumor(1, 5).id]);
+        assert_eq!(rumors.recent(at(1), true), [rumor(1, 5).id]);
+        assert_eq!(rumors.recent(at(8), true), []);
         assert!(rumors.get(at(8), bare.id).is_none());
     }
 
@@ -340,29 +368,28 @@ mod tests {
     fn memory_is_bounded_by_count_and_bytes() {
         let mut rumors = Rumors::default();
         for sequence in 1..=(RUMORS_MAX.get() as u64 + 5) {
-            rumors.insert(Instant::START, &rumor(sequence, 1), None);
+            rumors.insert_fresh(Instant::START, &rumor(sequence, 1), None);
         }
         assert_eq!(rumors.known.len(), RUMORS_MAX.get());
         let mut rumors = Rumors::default();
         for sequence in 1..=20 {
-            rumors.insert(Instant::START, &rumor(sequence, 1 << 20), None);
+            rumors.insert_fresh(Instant::START, &rumor(sequence, 1 << 20), None);
         }
         assert_eq!((rumors.known.len(), rumors.bytes), (16, RUMOR_BYTES_MAX.get()));
     }
 
     #[test]
-    fn origins_and_recent_list_are_bounded() {
+    fn recent_list_is_bounded() {
         let mut rumors = Rumors::default();
-        for incarnation in 1..=ORIGINS_MAX.get() as u64 + 5 {
+        for incarnation in 1..=RECENT_MAX.get() as u64 + 5 {
             let incarnation = Incarnation(incarnation);
             let id = RumorId::of(rumor(1, 1).origin, incarnation, 1, b"x");
             assert_eq!(
-                rumors.insert(Instant::START, &Rumor { id, incarnation, ..rumor(1, 1) }, None),
+                rumors.insert_fresh(Instant::START, &Rumor { id, incarnation, ..rumor(1, 1) }, None),
                 Receipt::New
             );
         }
-        assert_eq!((rumors.sequences.len(), rumors.origins.len()), (ORIGINS_MAX.get(), ORIGINS_MAX.get()));
-        let recent = rumors.recent(Instant::START);
+        let recent = rumors.recent(Instant::START, true);
         assert_eq!(recent.len(), RECENT_MAX.get());
         assert_eq!(recent.last(), rumors.order.back().map(|(_, id)| id), "the newest rumors are offered");
         let offered = (0..=RECENT_MAX.get() as u64).map(|n| rumor(n, 7).id).collect();

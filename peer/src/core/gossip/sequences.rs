@@ -9,8 +9,10 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::message::Span;
+
 /// The maximum number of ranges per origin. Without losses there is one.
-const RANGES_MAX: usize = 256;
+pub(super) const RANGES_MAX: usize = 1_024;
 
 /// The widest gap, in sequence numbers, that is closed when there are too many ranges.
 const MERGED_GAP_MAX: u64 = 1_024;
@@ -44,6 +46,37 @@ impl SequenceSet {
             .range(..=number)
             .next_back()
             .map_or(number, |(_, last)| number.max(last.saturating_add(1)))
+    }
+
+    pub(super) fn contains(&self, number: u64) -> bool {
+        self.ranges.range(..=number).next_back().is_some_and(|(_, last)| number <= *last)
+    }
+
+    /// Returns the highest number, or 0 for an empty set.
+    pub(super) fn highest(&self) -> u64 {
+        self.ranges.last_key_value().map_or(0, |(_, last)| *last)
+    }
+
+    /// Returns the parts of `span` that are not in the set, in ascending order.
+    pub(super) fn gaps(&self, span: Span) -> impl Iterator<Item = Span> {
+        let mut from = Some(span.low);
+        std::iter::from_fn(move || {
+            let low =
+                Some(self.first_missing(from?)).filter(|low| *low <= span.high && !self.contains(*low))?;
+            from = self.ranges.range(low..).next().map(|(first, _)| *first);
+            Some(Span { low, high: from.map_or(span.high, |next| span.high.min(next - 1)) })
+        })
+    }
+
+    /// If one more range would exceed the limit, adds the lowest gap to the set and returns it. The next insertion then
+    /// changes no other number.
+    pub(super) fn close_lowest_gap_if_full(&mut self) -> Option<Span> {
+        if self.ranges.len() < RANGES_MAX {
+            return None;
+        }
+        let ((first, below), (above, last)) = (self.ranges.pop_first()?, self.ranges.pop_first()?);
+        self.ranges.insert(first, last);
+        Some(Span { low: below + 1, high: above - 1 })
     }
 
     /// Removes one range.
@@ -81,6 +114,20 @@ mod tests {
         assert!(!numbers.insert(3));
     }
 
+    #[test]
+    fn gaps_are_the_missing_numbers() {
+        for base in [0, u64::MAX - 5] {
+            for (bits, low, high) in (0..64 * 36).map(|case| (case / 36, case / 6 % 6, case % 6)) {
+                let mut numbers = SequenceSet::default();
+                let has = |offset: &u64| bits >> offset & 1 == 1;
+                assert!((0..6).filter(has).all(|offset| numbers.insert(base + offset)));
+                let gaps = numbers.gaps(Span { low: base + low, high: base + high });
+                let missing = (low..=high).filter(|offset| !has(offset)).map(|offset| base + offset);
+                assert!(gaps.flat_map(|gap| gap.low..=gap.high).eq(missing), "{numbers:?} {low} {high}");
+            }
+        }
+    }
+
     /// A peer that was cut off receives the newest rumors first, and must still accept the repaired ones.
     #[test]
     fn accepts_arbitrarily_late_numbers() {
@@ -107,8 +154,8 @@ mod tests {
         let mut numbers = SequenceSet::default();
         let mut every_tenth = (1..=RANGES_MAX as u64).map(|number| number * 10);
         assert!(every_tenth.all(|number| numbers.insert(number)));
-        assert!(numbers.insert(2_003), "a new number that adds one range too many");
+        assert!(numbers.insert(9_003), "a new number that adds one range too many");
         assert_eq!(numbers.ranges.len(), RANGES_MAX);
-        assert!(!numbers.insert(15) && numbers.insert(2_002) && numbers.insert(2_001));
+        assert!(!numbers.insert(15) && numbers.insert(9_002) && numbers.insert(9_001));
     }
 }

@@ -111,7 +111,12 @@ impl Dials {
                 begun.unwrap_or_else(|| Backoff::new(DIAL_BACKOFF.get().0, DIAL_BACKOFF.get().1));
             self.pause = Some((now + backoff.next_delay_with_jitter(rng.random()), backoff));
         }
-        self.replace_at.is_some() || self.pause.as_ref().is_some_and(|(until, _)| now < *until)
+        self.replace_at.is_some() || self.is_backing_off(now)
+    }
+
+    /// Returns whether dialling is paused after too many failed dials.
+    pub(super) fn is_backing_off(&self, now: Instant) -> bool {
+        self.pause.as_ref().is_some_and(|(until, _)| now < *until)
     }
 
     /// Unblocks an address at which a new member has joined.

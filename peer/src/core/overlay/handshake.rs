@@ -216,7 +216,7 @@ impl Overlay {
     /// Returns whether `address` is already linked or fits within `max_neighbours`. This bounds the links that others
     /// can impose on a peer.
     fn has_capacity_for(&self, cx: &Context, address: Address) -> bool {
-        self.links.contains_key(&address) || self.links.len() < cx.config.max_neighbours
+        self.links.contains_key(&address) || self.counted_links(cx) < cx.config.max_neighbours
     }
 
     /// Attaches a connection to a new or existing link. Returns `None` if the connection was closed, or is an
@@ -240,7 +240,19 @@ impl Overlay {
             }
             self.links_made += 1;
             let number = LinkNumber(self.links_made);
-            let link = Link { id, run_id, wire, number, connection, older: Vec::new(), direction };
+            let syncs = self.syncing.contains(&connection);
+            let link = Link {
+                id,
+                run_id,
+                wire,
+                syncs,
+                number,
+                connection,
+                older: Vec::new(),
+                up_at: cx.now,
+                silent_from: None,
+                direction,
+            };
             self.links.insert(id.address, link);
             self.dials.reset_backoff();
             self.connections.insert(connection, Purpose::Link(id.address));
@@ -250,6 +262,10 @@ impl Overlay {
         // A JSON member would not know which connection to close, so keep all of them.
         if wire == Wire::Json {
             old.add(connection);
+            old.syncs |= self.syncing.contains(&connection);
+            // The member may regard this as a new link.
+            self.links_made += 1;
+            old.number = LinkNumber(self.links_made);
             self.connections.insert(connection, Purpose::Link(id.address));
             return None;
         }
@@ -267,7 +283,11 @@ impl Overlay {
         // Gossip on the old connection may have been lost, so the link gets a new number.
         self.links_made += 1;
         old.number = LinkNumber(self.links_made);
+        if (old.direction, direction) == (Direction::Outbound, Direction::Inbound) {
+            self.target.handle_link_reversed();
+        }
         old.direction = direction;
+        old.silent_from = None;
         self.connections.insert(connection, Purpose::Link(id.address));
         self.close(cx, previous, CloseReason::Duplicate);
         Some(linked)

@@ -25,6 +25,8 @@ pub(crate) struct Link {
     pub(crate) run_id: RunId,
     /// The neighbour's encoding.
     pub(crate) wire: Wire,
+    /// Whether both ends compare and repair broadcasts as in version 6. A JSON member states that after its `HELLO`.
+    pub(crate) syncs: bool,
     /// The link's number.
     pub(crate) number: LinkNumber,
     /// The newest connection, to which this peer writes.
@@ -33,6 +35,10 @@ pub(crate) struct Link {
     pub(super) older: Vec<ConnectionId>,
     /// The end that dialled the connection. With the addresses, this decides which of two duplicates both ends keep.
     pub(super) direction: Direction,
+    /// When the link came up.
+    pub(super) up_at: Instant,
+    /// When the link stops counting towards the target. Unanswered pings set it, and any frame clears it.
+    pub(super) silent_from: Option<Instant>,
 }
 
 /// The end that dialled a connection.

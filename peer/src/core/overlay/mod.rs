@@ -9,6 +9,7 @@ mod handshake;
 mod link;
 mod link_report;
 mod pending_hellos;
+mod target;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use dials::Dials;
 use link::Purpose;
 use link_report::LinkReports;
 use pending_hellos::PendingHellos;
+use target::Target;
 
 use crate::core::context::Context;
 use crate::core::effect::{ConnectionId, Effect};
@@ -31,8 +33,7 @@ use crate::core::membership::Membership;
 /// This peer's links, and the connections and dials that may become links.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
-    /// The target number of links for this incarnation. 0 before admission.
-    wanted: usize,
+    target: Target,
     /// The links. There is at most one per address.
     links: BTreeMap<Address, Link>,
     /// Invariant: the `Purpose::Link` entries are exactly the connections of all links.
@@ -41,6 +42,8 @@ pub(crate) struct Overlay {
     pending_hellos: PendingHellos,
     /// The connections that have carried only requests. There may be thousands, so no routine step scans them.
     request_connections: BTreeSet<ConnectionId>,
+    /// The connections whose other end has stated that it compares broadcasts. The statement may precede the link.
+    syncing: BTreeSet<ConnectionId>,
     dials: Dials,
     /// The last link number assigned.
     links_made: u64,
@@ -68,7 +71,7 @@ impl Overlay {
 
     /// Returns the target number of links.
     pub(crate) fn wanted(&self) -> usize {
-        self.wanted
+        self.target.wanted
     }
 
     /// Returns the links in address order.
@@ -104,7 +107,8 @@ impl Overlay {
 
     /// Samples the target number of links for a new incarnation.
     pub(crate) fn sample_wanted(&mut self, cx: &mut Context) {
-        self.wanted = topology::sample_wanted(cx.config.overlay, cx.config.max_neighbours, &mut cx.rng);
+        self.target.wanted =
+            topology::sample_wanted(cx.config.overlay, cx.config.max_neighbours, &mut cx.rng);
     }
 
     /// Dials the first neighbours of an incarnation and logs `NEIGHBOURS`.
@@ -115,38 +119,7 @@ impl Overlay {
         is_excluded: impl Fn(MemberId) -> bool,
     ) {
         let chosen = self.dial_missing(cx, members, is_excluded);
-        cx.log(EventLine::new("NEIGHBOURS").with("wanted", self.wanted).list("chosen", chosen));
-    }
-
-    /// Dials enough members to reach the link target, skipping the excluded ones. Returns the dialled addresses.
-    pub(crate) fn dial_missing(
-        &mut self,
-        cx: &mut Context,
-        members: &Membership,
-        is_excluded: impl Fn(MemberId) -> bool,
-    ) -> Vec<Address> {
-        let mut chosen = Vec::new();
-        let missing = self.wanted.saturating_sub(self.links.len() + self.dials.len());
-        // Usually no link is missing, so avoid scanning the view.
-        if missing == 0 || self.dials.poll_pause(cx.now, &mut cx.rng) {
-            return chosen;
-        }
-        let may_dial = |id: MemberId| {
-            id.address != cx.me
-                && !self.links.contains_key(&id.address)
-                && self.dials.may_begin(id.address)
-                && !is_excluded(id)
-        };
-        let candidates = members.view().members().map(|m| m.id).filter(|id| may_dial(*id));
-        let mut candidates: Vec<(Address, u32)> =
-            candidates.map(|id| (id.address, members.degree(id.address))).collect();
-        for _ in 0..missing {
-            let Some(address) = topology::choose(cx.config.overlay, &candidates, &mut cx.rng) else { break };
-            candidates.retain(|(other, _)| *other != address);
-            self.dial(cx, members, address);
-            chosen.push(address);
-        }
-        chosen
+        cx.log(EventLine::new("NEIGHBOURS").with("wanted", self.target.wanted).list("chosen", chosen));
     }
 
     /// Dials `address` on the seeds' order, to repair a split overlay. Ignores an unknown, linked or already dialled
@@ -245,6 +218,16 @@ impl Overlay {
         link.wire == Wire::Native
     }
 
+    /// Records that the other end of `connection` compares broadcasts.
+    pub(crate) fn mark_syncing(&mut self, connection: ConnectionId) {
+        self.syncing.insert(connection);
+        if let Some(Purpose::Link(address)) = self.connections.get(&connection)
+            && let Some(link) = self.links.get_mut(address)
+        {
+            link.syncs = true;
+        }
+    }
+
     /// Closes a connection that broke the protocol. Returns the neighbour if that ended a link.
     #[must_use]
     pub(crate) fn reject_connection(
@@ -281,6 +264,9 @@ impl Overlay {
         let link = self.links.get_mut(&address);
         let Some(link) = link else { panic!("{lost:?} belonged to a missing link with {address}") };
         if link.remove_connection(lost) {
+            // Gossip on that connection may have been lost.
+            self.links_made += 1;
+            link.number = LinkNumber(self.links_made);
             return None;
         }
         self.links.remove(&address).map(|link| link.id)
@@ -295,6 +281,7 @@ impl Overlay {
     /// Forgets a connection. Returns its purpose if it belonged to a link or an outbound handshake.
     fn forget(&mut self, connection: ConnectionId) -> Option<Purpose> {
         self.request_connections.remove(&connection);
+        self.syncing.remove(&connection);
         self.pending_hellos.remove(connection);
         self.connections.remove(&connection)
     }
@@ -327,8 +314,8 @@ impl Overlay {
         }
     }
 
-    /// Closes all connections when this peer stops or rejoins. Keeps only the link counter, because link numbers are
-    /// never reused.
+    /// Closes all connections when this peer stops or rejoins. Keeps the link counter, because link numbers are never
+    /// reused. A connection that has only stated its versions stays open.
     pub(crate) fn close_all(&mut self, cx: &mut Context, reason: &CloseReason) {
         for address in self.links.keys().copied().collect::<Vec<_>>() {
             self.unlink(cx, address, reason);
@@ -342,7 +329,11 @@ impl Overlay {
         for connection in others.collect::<BTreeSet<_>>() {
             self.close(cx, connection, reason.clone());
         }
-        *self = Overlay { links_made: self.links_made, ..Overlay::default() };
+        *self = Overlay {
+            links_made: self.links_made,
+            syncing: std::mem::take(&mut self.syncing),
+            ..Overlay::default()
+        };
     }
 
     // ---- link reports ----
@@ -364,11 +355,12 @@ impl Overlay {
     // ---- time ----
 
     /// Returns the next deadline. Only a member sends link reports.
-    pub(crate) fn deadline(&self, is_member: bool) -> Instant {
+    pub(crate) fn deadline(&self, now: Instant, is_member: bool) -> Instant {
         // The first report needs no deadline, because the step that changes the links sends it.
         let report_at =
             self.link_reports.due_at(self.links.keys()).filter(|at| is_member && *at != Instant::START);
-        self.pending_hellos.deadline().min(self.dials.deadline()).min(report_at.unwrap_or(Instant::NEVER))
+        let dial_at = self.dials.deadline().min(self.silence_deadline(now));
+        self.pending_hellos.deadline().min(dial_at).min(report_at.unwrap_or(Instant::NEVER))
     }
 
     /// Checks the invariants that hold between steps.

@@ -43,6 +43,7 @@ impl Peer {
                 // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
                 self.overlay.sample_wanted(&mut self.cx);
                 self.apply_whole_view(seed, roster.into_inner(), &[], services);
+                self.gossip.handle_admission(&mut self.cx, &self.membership);
             }
             Registration::Rejected(rejection) => self.handle_rejection(seed, &rejection),
         }
@@ -238,6 +239,7 @@ impl Peer {
 
     /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.
     pub(super) fn finish(&mut self) {
+        self.gossip.handle_exit(&mut self.cx);
         self.overlay.close_all(&mut self.cx, &CloseReason::ShuttingDown);
         self.failure.clear_links();
         self.seeds.close_all(&mut self.cx);

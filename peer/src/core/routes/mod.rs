@@ -57,7 +57,7 @@ impl Peer {
             }
             Input::SendQueueDrained { connection } => {
                 if self.overlay.renumber_link(connection) {
-                    self.gossip.send_recent(&mut self.cx, connection);
+                    self.gossip.send_recent(&mut self.cx, &self.overlay, connection);
                 }
             }
             Input::SessionUp { seed } => {
@@ -89,9 +89,9 @@ impl Peer {
                 ConsoleAction::Print(lines) => {
                     lines.into_iter().for_each(|line| self.cx.emit(Effect::Print(line)));
                 }
-                ConsoleAction::Broadcast(content) => self.broadcast(content, None),
+                ConsoleAction::Broadcast(content) => _ = self.broadcast(content, None),
             },
-            Input::Broadcast(content) => self.broadcast(content, None),
+            Input::Broadcast(content) => _ = self.broadcast(content, None),
             Input::Complain { member, reason } => {
                 if self.membership.id() != Some(member) && self.membership.view().get(member).is_some() {
                     self.cx.log(EventLine::new("COMPLAINT").with("of", member.address).with("why", reason));
@@ -153,6 +153,7 @@ impl Peer {
         {
             self.broadcast(content, None);
         }
+        self.gossip.poll(&mut self.cx, &self.membership, &self.overlay);
     }
 
     // ---- suspicions ----
@@ -183,8 +184,8 @@ impl Peer {
 
     // ---- broadcasts ----
 
-    /// Broadcasts `content`, on behalf of an observer if `via` names one.
-    fn broadcast(&mut self, content: Bytes, via: Option<String>) {
-        self.gossip.broadcast(&mut self.cx, &self.membership, &self.overlay, content, via);
+    /// Broadcasts `content`, on behalf of an observer if `via` names one. Returns whether it was accepted.
+    fn broadcast(&mut self, content: Bytes, via: Option<String>) -> bool {
+        self.gossip.broadcast(&mut self.cx, &self.membership, &self.overlay, content, via)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
-use coterie_common::message::{Cause, CloseReason, LinkMessage, SessionMessage};
-use coterie_common::{Address, Epoch, MemberId, Message, VersionRange, Wire};
+use coterie_common::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
+use coterie_common::{Address, Epoch, MemberId, Message, Version, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 
 use crate::core::Counter;
@@ -35,6 +35,7 @@ impl Peer {
     pub(super) fn handle_frame(&mut self, connection: ConnectionId, wire: Wire, message: Message) {
         if let Some(link) = self.overlay.link_on(connection) {
             self.failure.handle_frame(&mut self.cx, &self.membership, link, &message);
+            self.overlay.handle_link_frame(link.id.address);
         }
         match message {
             Message::Ping { nonce } => {
@@ -50,6 +51,11 @@ impl Peer {
                 let hello = Hello { id, run_id, wire, is_repair, cluster };
                 let linked = self.overlay.handle_hello(&mut self.cx, &self.membership, connection, hello);
                 self.handle_linked(linked);
+            }
+            Message::Link(LinkMessage::Sync(SyncMessage::Begin)) => {
+                if self.cx.config.max_version >= Version::SIXTH {
+                    self.overlay.mark_syncing(connection);
+                }
             }
             Message::Link(message) => self.handle_link_message(Channel::Connection(connection), message),
             Message::ConfirmedRequest(dead) => {
@@ -67,11 +73,11 @@ impl Peer {
                 );
             }
             Message::Versions(_) if wire == Wire::Json => self.handle_json_extension(connection),
-            // Every message on a link is of the first version, so the negotiated version need not be kept.
             Message::Versions(build) => {
-                if let Err(reason) = VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions)
-                {
-                    self.reject_connection(connection, &CloseReason::Rejected(reason));
+                match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
+                    Ok(version) if version >= Version::SIXTH => self.overlay.mark_syncing(connection),
+                    Ok(_) => {}
+                    Err(reason) => self.reject_connection(connection, &CloseReason::Rejected(reason)),
                 }
             }
         }
@@ -101,8 +107,7 @@ impl Peer {
         // Create the detector before any frame can arrive on the link.
         self.failure.handle_linked(&mut self.cx, &linked);
         if linked.wire == Wire::Native {
-            // The JSON protocol has no gossip repair.
-            self.gossip.send_recent(&mut self.cx, linked.connection);
+            self.gossip.send_recent(&mut self.cx, &self.overlay, linked.connection);
         }
     }
 
@@ -190,23 +195,36 @@ impl Peer {
                 }
             }
             (LinkMessage::Gossip(rumor), Some(link)) => {
-                let source = RumorSource { neighbour: link.id.address, link: link.number };
+                let source = RumorSource::new(link, self.cx.now, 0);
                 self.gossip.handle_rumor(&mut self.cx, &self.membership, &self.overlay, rumor, source);
+            }
+            (LinkMessage::Sync(message), Some(link)) => {
+                self.gossip.handle_sync(&mut self.cx, &self.membership, &self.overlay, link, message);
             }
             (LinkMessage::Recent(ids), Some(link)) => {
                 self.gossip.handle_recent(&mut self.cx, ids, link.connection);
             }
             (LinkMessage::Want(ids), Some(link)) => self.gossip.handle_want(&mut self.cx, ids, link),
             (LinkMessage::Gossip(rumor), None) => match connection {
-                Some(connection) => self.overlay.hold_rumor(&mut self.cx, connection, rumor),
+                Some(connection) => self.handle_rumor_without_link(connection, rumor),
                 None => self.cx.count(Counter::FramesOutOfPlace),
             },
             // The shell serves an operator's requests, because it knows the connection's origin.
             (LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_) | LinkMessage::Campaigns(_), _)
-            | (LinkMessage::Recent(_) | LinkMessage::Want(_), None)
+            | (LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::Sync(_), None)
             | (LinkMessage::Hello { .. } | LinkMessage::RoundTrip(_), _) => {
                 self.cx.count(Counter::FramesOutOfPlace);
             }
+        }
+    }
+
+    /// Handles a rumor that arrived before its link was up, or that its sender's leave has overtaken.
+    fn handle_rumor_without_link(&mut self, connection: ConnectionId, rumor: Rumor) {
+        match self.gossip.left_link(connection).map(|link| RumorSource::new(link, self.cx.now, 0)) {
+            Some(source) => {
+                self.gossip.handle_rumor(&mut self.cx, &self.membership, &self.overlay, rumor, source);
+            }
+            None => self.overlay.hold_rumor(&mut self.cx, connection, rumor),
         }
     }
 
@@ -229,12 +247,16 @@ impl Peer {
             self.request_changes();
         }
         for (id, cause) in self.failure.poll_silent_links(&mut self.cx, &self.overlay) {
+            self.overlay.handle_pings_missed(self.cx.now, id.address);
             self.suspect(id, cause);
             // A cool-down or the suspicion limit may have suppressed the suspicion. Restart the detector, because it
             // would otherwise stay idle until the next frame.
             if !self.failure.is_suspected(id) {
                 self.failure.restart_detector(self.cx.now, id);
             }
+        }
+        while let Some(id) = self.overlay.poll_eviction(&mut self.cx) {
+            self.failure.handle_link_closed(id);
         }
         self.overlay.expire_dials(&mut self.cx);
         if !self.membership.is_member() {
@@ -243,7 +265,9 @@ impl Peer {
         // The first neighbours are chosen together when `JOINED` is logged.
         if self.membership.is_announced() {
             let now = self.cx.now;
-            let is_excluded = |id| self.failure.is_suspected_or_cooling_down(now, id);
+            // Without a quorum no seed rejects a report, so only a new link can end a wrong suspicion.
+            let is_retried = |id| self.failure.is_long_suspected(now, id) && !self.seeds.has_quorum(now);
+            let is_excluded = |id| self.failure.is_suspected_or_cooling_down(now, id) && !is_retried(id);
             self.overlay.dial_missing(&mut self.cx, &self.membership, is_excluded);
         }
         if let Some(links) = self.overlay.poll_link_report(self.cx.now) {

@@ -18,7 +18,7 @@ impl Peer {
             // Skip the rejoin delay, because this was not a false removal.
             let _ = self.membership.begin_rejoin(&mut self.cx, 0);
             self.seeds.forget_introductions(&mut self.cx);
-            self.gossip.reset_sequence();
+            self.gossip.reset_sequence(self.cx.now);
         }
         self.cx.me = address;
         self.membership.handle_moved(&mut self.cx);

@@ -3,7 +3,7 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{CloseReason, CompactChange, SessionMessage};
+use coterie_common::message::{CloseReason, CompactChange, Relay, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
 use crate::core::Counter;
@@ -116,7 +116,14 @@ impl Peer {
             SessionMessage::Dial(address) => {
                 self.overlay.repair(&mut self.cx, &self.membership, address);
             }
-            SessionMessage::Broadcast { content, via } => self.broadcast(content, Some(via)),
+            SessionMessage::Broadcast { content, via } => _ = self.broadcast(content, Some(via)),
+            SessionMessage::Relay(Relay::Request { number, content, via }) => {
+                // A leave waits only for earlier broadcasts, so the seed must choose another peer.
+                let stays = self.membership.is_member() && self.stop_deadline.is_none();
+                let answer =
+                    Relay::Answer { number, is_accepted: stays && self.broadcast(content, Some(via)) };
+                self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Relay(answer)));
+            }
             SessionMessage::Seeds { since, seeds, .. } => {
                 self.seeds.handle_seed_list(&mut self.cx, since, &seeds);
             }
@@ -179,6 +186,7 @@ impl Peer {
             | SessionMessage::Own(_)
             | SessionMessage::Neighbours(_)
             | SessionMessage::BroadcastResult(_)
+            | SessionMessage::Relay(Relay::Answer { .. })
             | SessionMessage::ChangeSeeds(_)
             | SessionMessage::SeedsChanged(_)
             | SessionMessage::Confirm(_)
@@ -294,6 +302,11 @@ impl Peer {
         if let Event::Died(..) = change.event {
             self.cx.record_death(id);
         }
+        if let (Event::Left(_), Some(link)) = (&change.event, self.overlay.link_with(id.address))
+            && link.id == id
+        {
+            self.gossip.handle_neighbour_left(link);
+        }
         self.membership.handle_member_ended(&mut self.cx, id, change, delta);
         self.overlay.handle_member_ended(&mut self.cx, &self.membership, id, change.epoch);
         self.failure.handle_member_ended(&mut self.cx, id);
@@ -318,7 +331,7 @@ impl Peer {
         // The sessions stay open, but the seeds must learn the new member ID.
         self.seeds.forget_introductions(&mut self.cx);
         self.seeds.delay_registration(self.cx.now + pause);
-        self.gossip.reset_sequence();
+        self.gossip.reset_sequence(self.cx.now);
     }
 
     /// Closes all links, then resets failure detection.

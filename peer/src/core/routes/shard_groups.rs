@@ -21,16 +21,21 @@ impl Peer {
         }
     }
 
-    /// Leaves the cluster, after the application has released its shards.
+    /// Leaves the cluster, after the application has released its shards and a neighbour has its broadcasts.
     pub(super) fn handle_stop(&mut self) {
-        if self.shard_groups.is_working() && !self.membership.is_stopped() {
+        if !self.membership.is_stopped() && !self.poll_ready_to_leave() {
             self.stop_deadline.get_or_insert(self.cx.now + self.cx.config.hand_over_timeout);
         } else {
             self.leave();
         }
     }
 
+    fn poll_ready_to_leave(&mut self) -> bool {
+        !self.shard_groups.is_working() && self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay)
+    }
+
     fn leave(&mut self) {
+        self.gossip.handle_leave(self.cx.now);
         self.stop_deadline = None;
         self.elections.stop(&mut self.cx);
         self.shard_groups.stop(&mut self.cx, &mut self.topics);
@@ -62,13 +67,12 @@ impl Peer {
         let me = self.membership.id().filter(|_| self.membership.is_member());
         let hands_over = self.services.is_draining() || self.stop_deadline.is_some();
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
-        match self.stop_deadline {
-            Some(_) if !self.shard_groups.is_working() => {
-                self.leave();
-                return self.poll_membership();
-            }
-            Some(deadline) if self.cx.now >= deadline => return self.exit_without_leave(),
-            Some(_) | None => {}
+        if self.stop_deadline.is_some() && self.poll_ready_to_leave() {
+            self.leave();
+            return self.poll_membership();
+        }
+        if self.hand_over_deadline().is_some_and(|deadline| self.cx.now >= deadline) {
+            return self.exit_without_leave();
         }
         let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
         let seeds = self.seeds.supporting(KIND.version());
@@ -79,12 +83,17 @@ impl Peer {
         }
     }
 
+    /// Returns until when a stop waits for the shards that the application still has.
+    fn hand_over_deadline(&self) -> Option<Instant> {
+        self.stop_deadline.filter(|_| self.shard_groups.is_working())
+    }
+
     /// Returns when the record must next be sent, or a stop must continue.
     pub(in crate::core) fn shard_groups_deadline(&self) -> Instant {
         if self.membership.is_stopped() {
             return Instant::NEVER;
         }
         let update = self.deadline_of_update(self.shard_groups.update_deadline(), KIND.version());
-        self.shard_groups.lost_until().into_iter().chain(self.stop_deadline).fold(update, Instant::min)
+        self.shard_groups.lost_until().into_iter().chain(self.hand_over_deadline()).fold(update, Instant::min)
     }
 }

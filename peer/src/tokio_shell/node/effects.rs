@@ -49,6 +49,12 @@ impl Node {
             Effect::Deliver(rumor) => {
                 let _ = self.app.events.send(PeerEvent::Message(rumor));
             }
+            Effect::Sent(rumor) => {
+                let _ = self.app.events.send(PeerEvent::Sent(rumor));
+            }
+            Effect::Missed(missed) => {
+                let _ = self.app.events.send(PeerEvent::Missed(missed));
+            }
             Effect::Changed { epoch, changes } => {
                 let members = self.core.view().len();
                 let history = (self.core.cluster(), self.app.epoch_resets);
@@ -84,7 +90,7 @@ impl Node {
     pub(super) fn send(&mut self, to: &[ConnectionId], message: &Message) {
         let mut encoded: BTreeMap<Wire, Bytes> = BTreeMap::new();
         let mut cut_off = Vec::new();
-        let is_gossip = matches!(message, Message::Link(LinkMessage::Gossip(_)));
+        let is_gossip = message.rumor().is_some();
         for id in to {
             let Some(connection) = self.connections.get(id) else { continue };
             if is_gossip && connection.outbox.has_backlog(GOSSIP_BACKLOG_MAX) {

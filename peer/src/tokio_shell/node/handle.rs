@@ -22,13 +22,17 @@ use super::leave_gate::LeaveGate;
 use super::own_event::OwnEvent;
 use super::services::Services;
 use super::topics::{TopicTable, Topics};
-use crate::core::{Input, SeedSlot};
+use crate::core::{Input, Missed, SeedSlot};
 
 /// An event that a peer sends to its subscribers.
 #[derive(Clone, Debug)]
 pub enum PeerEvent {
     /// A new broadcast was received.
     Message(Rumor),
+    /// This peer has broadcast a message: its application's, or an observer's if `via` is set.
+    Sent(Rumor),
+    /// This peer may have missed broadcasts.
+    Missed(Missed),
     /// The view has changed. The event carries no copy of it; a subscriber reads the status or applies the changes.
     Changed {
         /// The new epoch.
@@ -182,7 +186,13 @@ impl Handle {
 
     /// Broadcasts a message to all other members. Waits while a link is congested.
     pub async fn broadcast(&self, content: impl Into<Bytes>) {
-        let _ = self.broadcasts.send(content.into()).await;
+        let content = content.into();
+        // A larger message needs a shorter queue, and one of 16 KiB an empty one. That bounds the queue to 1.5 MiB.
+        let slots = (1 + content.len() / 256).min(self.broadcasts.max_capacity());
+        if let Some(slot) = self.broadcasts.reserve_many(slots).await.ok().and_then(|mut slots| slots.next())
+        {
+            slot.send(content);
+        }
     }
 
     /// Raises a suspicion of `member`, which this peer and a jury then probe. `reason` goes to the event log.

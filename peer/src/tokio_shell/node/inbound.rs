@@ -154,7 +154,8 @@ impl Node {
         let id = ConnectionId(self.last_number);
         let key = ConnectionKey::Connection(id);
         let origin = Origin::of(&stream);
-        let outbox = connection::spawn(key, &self.options.auth, stream, self.inbox.0.clone());
+        let inbox = connection::Inbox::with_gossip_queue(self.inbox.0.clone(), self.gossip.0.clone());
+        let outbox = connection::spawn(key, &self.options.auth, stream, inbox);
         self.connections.insert(id, OpenConnection { outbox, wire, origin });
         id
     }
@@ -171,7 +172,14 @@ impl Node {
     }
 
     pub(super) fn handle_connection_event(&mut self, id: ConnectionId, event: ConnectionEvent) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let Some(connection) = self.connections.get_mut(&id) else {
+            if let ConnectionEvent::Message { wire, message } = event
+                && self.core.accepts_after_close(id, &message)
+            {
+                self.step(Input::Frame { connection: id, wire, message });
+            }
+            return;
+        };
         match event {
             ConnectionEvent::Message {
                 message: Message::Link(LinkMessage::ChangeRequest(change)), ..

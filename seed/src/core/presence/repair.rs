@@ -3,6 +3,10 @@
 //! Each peer selects its neighbours independently, so many simultaneous deaths can split the overlay into components.
 //! No peer can detect the split, and Plumtree's local repair cannot heal it. The leader knows all links, and orders
 //! members to dial across the split.
+//!
+//! A JSON member may speak only the basic protocol, which neither repairs gossip nor carries every payload. The leader
+//! does not know which JSON members do. It therefore connects the native members by native links, and gives each JSON
+//! member a native neighbour.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -76,7 +80,7 @@ impl Repair {
         if self.connected_at == Some(topology.revision()) {
             return Vec::new();
         }
-        let groups = components(&links_of_members(registry, topology));
+        let groups = components(&links_of_members(registry, topology, &holder));
         if groups.len() < 2 {
             self.connected_at = Some(topology.revision());
             self.split_since = None;
@@ -93,15 +97,30 @@ impl Repair {
 }
 
 /// Builds the overlay graph. Every member is a node even if it reports no links, because JSON members appear only in
-/// their neighbours' reports.
-fn links_of_members(registry: &Registry, topology: &Topology) -> BTreeMap<Address, Vec<Address>> {
-    let mut links: BTreeMap<Address, Vec<Address>> =
-        registry.members().map(|member| (member.id.address, Vec::new())).collect();
-    for (member, to) in topology.links() {
-        if let Some(known) = links.get_mut(member) {
-            known.clone_from(to);
+/// their neighbours' reports. A JSON member keeps only one link, so that no path leads through it.
+fn links_of_members(
+    registry: &Registry,
+    topology: &Topology,
+    holder: &impl Fn(MemberId) -> Option<SeedId>,
+) -> BTreeMap<Address, Vec<Address>> {
+    let of_wire = |wire| -> BTreeMap<Address, Vec<Address>> {
+        let members = registry.members().filter(|member| member.wire == wire);
+        members.map(|member| (member.id.address, Vec::new())).collect()
+    };
+    let (mut links, mut leaves) = (of_wire(Wire::Native), of_wire(Wire::Json));
+    let has_session = |address| registry.at(address).is_some_and(|member| holder(member.id).is_some());
+    for (reporter, neighbours) in topology.links() {
+        let Some(own) = links.get_mut(reporter) else { continue };
+        for neighbour in neighbours {
+            match leaves.get_mut(neighbour) {
+                None => own.push(*neighbour),
+                // Prefer a reporter with a session, because one without may be dead.
+                Some(leaf) if leaf.is_empty() || has_session(*reporter) => *leaf = vec![*reporter],
+                Some(_) => {}
+            }
         }
     }
+    links.append(&mut leaves);
     links
 }
 
@@ -111,7 +130,7 @@ fn links_of_members(registry: &Registry, topology: &Topology) -> BTreeMap<Addres
 struct Component {
     /// The members that can be ordered to dial, each with the seed that delivers the order.
     dialers: Vec<(MemberId, SeedId)>,
-    /// The members that can be dialled: the dialers and the JSON members.
+    /// The members that can be dialled: the dialers or, if there are none, the JSON members.
     targets: Vec<Address>,
 }
 
@@ -121,9 +140,12 @@ impl Component {
         for member in group.iter().filter_map(|address| registry.at(*address)) {
             let via = holder(member.id).filter(|_| member.wire == Wire::Native);
             useful.dialers.extend(via.map(|via| (member.id, via)));
-            if via.is_some() || member.wire == Wire::Json {
+            if member.wire == Wire::Json {
                 useful.targets.push(member.id.address);
             }
+        }
+        if !useful.dialers.is_empty() {
+            useful.targets = useful.dialers.iter().map(|(member, _)| member.address).collect();
         }
         useful
     }

@@ -114,18 +114,14 @@ impl Seed {
             let detail = format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} messages per second");
             return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
         }
-        let result = match self.sessions.next_broadcaster(&self.registry) {
-            // The reply names the peer that got the message. It does not confirm delivery.
-            Some((peer, address)) => {
-                self.sessions.send(&mut self.cx, peer, SessionMessage::Broadcast { content, via });
-                Ok(address)
-            }
-            None if self.leadership.has_known_leader() => {
-                Err("no peer is connected to this seed to broadcast the message".to_owned())
-            }
-            None => Err(NO_LEADER_SEEN.to_owned()),
-        };
-        self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(result));
+        if !self.sessions.relay(&mut self.cx, &self.registry, id, content, via) {
+            let detail = if self.leadership.has_known_leader() {
+                "no peer is connected to this seed to broadcast the message"
+            } else {
+                NO_LEADER_SEEN
+            };
+            self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail.to_owned())));
+        }
     }
 
     pub(super) fn handle_change_seeds(&mut self, id: SessionId, change: SeedChange) {

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
-    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, SessionMessage,
+    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
+    SessionMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -147,6 +148,9 @@ impl Seed {
             SessionMessage::Own(request) => self.handle_own_request(id, request),
             SessionMessage::Neighbours(links) => self.handle_links(id, links),
             SessionMessage::Broadcast { content, via } => self.handle_broadcast(id, content, via),
+            SessionMessage::Relay(Relay::Answer { number, is_accepted }) => {
+                self.sessions.handle_relay_answer(&mut self.cx, &self.registry, id, number, is_accepted);
+            }
             SessionMessage::ChangeSeeds(change) => self.handle_change_seeds(id, change),
             SessionMessage::Revoke(revoked) => self.handle_revoke(id, revoked),
             SessionMessage::EvidenceRequest(dead) => self.handle_evidence_request(id, dead),
@@ -182,6 +186,7 @@ impl Seed {
             | SessionMessage::Rejected { .. }
             | SessionMessage::Dial(_)
             | SessionMessage::BroadcastResult(_)
+            | SessionMessage::Relay(Relay::Request { .. })
             | SessionMessage::Evidence(_)
             | SessionMessage::Overlay(_)
             | SessionMessage::Progress(_)

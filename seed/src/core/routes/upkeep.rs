@@ -55,6 +55,7 @@ impl Seed {
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);
         self.sessions.poll_reads(&mut self.cx);
+        self.sessions.poll_relays(&mut self.cx);
         self.push_topics();
         self.release_revocations();
         self.poll_resends();

@@ -17,6 +17,7 @@ mod push;
 mod rate;
 mod reads;
 mod recent_changes;
+mod relays;
 mod rosters;
 mod schedule;
 mod session;
@@ -30,9 +31,7 @@ use std::sync::Arc;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
 use coterie_common::message::{CloseReason, ClusterId, Revoked, SessionMessage};
-use coterie_common::{
-    Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
-};
+use coterie_common::{Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire};
 
 use member_index::MemberIndex;
 use rate::RateLimiter;
@@ -89,8 +88,7 @@ pub(crate) struct Sessions {
     /// The leaders of the elections, as last pushed.
     leaders: Arc<Leaders>,
     subscriptions: topics::Subscriptions,
-    /// The session that was last given an observer's broadcast.
-    last_broadcaster: SessionId,
+    relays: relays::Relays,
 }
 
 impl Sessions {
@@ -108,7 +106,7 @@ impl Sessions {
             voters_sent_at: 0,
             leaders: Arc::new(registry.leaders()),
             subscriptions: topics::Subscriptions::default(),
-            last_broadcaster: SessionId(0),
+            relays: relays::Relays::default(),
         }
     }
 
@@ -118,6 +116,7 @@ impl Sessions {
     pub(crate) fn record_frame(&mut self, now: Instant, id: SessionId, wire: Wire) {
         let session = self.all.entry(id).or_insert_with(|| Session::new(now, wire));
         session.last_frame_at = now;
+        session.relayed_at = None;
         session.seems_gone = false;
     }
 
@@ -173,18 +172,6 @@ impl Sessions {
     pub(crate) fn present_members(&self, registry: &Registry) -> BTreeSet<MemberId> {
         let present = self.all.values().filter(|session| !session.seems_gone);
         present.filter_map(|session| session.member).filter(|m| registry.member(*m).is_some()).collect()
-    }
-
-    /// Picks each native peer and its session in turn, so that observers' broadcasts do not burden one peer.
-    pub(crate) fn next_broadcaster(&mut self, registry: &Registry) -> Option<(SessionId, Address)> {
-        let from = SessionId(self.last_broadcaster.0.wrapping_add(1));
-        let alive = |(id, session): (&SessionId, &Session)| {
-            let member = session.member.filter(|member| registry.member(*member).is_some())?;
-            (session.wire == Wire::Native).then_some((*id, member.address))
-        };
-        let (id, address) = self.all.range(from..).chain(self.all.range(..from)).find_map(alive)?;
-        self.last_broadcaster = id;
-        Some((id, address))
     }
 
     /// Binds a session to `member`, releasing any earlier binding.
@@ -480,6 +467,7 @@ impl Sessions {
         self.recent.verify(registry.epoch());
         self.reads.verify(registry.applied());
         self.rosters.verify(registry);
+        self.relays.verify();
         let mut expected = MemberIndex::default();
         for (id, session) in &self.all {
             let is_pinged = !session.is_basic() || session.ping_every.is_zero();

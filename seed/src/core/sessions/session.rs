@@ -44,6 +44,8 @@ pub(super) struct Session {
     pub(super) reads_services: bool,
     /// The time of the last frame of any kind.
     pub(super) last_frame_at: Instant,
+    /// The time of the first `Relay::Request` since the last frame.
+    pub(super) relayed_at: Option<Instant>,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
     pub(super) ping_every: Duration,
     /// The nonce of the last ping, if no lease has been granted for it yet.
@@ -99,6 +101,7 @@ impl Session {
             needed_epoch: Epoch(0),
             reads_services: true,
             last_frame_at: now,
+            relayed_at: None,
             ping_every: Duration::ZERO,
             ungranted_ping: None,
             declines_lease: false,
@@ -126,6 +129,11 @@ impl Session {
     /// Returns whether a member at the other end pings when it is idle, so that silence ends the session.
     pub(super) fn pings(&self) -> bool {
         self.wire == Wire::Native || self.has_short_timeouts
+    }
+
+    /// Returns whether half of the silence timeout has passed, so that a ping is overdue.
+    pub(super) fn is_quiet(&self, now: Instant, usual: Duration) -> bool {
+        now.since(self.last_frame_at) >= self.silence_timeout(usual) / 2
     }
 
     /// Returns the session's silence timeout: `usual`, or three ping intervals if that is longer.

@@ -37,10 +37,7 @@ impl Silence<'_> {
     pub(crate) fn quiet(&self, cx: &Context) -> (usize, usize) {
         let silence = silence_max(cx);
         let peers = || self.0.values().filter(|s| s.pings() && s.member.is_some());
-        (
-            peers().filter(|s| cx.now.since(s.last_frame_at) >= s.silence_timeout(silence) / 2).count(),
-            peers().count(),
-        )
+        (peers().filter(|s| s.is_quiet(cx.now, silence)).count(), peers().count())
     }
 
     /// Returns the members' sessions that have timed out. Observers just listen, and JSON members without short

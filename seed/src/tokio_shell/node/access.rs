@@ -168,6 +168,7 @@ impl Access<'_> {
             | SessionMessage::Report(_)
             | SessionMessage::Own(_)
             | SessionMessage::Neighbours(_)
+            | SessionMessage::Relay(_)
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
             | SessionMessage::SilenceMax(_)

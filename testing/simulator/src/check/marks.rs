@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 131] = [
+pub const MARKS: [&str; 132] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -18,6 +18,7 @@ pub const MARKS: [&str; 131] = [
     "gossip_duplicates",
     "gossip_repaired",
     "gossip_left_out",
+    "gossip_unrepaired",
     // suspicions
     "cause_connection_lost",
     "cause_pings_missed",

@@ -12,7 +12,7 @@ use coterie_common::{
     Address, Advertisement, Catalog, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId,
     Message, RunId, Version, VersionRange, View,
 };
-use coterie_peer::core::{CampaignId, CampaignState, CandidacyEvent, CandidacyId, Effect};
+use coterie_peer::core::{CampaignId, CampaignState, CandidacyEvent, CandidacyId, Effect, Missed};
 use coterie_seed::core::entry::{Entry, Outcome};
 use coterie_seed::core::{Payload, Registry};
 
@@ -137,6 +137,10 @@ pub enum Observed<'a> {
     Healed,
     /// A seed instructs a peer to repair the overlay by dialling `target`.
     RepairRequested { peer: Address, target: Address },
+    /// A member accepts a broadcast from its application.
+    Broadcasting { origin: MemberId, run_id: RunId, content: &'a Bytes },
+    /// A peer notifies its application that it may have missed broadcasts.
+    Missed { peer: Address, missed: Missed },
     /// A peer delivers a broadcast to its application.
     Delivered { peer: Address, run_id: RunId, origin: Address, content: &'a Bytes },
     /// A member left gracefully.

@@ -12,6 +12,7 @@ mod comeback;
 mod completeness;
 mod delivered_as_sent;
 mod delivered_once;
+mod delivered_or_missed;
 mod delivered_to_all;
 mod departures;
 mod durability;
@@ -73,6 +74,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(delivered_as_sent::DeliveredAsSent),
         Box::<delivered_once::DeliveredOnce>::default(),
         Box::<delivered_to_all::DeliveredToAll>::default(),
+        Box::<delivered_or_missed::DeliveredOrMissed>::default(),
         Box::<epochs::Epochs>::default(),
         Box::new(no_resurrection::NoResurrection),
         Box::new(evidence::Evidence),

@@ -22,7 +22,7 @@ pub(super) struct ShardMoves {
     checked: BTreeMap<String, Option<MemberId>>,
     /// The releases without a request, by group, shard and token.
     unasked: BTreeSet<(String, u32, u64)>,
-    /// Whether all seeds were restored. An application may then follow a request that they have forgotten.
+    /// Whether a restore or a recovery has lost entries. An application may then follow a request that the log lacks.
     is_restored: bool,
 }
 
@@ -96,11 +96,11 @@ impl Invariant for ShardMoves {
                     }
                 }
             }
-            Observed::SeedsRestored { .. } => {
+            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.checked.clear();
                 self.is_restored = true;
             }
-            Observed::EntriesLost { .. } | Observed::Recovered => self.checked.clear(),
+            Observed::Recovered => self.checked.clear(),
             _ => {}
         }
         self.candidacies.observe(observed);

@@ -6,6 +6,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::swarm::SMALL_CACHE;
+
 /// A bug to inject. The variant names are the values of `--inject`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InjectedBug {
@@ -31,6 +33,8 @@ pub enum InjectedBug {
     GossipRenumbered,
     /// Peers do not forward broadcasts.
     GossipNotForwarded,
+    /// Summaries omit the origin's statement of its numbers, so a peer cannot know that it lacks an evicted broadcast.
+    SummariesOmitHead,
     /// A seed installs a snapshot that is older than its registry.
     OldSnapshot,
     /// A push adds a dead member again.
@@ -201,13 +205,14 @@ impl InjectedBug {
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
             InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
+            InjectedBug::SummariesOmitHead => &[SMALL_CACHE],
             _ => &[],
         }
     }
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 50] = [
+    pub const ALL: [(InjectedBug, &'static str); 51] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
@@ -219,6 +224,7 @@ impl InjectedBug {
         (InjectedBug::TagUpdatesDropped, "comeback"),
         (InjectedBug::GossipRenumbered, "delivered_once"),
         (InjectedBug::GossipNotForwarded, "delivered_to_all"),
+        (InjectedBug::SummariesOmitHead, "delivered_or_missed"),
         (InjectedBug::OldSnapshot, "epochs"),
         (InjectedBug::DeadMemberResurrected, "no_resurrection"),
         (InjectedBug::BallotTimesSwapped, "evidence"),

@@ -1,6 +1,7 @@
 //! Plans: the options and faults that determine a run.
 
 mod additions;
+mod broadcasts;
 mod elections;
 pub mod fault;
 pub mod fault_sequence;
@@ -89,6 +90,7 @@ impl Plan {
             let of_teams = teams::generate(&mut plan);
             plan.faults.extend(of_teams);
             plan.faults.sort_by_key(|(at, _)| *at);
+            broadcasts::add(rng_seed, &mut plan.swarm, &mut plan.faults);
             resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
         }
         plan

@@ -143,6 +143,9 @@ pub struct Swarm {
     pub has_random_knobs: bool,
     /// Whether seeds behave as if each had thousands of sessions.
     pub is_crowded: bool,
+    /// Whether peers cache only a few broadcasts, and some broadcasts are large.
+    #[serde(default)]
+    pub has_heavy_gossip: bool,
     /// The parameters of CPU contention. With `None`, steps take no time.
     pub cpu_model: Option<CpuModel>,
     /// Whether the cluster is secure. If so, one seed and one peer are Byzantine.
@@ -161,7 +164,20 @@ pub struct Swarm {
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
 pub const CROWDED: &[(&str, f64)] = &[("PINGS_PER_SECOND", 0.0045), ("CHANGES_KEPT", 0.0004)];
 
+/// The knob multiplier that makes a peer cache eight broadcasts.
+pub(super) const SMALL_CACHE: (&str, f64) = ("RUMORS_MAX", 0.0004);
+
 impl Swarm {
+    /// Returns the knobs that these options set, each with its multiplier.
+    pub(crate) fn forced_knobs(&self) -> &'static [(&'static str, f64)] {
+        match (self.is_crowded, self.has_heavy_gossip) {
+            (false, false) => &[],
+            (false, true) => &[SMALL_CACHE],
+            (true, false) => CROWDED,
+            (true, true) => const { &[CROWDED[0], CROWDED[1], SMALL_CACHE] },
+        }
+    }
+
     /// Generates random options, with 3 to 5 seeds and 5 to 30 peers.
     pub fn generate(rng: &mut impl Rng) -> Self {
         let sampled_first = FaultKind::ALL.into_iter().filter(|kind| !SAMPLED_LAST.contains(kind));
@@ -192,6 +208,7 @@ impl Swarm {
             faults: rng.random_range(5..60),
             has_random_knobs: false,
             is_crowded: false,
+            has_heavy_gossip: false,
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,
@@ -243,6 +260,7 @@ impl Swarm {
             faults: 0,
             has_random_knobs: false,
             is_crowded: false,
+            has_heavy_gossip: false,
             cpu_model: None,
             is_secure: false,
             lease: Duration::ZERO,

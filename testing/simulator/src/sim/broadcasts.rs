@@ -18,6 +18,16 @@ impl Broadcasts {
         format!("{prefix} {}", self.count).into()
     }
 
+    /// Like [`next_content`](Self::next_content), but pads every seventh content to a size that peers only announce.
+    pub(super) fn next_mixed_content(&mut self) -> Bytes {
+        let content = self.next_content("message");
+        if self.count.is_multiple_of(7) {
+            [&content[..], &vec![b' '; 64 << 10]].concat().into()
+        } else {
+            content
+        }
+    }
+
     pub(super) fn record_final(&mut self, origin: Address, content: Bytes) {
         self.finals.push((origin, content));
     }

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::message::{LinkMessage, MeshMessage, SeedId};
+use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::{Address, Instant, Message, Version, Wire};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
@@ -457,7 +457,7 @@ impl Simulation {
         let Some(connection) = self.traffic.connections.get_mut(id) else { return false };
         let side = connection.side(from);
         let queued = connection.outbox_len(side);
-        if matches!(message, Message::Link(LinkMessage::Gossip(_))) && queued >= limit / GOSSIP_DIVISORS.0 {
+        if message.rumor().is_some() && queued >= limit / GOSSIP_DIVISORS.0 {
             connection.awaits(side).capacity = true;
             self.tally.marks.hit("gossip_left_out");
             return true;

@@ -295,7 +295,11 @@ impl Simulation {
     pub(super) fn broadcast(&mut self, index: usize) -> Option<Bytes> {
         self.peers[index].core.as_ref()?.incarnation()?;
         let start = self.peers[index].start;
-        let content = self.broadcasts.next_content("message");
+        let content = if self.plan.swarm.has_heavy_gossip {
+            self.broadcasts.next_mixed_content()
+        } else {
+            self.broadcasts.next_content("message")
+        };
         self.step_peer(index, start, PeerInput::Broadcast(content.clone()));
         Some(content)
     }

@@ -106,6 +106,9 @@ impl Simulation {
         let mut from = core.view().epoch;
         let run_id = core.run_id();
         let member = core.incarnation();
+        if let (Input::Broadcast(content), Some(origin)) = (&input, core.member()) {
+            self.checker.observe(self.now, &Observed::Broadcasting { origin, run_id, content });
+        }
         let mut effects = core.step(local, input);
         core.verify();
         let view = core.view();
@@ -239,6 +242,12 @@ impl Simulation {
                 let peer = host.address();
                 self.observe(&Observed::Delivered { peer, run_id, origin, content: &content });
             }
+            Effect::Missed(missed) => {
+                if missed.origin.is_some() {
+                    self.tally.marks.hit("gossip_unrepaired");
+                }
+                self.observe(&Observed::Missed { peer: host.address(), missed });
+            }
             Effect::Exit(result) => {
                 // Corrupt messages from a seed can convince a peer that it cannot join.
                 let is_misled = self.plan.garbled.is_some();
@@ -270,6 +279,7 @@ impl Simulation {
             | Effect::Print(_)
             | Effect::Changed { .. }
             | Effect::ChangesSkipped
+            | Effect::Sent(_)
             | Effect::EpochsReset
             | Effect::TagsRejected { .. } => {}
         }

@@ -20,7 +20,6 @@ use crate::model::process::Process;
 use crate::plan::fault::Fault;
 use crate::plan::injected_bug::InjectedBug;
 use crate::plan::script::{Script, choose};
-use crate::plan::swarm::CROWDED;
 
 /// The time limit for convergence. It covers the longest backoff, 60 s, and the work after it.
 const CONVERGES_WITHIN: Duration = Duration::from_secs(150);
@@ -83,7 +82,7 @@ impl Simulation {
 
     /// Applies this run's knob values until the returned guard is dropped.
     pub(super) fn turn_knobs(&self) -> KnobOverride {
-        let usual = if self.plan.swarm.is_crowded { CROWDED } else { &[] };
+        let usual = self.plan.swarm.forced_knobs();
         let forced = self.plan.injected_bug.map_or(usual, InjectedBug::forced_knobs);
         override_knobs(self.plan.swarm.has_random_knobs.then_some(self.plan.rng_seed), forced)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::message::{
     BallotId, CloseReason, Lapse, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId,
-    SessionMessage, Subject, Vote,
+    SessionMessage, Subject, SyncMessage, Vote,
 };
 use coterie_common::record::{Record, RecordUpdate, TopicChanges};
 use coterie_common::{
@@ -432,7 +432,13 @@ fn tamper_with_link(bug: InjectedBug, from: Host, mut message: LinkMessage) -> O
             rumor.sequence += 1_000;
             rumor.id = RumorId::of(rumor.origin, rumor.incarnation, rumor.sequence, &rumor.content);
         }
-        (InjectedBug::GossipNotForwarded, LinkMessage::Gossip(rumor)) if rumor.origin != from.address() => {
+        (InjectedBug::SummariesOmitHead, LinkMessage::Sync(SyncMessage::Summary(entries))) => {
+            entries.iter_mut().for_each(|entry| entry.head = None);
+        }
+        (
+            InjectedBug::GossipNotForwarded,
+            LinkMessage::Gossip(rumor) | LinkMessage::Sync(SyncMessage::Rumor { rumor, .. }),
+        ) if rumor.origin != from.address() => {
             return None;
         }
         _ => {}

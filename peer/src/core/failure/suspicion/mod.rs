@@ -46,6 +46,9 @@ const REPLACE_UNDECIDED_AFTER: Knob<(Duration, Duration)> =
 /// quorum (a guess).
 const REPORT_RETRY_SPREAD: Knob<Duration> = Knob::new("REPORT_RETRY_SPREAD", Duration::from_millis(200));
 
+/// The age at which a suspicion no longer prevents a dial while the seeds have no quorum. The jury has ended by then.
+const LONG_SUSPICION: Duration = Duration::from_secs(5);
+
 /// A message for the seeds about a suspect.
 #[derive(Debug)]
 pub(crate) enum SeedNotice {
@@ -56,6 +59,11 @@ pub(crate) enum SeedNotice {
 }
 
 impl FailureDetection {
+    /// Returns whether `id` has been suspected for [`LONG_SUSPICION`].
+    pub(crate) fn is_long_suspected(&self, now: Instant, id: MemberId) -> bool {
+        self.suspicions.get(&id).is_some_and(|suspicion| now.since(suspicion.since) >= LONG_SUSPICION)
+    }
+
     // ---- 1. raising, and the own probe ----
 
     /// Raises a suspicion and starts this peer's probe, unless `id` is not a member, is cooling down, or the suspicion

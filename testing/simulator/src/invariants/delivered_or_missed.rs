@@ -1,0 +1,86 @@
+//! A member receives each broadcast, or a notice that it may have missed some.
+//!
+//! The check covers the broadcasts during faults whose origin is still a member at the end, and the receivers that then
+//! have a path of peers of version 6 to it. Notices that name the origin must count every message that did not arrive.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use coterie_common::{Address, Instant, MemberId, RunId, Version};
+use coterie_peer::core::Missed;
+
+use super::overlay::overlay_components;
+use crate::check::invariant::Invariant;
+use crate::check::observed::Observed;
+use crate::check::processes::Processes;
+use crate::check::truth::Truth;
+
+#[derive(Default)]
+pub(super) struct DeliveredOrMissed {
+    /// The processes that have been admitted.
+    receivers: BTreeMap<Address, Receiver>,
+    /// The hosts that have had a program before version 6.
+    older: BTreeSet<Address>,
+}
+
+#[derive(Default)]
+struct Receiver {
+    /// The origin of each broadcast that has not arrived, by content.
+    absent: BTreeMap<Bytes, (MemberId, RunId)>,
+    /// The sum of the notices for each origin.
+    reported: BTreeMap<MemberId, u64>,
+}
+
+impl Invariant for DeliveredOrMissed {
+    fn name(&self) -> &'static str {
+        "delivered_or_missed"
+    }
+
+    fn observe(&mut self, _now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+        match *observed {
+            Observed::Installed { host, max_version } if max_version < Version::SIXTH => {
+                self.older.insert(host.address());
+            }
+            Observed::Started { host } => drop(self.receivers.remove(&host.address())),
+            Observed::ViewChanged { peer, .. } => _ = self.receivers.entry(peer).or_default(),
+            Observed::Broadcasting { origin, run_id, content } => {
+                for (_, receiver) in self.receivers.iter_mut().filter(|(peer, _)| **peer != origin.address) {
+                    receiver.absent.insert(content.clone(), (origin, run_id));
+                }
+            }
+            Observed::Delivered { peer, content, .. } => {
+                self.receivers.entry(peer).or_default().absent.remove(content);
+            }
+            Observed::Missed { peer, missed: Missed { origin: Some(origin), count, .. } } => {
+                let reported = self.receivers.entry(peer).or_default().reported.entry(origin).or_default();
+                *reported = reported.saturating_add(count);
+            }
+            Observed::Missed { peer, .. } => drop(self.receivers.insert(peer, Receiver::default())),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn find_unconverged(&self, processes: &Processes<'_>, _: &Truth) -> Option<String> {
+        let peers = || processes.peers.iter().copied().filter(|(address, _)| !self.older.contains(address));
+        let members: BTreeSet<_> =
+            peers().filter_map(|(_, core)| Some((core?.member()?, core?.run_id()))).collect();
+        for component in overlay_components(peers()) {
+            for (peer, receiver) in component.iter().filter_map(|peer| self.receivers.get_key_value(peer)) {
+                let mut unused = receiver.reported.clone();
+                for (content, sender @ (origin, _)) in &receiver.absent {
+                    if members.contains(sender) && component.contains(&origin.address) {
+                        let Some(count @ 1..) = unused.get_mut(origin) else {
+                            let content = String::from_utf8_lossy(content.trim_ascii_end());
+                            return Some(format!(
+                                "{peer} lacks {content:?} from {origin}, and got no notice"
+                            ));
+                        };
+                        *count -= 1;
+                    }
+                }
+            }
+        }
+        None
+    }
+}
