@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Iterator, Mapping, Optional
+from typing import Any, Iterator, Literal, Mapping, Optional, Union, overload
 
 from . import aio
 from .blocking import Election, Features, Leadership, ShardEvents
 from .catalog import Catalog, Instance
 from .elections import Leader
 from .errors import DeadlineError, ForkedError, LeftError, RejectedError, UnsupportedError
+from .gossip.blocking import Messages
 from .instances import Endpoint, Health, ServiceInstance
 from .loop_thread import LoopThread
 from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
@@ -16,7 +17,7 @@ from .seed_list import read_seeds
 from .shard_group.blocking import Candidacy, OwnerChanges, Shard, ShardGroup
 from .shard_group.table import ShardOwner, ShardOwners
 from .shards import Assignment, ShardEvent, Shards
-from .view import Change, Message, MemberId, View
+from .view import Change, Message, MemberId, Missed, View
 
 __all__ = [
     "Assignment", "Catalog", "Change", "DeadlineError", "Election", "ForkedError", "Instance", "Leader", "Leadership",
@@ -24,6 +25,7 @@ __all__ = [
     "UnsupportedError", "View", "join", "read_seeds",
     "Candidacy", "OwnerChanges", "Shard", "ShardGroup", "ShardOwner", "ShardOwners",
     "Endpoint", "Health", "ServiceInstance",
+    "Messages", "Missed",
 ]
 
 
@@ -87,12 +89,21 @@ class Member(Features):
         With `updates`, it also yields changes of tags."""
         return self._each(self._member.changes(updates=updates))
 
-    def messages(self) -> Iterator[Message]:
-        """Everything that other members say from now on. The iterator waits for the next one until the member leaves."""
-        return self._each(self._member.messages())
+    @overload
+    def messages(self, *, binary: Literal[False] = False) -> Messages[str]: ...
+    @overload
+    def messages(self, *, binary: Literal[True]) -> Messages[bytes]: ...
+    @overload
+    def messages(self, *, binary: bool) -> Messages[Any]: ...
 
-    def broadcast(self, content: str, timeout: Optional[float] = None) -> None:
-        """Says something to every member; each hears it once. See `aio.Member.broadcast` for how long it waits."""
+    def messages(self, *, binary: bool = False) -> Messages[Any]:
+        """Iterates over the broadcasts of the other members from now on, until this member leaves.
+
+        It yields text, and counts other payloads and all losses in `missed`. With `binary`, it yields all as bytes."""
+        return Messages(self._thread, self._member.messages(binary=binary))
+
+    def broadcast(self, content: Union[str, bytes], timeout: Optional[float] = None) -> None:
+        """Sends text or bytes to all other members. See `aio.Member.broadcast` for how long it waits."""
         self._run(self._member.broadcast(content, timeout))
 
     def leave(self) -> None:

@@ -7,27 +7,28 @@ import logging
 import random
 import time
 import weakref
-from collections import OrderedDict, deque
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Coroutine, Mapping, Optional
+from typing import TYPE_CHECKING, Any, Coroutine, Literal, Mapping, Optional, Union, overload
 
 from . import detector, resolver, tokens, wire
 from .errors import DeadlineError, ForkedError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
 from .feed import Feed, Reader
+from .gossip import shell as gossip
+from .gossip.keys import Verify
+from .gossip.readers import Messages as Messages
 from .history import History, Roster, jitter
 from .keepalive import Keepalive
 from .listener import Listener
 from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
 from .process import Lifetime
 from .push_session import RELEASE, VERSION
-from .recent import RecentMessages
 from .session import Session
 from .shard_group.aio import Candidacy as Candidacy, OwnerChanges as OwnerChanges, Shard as Shard, ShardGroup as ShardGroup
 from .signing import id_fields
 from .tasks import keep_running, log_failure
-from .view import Change, MemberId, Message, View, changes
+from .view import Change, MemberId, Message as Message, Missed as Missed, View, changes
 from .wire import Connection, Json
 
 if TYPE_CHECKING:
@@ -35,6 +36,9 @@ if TYPE_CHECKING:
 
 LINKS = 4
 """Neighbours that it looks for. Others may come by themselves."""
+
+LINKS_MAX = 16
+"""The number of links at which a member of a secure cluster no longer dials back."""
 
 VIEW_EVERY = 1.0
 """Seconds between two questions for the view."""
@@ -45,12 +49,6 @@ AGAIN = 1.0
 CONNECT_TIME_MAX = 2.0
 """Seconds for a connection to open; also for a probe, after which the other is taken for dead."""
 
-KNOWN_MAX = 10_000
-"""Messages that are remembered, so that each is heard and passed on once."""
-
-EARLY_MAX = 64
-"""Messages of members that are not known yet, which are kept until the next view."""
-
 HANDSHAKE_TIMEOUT = 5.0
 """Seconds in which an inbound connection must complete its TLS handshake."""
 
@@ -59,6 +57,12 @@ STALE_AFTER = 10.0
 
 LEAVE_TIMEOUT = 2.0
 """Seconds that the seeds get to commit a leave. The member then stops anyway, and the cluster may record a death."""
+
+FLUSH_TIMEOUT = 5.0
+"""Seconds that a leave waits for a neighbour to confirm the member's broadcasts."""
+
+EXIT_FLUSH_TIMEOUT = 2.0
+"""The same at the interpreter's exit, where the whole leave must fit into `process.EXIT_TIMEOUT`."""
 
 SETTLE_TIMEOUT = 2.0
 """Seconds that `join` waits after the admission for the first link, the first lease and the leaders."""
@@ -128,18 +132,12 @@ class Member(Features):
         if is_restricted and self._guard is None:
             raise ValueError("a scoped or read-only token needs a secure cluster, but the seed list has no keys")
         self._life_at: dict[str, int] = {}
-        self._early: deque[tuple[Json, Optional[str]]] = deque(maxlen=EARLY_MAX)
         self._dialling: set[str] = set()
         self.address = ""
         self._view = View()
-        self._incarnation = 0
-        self._sequence = 0
-        self._lifetime = Lifetime(self.leave)
+        self._lifetime = Lifetime(lambda: self._leave(EXIT_FLUSH_TIMEOUT))
         self._changes: Feed[Change] = Feed(self._lifetime.check)
         self._changes_and_updates: Feed[Change] = Feed(self._lifetime.check)
-        self._messages: Feed[Message] = Feed(self._lifetime.check)
-        self._recent = RecentMessages()
-        self._known: OrderedDict[str, None] = OrderedDict()
         self._life = 0
         self._history = History(len(self._seeds))
         self._sessions: dict[str, Session] = {}
@@ -147,13 +145,15 @@ class Member(Features):
         self._keepalive = Keepalive()
         self._is_stale = False
         self._has_left = False
-        # Two programs that dial each other have two connections; the newest is the last.
-        self._links: dict[str, list[Connection]] = {}
         self._dead: dict[MemberId, Optional[str]] = {}
         self._refusal = ""
         self._is_answered = asyncio.Event()
         self._may_speak = asyncio.Event()
         self._look_now = asyncio.Event()
+        self._gossip = gossip.Broadcasts(self._lifetime, _verifier(self._guard), self._look_now.set)
+        self._links = self._gossip.links
+        self._link_tasks: dict[Connection, asyncio.Task[None]] = {}
+        self._search_task: Optional[asyncio.Task[None]] = None
         self._listener: Optional[Listener] = None
         self._open: set[Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -180,18 +180,28 @@ class Member(Features):
         self._lifetime.check()
         return (self._changes_and_updates if updates else self._changes).read()
 
-    def messages(self) -> Reader[Message]:
-        """Everything that other members say from now on. The reader waits for the next one until the member leaves."""
-        self._lifetime.check()
-        return self._messages.read()
+    @overload
+    def messages(self, *, binary: Literal[False] = False) -> Messages[str]: ...
+    @overload
+    def messages(self, *, binary: Literal[True]) -> Messages[bytes]: ...
+    @overload
+    def messages(self, *, binary: bool) -> Messages[Any]: ...
 
-    async def broadcast(self, content: str, timeout: Optional[float] = None) -> None:
-        """Says something to every member; each hears it once. Waits for a neighbour, and while they have much to read.
+    def messages(self, *, binary: bool = False) -> Messages[Any]:
+        """Iterates over the broadcasts of the other members from now on, until this member leaves.
+
+        It yields text, and counts other payloads and all losses in `missed`. With `binary`, it yields all as bytes."""
+        self._lifetime.check()
+        return self._gossip.readers.add(binary)
+
+    async def broadcast(self, content: Union[str, bytes], timeout: Optional[float] = None) -> None:
+        """Sends text or bytes to all other members. Waits for a neighbour, and while they have much to read.
 
         If there is no neighbour after `timeout` seconds, it raises `DeadlineError` and sends nothing. Without a timeout
-        it waits, because the message would be lost. It then waits at most 5 seconds for each slow neighbour."""
+        it waits, because the message would be lost. It then waits at most 5 seconds for the slow neighbours."""
         self._lifetime.check()
-        size = len(content.encode())
+        payload = bytes(content) if isinstance(content, (bytes, bytearray, memoryview)) else content.encode()
+        size = len(payload)
         if size > wire.CONTENT_BYTES_MAX:
             raise ValueError(f"cannot send a message of {size} bytes: the limit is {wire.CONTENT_BYTES_MAX} bytes")
         if not self._may_speak.is_set():
@@ -199,30 +209,21 @@ class Member(Features):
                 await asyncio.wait_for(self._may_speak.wait(), timeout)
             except asyncio.TimeoutError:
                 raise DeadlineError(f"could not broadcast within {timeout} s: no other member is reachable") from None
-        self._sequence += 1
-        # Peers drop a number that they have seen, and a process of a discarded history may have had this member ID.
-        while _own_number(self._incarnation, self._sequence) in self._known:
-            self._sequence += 1
-        gossip = {
-            "content": content,
-            "hash": wire.digest(content),
-            **wire.place("origin_", self.address),
-            "id": wire.identity(self.address, self._incarnation, self._sequence, content),
-            "seq": self._sequence,
-            "incarnation": self._incarnation,
-        }
-        if self._guard is not None:
-            gossip["proof"] = self._guard.sign(gossip)
-        self._remember(wire.named(gossip))
-        for link in self._pass_on(gossip, None):
-            await link.drain()
+        await self._gossip.broadcast(payload)
 
     async def leave(self) -> None:
         """Leaves gracefully. If the seeds cannot commit that within 2 seconds, the cluster may record a death.
         In a forked child it does nothing.
 
         A member with shards in shard groups first requests their release and waits for it. After `hand_over_timeout`,
-        or if the call is cancelled, it loses the rest and stops without a leave."""
+        or if the call is cancelled, it loses the rest and stops without a leave.
+
+        It then waits at most 5 seconds until a neighbour has its broadcasts, and otherwise logs a warning."""
+        await self._leave(FLUSH_TIMEOUT)
+
+    close = leave
+
+    async def _leave(self, flush_timeout: float) -> None:
         if self._lifetime.is_inherited:
             return
         extension = self._extension
@@ -231,6 +232,7 @@ class Member(Features):
                 # The seeds would commit a leave at once. They remove the member after its lease instead.
                 return _log.warning("%s: the program kept shards for %g s; stopping without leaving the cluster",
                                     self.address, extension.options.hand_over_timeout)
+            await self._flush(flush_timeout)
             deadline = time.monotonic() + LEAVE_TIMEOUT
             extension.start_leave()
             self._update_shards(self._view, is_complete=True)
@@ -239,13 +241,21 @@ class Member(Features):
                 self._start_sessions()
                 await extension.signal.wait_for(lambda: extension.own is None, 0.05)
             if extension.has_extended_seed and extension.own is None:
-                for links in self._links.values():
-                    for link in links:
-                        link.say("COTERIE_CLOSE")
+                for link in self._links.values():
+                    for connection in link.connections:
+                        connection.say("COTERIE_CLOSE")
         finally:
             await self._stop()
 
-    close = leave
+    async def _flush(self, timeout: float) -> None:
+        """Waits until a neighbour has this member's broadcasts, because the links close when the leave commits."""
+        deadline = time.monotonic() + timeout
+        while not self._has_left and not self._gossip.poll_flush() and time.monotonic() < deadline:
+            # `asyncio.run` cancels these tasks when it ends.
+            self._start_sessions()
+            self._start_links()
+            await asyncio.sleep(0.005)
+        self._gossip.finish_flush()
 
     async def _hand_over(self) -> bool:
         """Requests the release of all shards in shard groups, and returns whether the program released them in time."""
@@ -259,6 +269,7 @@ class Member(Features):
     async def _stop(self) -> None:
         """Ends it. The listener first: the seeds find the address refused, and know at once."""
         self._has_left = True
+        self._gossip.stop()
         self._extension.stop()
         self._update_shards(self._view, is_complete=True)
         self._lifetime.end()
@@ -278,7 +289,6 @@ class Member(Features):
             await self._listener.end_connections()
         self._changes.end()
         self._changes_and_updates.end()
-        self._messages.end()
         self._may_speak.set()
 
     async def __aenter__(self) -> Member:
@@ -314,6 +324,20 @@ class Member(Features):
             if seed not in self._session_tasks or self._session_tasks[seed].done():
                 self._session_tasks[seed] = self._begin(self._keep_session(seed))
 
+    def _start_links(self) -> None:
+        if self._search_task is None or self._search_task.done():
+            self._search_task = self._begin(keep_running(self.address, "the search for neighbours", self._keep_links))
+        for connection, task in self._link_tasks.items():
+            if task.done():
+                self._start_reading(connection)
+
+    def _start_reading(self, connection: Connection) -> None:
+        self._link_tasks[connection] = self._begin(self._talk(connection))
+
+    def _start_run(self) -> None:
+        self._life = self._extension.new_run_id(self._guard)
+        self._gossip.handle_run(self.address, self._life, None if self._guard is None else self._extension.prover())
+
     def _on_seeds(self, keys: dict[str, str]) -> None:
         if self._guard is not None:
             for seed, key in keys.items():
@@ -333,18 +357,18 @@ class Member(Features):
         self._lifetime.start()
         self._listener = await Listener.start(found[0][0], found[0][4], self._accept, tls, HANDSHAKE_TIMEOUT)
         self.address = wire.join(ip, self._listener.port)
-        self._life = self._extension.new_run_id(self._guard)
+        self._start_run()
         self._start_sessions()
         self._begin(self._leave_with_loop())
         self._begin(keep_running(self.address, "the check of the view", self._keep_view))
-        self._begin(keep_running(self.address, "the search for neighbours", self._keep_links))
+        self._start_links()
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = Connection(reader, writer)
         if self._has_left:
             return connection.close()
         self._open.add(connection)
-        self._begin(self._talk(connection, None))
+        self._start_reading(connection)
 
     async def _connect(self, address: str, is_seed: bool = False) -> Connection:
         """With a seed, or with that very life of a member, as far as anybody can tell."""
@@ -441,7 +465,7 @@ class Member(Features):
             except OSError as error:
                 # The cause of the rejoin persists, so this is called again.
                 return _log.error("%s cannot rejoin, because it cannot load a new key: %s", self.address, error)
-        self._life = self._extension.new_run_id(self._guard)
+        self._start_run()
         self._history.on_new_life()
 
     def _on_refused(self, session: Session, reason: str) -> None:
@@ -503,17 +527,10 @@ class Member(Features):
             self._extension.sync.seeds.forget_history()
             _log.warning("%s: the seeds were restored or re-created, so epochs went back; replacing the view of "
                          "epoch %d with the view of epoch %d", self.address, before.epoch, after.epoch)
-            # The new history may give a new life the incarnation of an old one. For the same reason the sequence
-            # continues: a repeated incarnation and sequence would make a new message look like a duplicate.
+            # The new history may give a new life the incarnation of an old one.
             renewed = {self.address, *(a for a, life in self._life_at.items() if lives_before.get(a) != life)}
             found += [Change("replaced", m, after) for a, m in after.members.items() if a in renewed and m in before]
             self._dead.clear()
-            # A new process with a reused member ID may repeat the ID of a message of the discarded history.
-            self._known.clear()
-            self._recent = RecentMessages()
-        elif roster.incarnation != self._incarnation:
-            self._sequence = 0
-        self._incarnation = roster.incarnation
         self._publish(after, found, is_complete=False)
         self._is_answered.set()
 
@@ -526,13 +543,16 @@ class Member(Features):
         self._extension.on_view(found)
         if roster.details is not None:
             self._update_shards(view, is_complete)
+        self._gossip.handle_view(roster, view.resets)
         self._settle_speech()
         for change in found:
             self._changes_and_updates.tell(change)
             if change.what != "updated":
                 self._changes.tell(change)
-        for _ in range(len(self._early)):
-            self._on_gossip(*self._early.popleft())
+
+    def _on_transient(self, run_ids: dict[MemberId, int]) -> None:
+        for member, run_id in run_ids.items():
+            self._gossip.core.keys.remember(member, run_id)
 
     async def _keep_view(self) -> None:
         """Asks one of the seeds for the members, now and then and after a death."""
@@ -568,14 +588,19 @@ class Member(Features):
     async def _keep_links(self) -> None:
         await self._is_answered.wait()
         while True:
-            strangers = [m for m in self._view.members if m != self.address and m not in self._links]
-            if len(self._links) + len(self._dialling) < LINKS and strangers:
+            others = (address for address in self._view.members if address != self.address)
+            wanted = LINKS - len(self._dialling)
+            found = self._links.candidates(time.monotonic(), wanted, others, self._is_native, self._idle_time)
+            if sum(link.syncs for link in self._links.values()) < LINKS_MAX:
+                found += self._links.awaiting_dial(self._life_at.get)
+            if strangers := [address for address in found if address not in self._dialling]:
                 await self._dial(random.choice(strangers))
             else:
                 await asyncio.sleep(AGAIN)
 
     async def _dial(self, peer: str) -> None:
         self._dialling.add(peer)
+        life = self._life_at.get(peer, 0)
         try:
             connection = await self._connect(peer)
         except (OSError, asyncio.TimeoutError):
@@ -586,11 +611,12 @@ class Member(Features):
         self._open.add(connection)
         connection.say("HELLO", wire.place("", self.address))
         self._announce_timeouts(connection)
+        # The reader removes the link when it ends, so it must run even if `_link` fails.
+        self._links.claimed[connection] = peer
+        self._start_reading(connection)
+        self._link(peer, connection, life)
         if not self._has_tried_link:
             connection.say("PING", wire.place("from_", self.address))
-        # The reader removes the link when it ends, so it must run even if `_link` fails.
-        self._begin(self._talk(connection, peer))
-        self._link(peer, connection)
 
     def _note_link_attempt(self) -> None:
         if not self._has_tried_link:
@@ -601,12 +627,18 @@ class Member(Features):
         if self._extension.options.fast_detection:
             connection.say("COTERIE_EXTEND", version=VERSION, release=RELEASE)
 
-    async def _talk(self, connection: Connection, neighbour: Optional[str]) -> None:
+    async def _talk(self, connection: Connection) -> None:
         """Hears what a neighbour says, or somebody who only asks."""
+        neighbour = self._links.claimed.get(connection)
         self._keepalive.watch(connection, may_ping=neighbour is not None)
         while (message := await connection.hear()) is not None and message.get("type") != "COTERIE_CLOSE":
             try:
-                neighbour = self._on_link(connection, neighbour, message)
+                if message.get("type") in gossip.KINDS:
+                    await self._gossip.receive(connection, message)
+                else:
+                    neighbour = self._on_link(connection, neighbour, message)
+                    # `hear` does not yield while it has buffered frames.
+                    await asyncio.sleep(0)
                 self._keepalive.watch(connection, may_ping=neighbour is not None)
             except wire.INVALID_MESSAGE:
                 # Who does not speak as the protocol has it is not listened to.
@@ -618,19 +650,18 @@ class Member(Features):
             self._note_link_attempt()
         self._keepalive.forget(connection)
         self._close(connection)
-        if neighbour is not None and connection in self._links.get(neighbour, []):
-            self._links[neighbour].remove(connection)
-            if not self._links[neighbour]:
-                del self._links[neighbour]
-                self._settle_speech()
-                if message is None or message.get("type") != "COTERIE_CLOSE":
-                    await self._look_after(neighbour, "connection_lost")
+        await self._gossip.wait_until_handled(connection)
+        del self._link_tasks[connection]
+        if self._gossip.handle_closed(connection) and neighbour is not None:
+            self._settle_speech()
+            if message is None or message.get("type") != "COTERIE_CLOSE":
+                await self._look_after(neighbour, "connection_lost")
 
     def _on_link(self, connection: Connection, neighbour: Optional[str], message: Json) -> Optional[str]:
         """A message of a neighbour; returns who that is, which its first HELLO tells."""
         kind = message.get("type")
         if kind == "HELLO" and neighbour is None:
-            neighbour = wire.at(message)
+            neighbour = self._links.claimed[connection] = wire.at(message)
             self._announce_timeouts(connection)
             if self._guard is None:
                 self._link(neighbour, connection)
@@ -644,8 +675,6 @@ class Member(Features):
         elif kind == "PING":
             life = self._life if self._guard is None else None
             connection.say("PONG", wire.place("from_", self.address), nonce=message.get("nonce"), life=life)
-        elif kind == "GOSSIP":
-            self._on_gossip(message, neighbour)
         elif kind == "SUSPECT_REQUEST":
             suspect = wire.at(message, "suspect_")
             # The answer repeats fields of the request.
@@ -661,22 +690,23 @@ class Member(Features):
 
     def _idle_time(self, neighbour: str) -> Optional[float]:
         """Returns the silence after which a neighbour is pinged, or None if it has no short timeouts."""
-        details = (self._history.roster.details or {}).get(neighbour)
-        if details is not None and details.is_native:
+        if self._is_native(neighbour):
             return detector.NATIVE_IDLE
-        return detector.JSON_IDLE if any(link in self._fast_links for link in self._links.get(neighbour, [])) else None
+        link = self._links.get(neighbour)
+        return detector.JSON_IDLE if link and any(it in self._fast_links for it in link.connections) else None
+
+    def _is_native(self, address: str) -> bool:
+        details = (self._history.roster.details or {}).get(address)
+        return details is not None and details.is_native
 
     def _is_to_be_dialled_back(self, neighbour: str) -> bool:
         """Anybody may claim to be any member: that leads to so many connections, and no more."""
         is_known = neighbour in self._life_at and neighbour not in self._links and neighbour not in self._dialling
-        return is_known and len(self._links) + len(self._dialling) < 4 * LINKS
+        return is_known and len(self._links) + len(self._dialling) < LINKS_MAX
 
-    def _link(self, neighbour: str, connection: Connection) -> None:
-        self._links.setdefault(neighbour, []).append(connection)
+    def _link(self, neighbour: str, connection: Connection, life: int = 0) -> None:
+        self._gossip.handle_linked(neighbour, connection, life)
         self._settle_speech()
-        for gossip in self._recent.get():
-            if (origin := wire.at(gossip, "origin_")) != neighbour and origin in self._view.members:
-                connection.say("GOSSIP", gossip)
         self._begin(keep_running(self.address, f"the pings to {neighbour}", lambda: detector.watch(
             connection, self.address, lambda: self._idle_time(neighbour), lambda: self._look_after(neighbour, "pings_missed"))))
 
@@ -686,43 +716,6 @@ class Member(Features):
             self._may_speak.set()
         else:
             self._may_speak.clear()
-
-    def _on_gossip(self, message: Json, neighbour: Optional[str]) -> None:
-        name = wire.named(message)
-        if name in self._known:
-            return
-        # A message that cannot be forwarded must fail here, where that closes only the sender's connection.
-        wire.check_forwardable(message)
-        if self._guard is not None and not self._is_genuine(self._guard, message, neighbour):
-            return
-        self._remember(name)
-        origin = wire.at(message, "origin_")
-        numbers = (message.get("seq") or 0, message.get("incarnation") or 0)
-        if origin == self.address:
-            self._remember(_own_number(numbers[1], numbers[0]))
-        self._messages.tell(Message(origin, message["content"], *numbers))
-        self._pass_on(message, neighbour)
-
-    def _is_genuine(self, guard: Guard, gossip: Json, neighbour: Optional[str]) -> bool:
-        """Whether its origin has signed it. Who that is may be known a little later."""
-        life, teller = self._life_at.get(wire.at(gossip, "origin_")), guard.teller(gossip)
-        if life is None and teller is not None and gossip["incarnation"] > self._view.epoch:
-            self._early.append((gossip, neighbour))
-            self._look_now.set()
-        return life is not None and teller == life
-
-    def _remember(self, name: str) -> None:
-        self._known[name] = None
-        if len(self._known) > KNOWN_MAX:
-            self._known.popitem(last=False)
-
-    def _pass_on(self, gossip: Json, source: Optional[str]) -> list[Connection]:
-        newest = [links[-1] for neighbour, links in self._links.items() if neighbour != source]
-        fields = {**{key: value for key, value in gossip.items() if key != "type"}, **wire.place("sender_", self.address)}
-        self._recent.add(fields)
-        for link in newest:
-            link.say("GOSSIP", fields)
-        return newest
 
     async def _answer_jury(self, connection: Connection, suspect: str, incarnation: Optional[int]) -> None:
         """Somebody misses a member. About others nothing is found out: nobody is a port scanner."""
@@ -768,9 +761,12 @@ def _describe(error: OSError) -> str:
     return "connection refused" if isinstance(error, ConnectionRefusedError) else str(error) or type(error).__name__
 
 
-def _own_number(incarnation: int, sequence: int) -> str:
-    """Returns the key that marks a sequence number of this address as used. It differs from every message ID."""
-    return f"{incarnation}/{sequence}"
+def _verifier(guard: Optional[Guard]) -> Optional[Verify]:
+    if guard is None:
+        return None
+    from .run_key import signer
+
+    return signer
 
 
 def _guard(keys: dict[str, str], token: Optional[str]) -> Optional[Guard]:

@@ -14,9 +14,9 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
-from . import wire
+from . import signing, wire
 
-SAID = b"coterie: said to everybody"
+SAID = signing.RUMOR_PURPOSE.encode()
 """What a signature of gossip is about, so that it means nothing elsewhere."""
 
 
@@ -109,9 +109,7 @@ def life(key: bytes, address: str) -> int:
 
 def said(gossip: wire.Json) -> bytes:
     """What is signed. The identity stands for the origin, its numbers and the words."""
-    via = gossip.get("via")
-    rest = b"\0" if via is None else b"\1" + counted(via.encode())
-    return counted(SAID) + bytes.fromhex(gossip["id"]) + rest
+    return signing.rumor(gossip["id"], gossip.get("via"))
 
 
 def counted(text: bytes) -> bytes:

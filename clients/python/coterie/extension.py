@@ -165,6 +165,10 @@ class Extension:
         self._key = self._key_type(None if guard is None else guard.key)
         return self._key.run_id(self._host.address)
 
+    def prover(self) -> Callable[[bytes], str] | None:
+        """Returns a function that signs with the key of the current run, also after that run has ended."""
+        return None if self._key is None else self._key.prove
+
     def on_removed(self, reason: str) -> None:
         """Ends this member's incarnation. `reason` is `removed`, or `cluster_changed` if the seeds lost its history."""
         if reason == "cluster_changed":

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from dataclasses import replace
-from typing import AsyncIterator, Callable, Generic, TypeVar, Union
+from typing import AsyncIterator, Callable, Generic, TypeVar
 from weakref import ref
 
-from .view import Change, Message
+from .view import Change
 
-T = TypeVar("T", bound=Union[Change, Message])
+T = TypeVar("T", bound=Change)
 
 WAITING_MAX = 1_000
 """Items that wait for one reader, before it misses the oldest."""

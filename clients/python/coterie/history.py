@@ -61,7 +61,8 @@ class Roster:
 
     @staticmethod
     def parse(message: wire.Json, incarnation: int) -> Roster:
-        others = {wire.at(peer): (int(peer["incarnation"]), peer.get("life", 0)) for peer in message["peer_list"]}
+        peers = message["peer_list"]
+        others = {wire.at(peer): (int(peer["incarnation"]), wire.unsigned(peer.get("life") or 0)) for peer in peers}
         return Roster(int(message["epoch"]), wire.unsigned(incarnation), others)
 
     def contradicts(self, other: Roster) -> bool:

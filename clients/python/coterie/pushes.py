@@ -26,7 +26,9 @@ def parse_roster(message: wire.Json, own: MemberId) -> Roster | None:
     members = {wire.at(member): member for member in message["members"]}
     if own.address not in members or parse_id(members[own.address]) != own:
         return None
-    others = {at: (int(it["incarnation"]), int(it["life"])) for at, it in members.items() if at != own.address}
+    others = {
+        at: (int(it["incarnation"]), wire.unsigned(it["life"])) for at, it in members.items() if at != own.address
+    }
     return Roster(int(message["epoch"]), own.incarnation, others, {at: _details(it) for at, it in members.items()})
 
 
@@ -54,13 +56,15 @@ class Batch:
     These are not views of the cluster. A seed that has restarted rebuilds its changes from the latest state, which
     loses departed members and earlier tags.
     """
+    transient: dict[MemberId, int]
+    """The run IDs of the members that joined and departed within the batch."""
 
 
 def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> Batch:
     """Applies the changes of `message` that are newer than `view`."""
     others, details = dict(roster.others), dict(roster.details or {})
     members, tags = dict(view.members), dict(view.tags)
-    visible, steps = [], []
+    visible, steps, run_ids = [], [], {}
     new = (change for change in message["changes"] if change["epoch"] > view.epoch)
     for epoch, changes in itertools.groupby(new, key=lambda change: int(change["epoch"])):
         is_complete = True
@@ -81,7 +85,8 @@ def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> B
             elif what in ("joined", "replaced", "updated"):
                 members[address], details[address] = member, _details(change)
                 if address != own_address:
-                    others[address] = (member.incarnation, int(change["life"]))
+                    run_ids[member] = wire.unsigned(change["life"])
+                    others[address] = (member.incarnation, run_ids[member])
                 tags[address] = details[address].tags
                 if not tags[address]:
                     del tags[address]
@@ -93,4 +98,5 @@ def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> B
         steps.append((View(epoch, dict(members), view.resets, dict(tags), view.cluster), is_complete))
     after = View(max(view.epoch, int(message["epoch"])), members, view.resets, tags, view.cluster)
     found = [Change(what, member, after, certainty=certainty) for what, member, certainty in visible]
-    return Batch(Roster(after.epoch, roster.incarnation, others, details), after, found, steps)
+    transient = {member: run_id for member, run_id in run_ids.items() if member not in after and member not in view}
+    return Batch(Roster(after.epoch, roster.incarnation, others, details), after, found, steps, transient)

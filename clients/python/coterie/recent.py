@@ -1,4 +1,4 @@
-"""Keeps the latest broadcasts, so that they also reach a neighbour whose link opens just after they passed."""
+"""Keeps the latest broadcasts, so that they also reach a basic neighbour whose link opens just after they passed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ class RecentMessages:
         self._kept: deque[tuple[float, Json]] = deque()
         self._characters = 0
 
-    def add(self, gossip: Json) -> None:
+    def add(self, gossip: Json, sent_at: float) -> None:
+        # A basic message has no age, so an old one would pass as new.
+        if sent_at < time.monotonic() - KEEP_TIME:
+            return
         self._kept.append((time.monotonic(), gossip))
         self._characters += len(gossip["content"])
         self._trim()

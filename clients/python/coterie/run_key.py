@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from .closed import life
@@ -12,6 +12,16 @@ try:
     Ed25519PrivateKey.generate()
 except UnsupportedAlgorithm as error:
     raise ImportError("this build of `cryptography` has no Ed25519") from error
+
+
+def signer(proof: str, address: str, signed: bytes) -> int | None:
+    """Returns the run ID at `address` whose key has made the proof, or None if the proof is invalid."""
+    try:
+        raw = bytes.fromhex(proof)
+        Ed25519PublicKey.from_public_bytes(raw[:32]).verify(raw[32:], signed)
+    except (InvalidSignature, ValueError):
+        return None
+    return life(raw[:32], address)
 
 
 class RunKey:

@@ -1,4 +1,4 @@
-"""Builds the requests that a member signs, as docs/reference/wire-extension.md specifies them."""
+"""Builds the requests and statements that a member signs, as docs/reference/wire-extension.md specifies them."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from .records import Record
 from .view import MemberId
 
 _PURPOSE = "coterie: a member's own wish"
+
+RUMOR_PURPOSE = "coterie: said to everybody"
 
 
 @dataclass(frozen=True)
@@ -87,11 +89,29 @@ def instance(item: ServiceInstance) -> bytes:
     return head + _list([_text(tag) for tag in item.tags]) + _pairs(item.metadata) + state
 
 
+def rumor(rumor_id: str, via: str | None) -> bytes:
+    """Returns the signed bytes of a broadcast. Its ID covers the origin, the numbers and the content."""
+    return _text(RUMOR_PURPOSE) + bytes.fromhex(rumor_id) + (b"\0" if via is None else b"\1" + _text(via))
+
+
+def head(origin: MemberId, low: int, high: int) -> bytes:
+    """Returns the signed bytes of an origin's statement of its first and its latest sequence number."""
+    return _text("coterie: broadcasts sent") + _member(origin) + _number(low) + _number(high)
+
+
+def link(address: str, run_id: int) -> bytes:
+    """Returns the bytes with which a member proves that it has dialled the member with this address and run ID."""
+    return _text("coterie: link dialled") + _text(address) + _number(run_id)
+
+
 def _request(kind: str, variant: int, member: MemberId, fields: wire.Json, body: bytes) -> Request:
+    return Request(kind, {**id_fields(member), **fields}, _text(_PURPOSE) + _number(variant) + _member(member) + body)
+
+
+def _member(member: MemberId) -> bytes:
     host, port = wire.split(member.address)
     ip = ipaddress.ip_address(host)
-    identity = bytes([ip.version == 6]) + ip.packed + _number(port) + _number(member.incarnation)
-    return Request(kind, {**id_fields(member), **fields}, _text(_PURPOSE) + _number(variant) + identity + body)
+    return bytes([ip.version == 6]) + ip.packed + _number(port) + _number(member.incarnation)
 
 
 def _number(value: int) -> bytes:

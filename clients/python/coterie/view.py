@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Iterable, Mapping, Optional
+from typing import TYPE_CHECKING, Generic, Iterable, Mapping, Optional, TypeVar
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    # With this default, a plain `Message` has text. `typing` supports defaults only from Python 3.13 on.
+    Content = typing_extensions.TypeVar("Content", default=str)
+else:
+    Content = TypeVar("Content")
 
 
 @dataclass(frozen=True, order=True)
@@ -71,14 +79,22 @@ class Change:
 
 
 @dataclass(frozen=True)
-class Message:
+class Message(Generic[Content]):
     """What a member said, and its number among what that life said; 0 if it does not number."""
 
     origin: str
-    content: str
+    content: Content
     sequence: int = 0
     incarnation: int = 0
     missed: int = 0
+
+
+@dataclass(frozen=True)
+class Missed:
+    """A notice that a reader may have missed broadcasts."""
+
+    count: int
+    """An estimate of their number. It is at least 1."""
 
 
 def changes(before: View, after: View, dead: set[MemberId]) -> list[Change]:

@@ -82,11 +82,12 @@ def digest(content: str) -> str:
     return hashlib.sha256(content.encode()).hexdigest()
 
 
-def identity(origin: str, incarnation: int, sequence: int, content: str) -> str:
+def identity(origin: str, incarnation: int, sequence: int, content: Union[str, bytes]) -> str:
     """Of a message that is numbered, so that the same words may be said twice."""
     name = origin.encode()
     numbers = incarnation.to_bytes(8, "big") + sequence.to_bytes(8, "big")
-    return hashlib.sha256(len(name).to_bytes(8, "big") + name + numbers + content.encode()).hexdigest()
+    payload = content if isinstance(content, bytes) else content.encode()
+    return hashlib.sha256(len(name).to_bytes(8, "big") + name + numbers + payload).hexdigest()
 
 
 def named(gossip: Json) -> str:
@@ -101,6 +102,12 @@ def named(gossip: Json) -> str:
 def encode(message: Json) -> bytes:
     """Returns the payload of a frame. Raises `ValueError` if a string is not valid Unicode."""
     return json.dumps(message, ensure_ascii=False).encode()
+
+
+def frame(message: Json) -> bytes:
+    """Returns a whole frame."""
+    payload = encode(message)
+    return len(payload).to_bytes(4, "big") + payload
 
 
 def check_forwardable(message: Json) -> None:
@@ -125,6 +132,11 @@ class Connection:
         self.is_closed = False
         self.heard_at = time.monotonic()
         """When the latest frame arrived."""
+        self.written_at = self.heard_at
+        self.frame_bytes = 0
+        """The length of the latest frame's payload."""
+        self._is_within_frame = False
+        """Whether only that length has been read. A cancelled `hear` can then be repeated."""
         # Some event loops accept connections without calling the listener's `accept`.
         sockets.track(self)
 
@@ -156,27 +168,40 @@ class Connection:
         for fields_of_place in places:
             message.update(fields_of_place)
         message.update((key, value) for key, value in fields.items() if value is not None)
-        payload = encode(message)
-        if self.is_closed or self._writer.is_closing():
+        self.write(frame(message))
+
+    def write(self, frames: bytes) -> None:
+        """Sends whole frames."""
+        if not frames or self.is_closed or self._writer.is_closing():
             return
-        self._writer.write(len(payload).to_bytes(4, "big") + payload)
-        if self._writer.transport.get_write_buffer_size() > WAITING_BYTES_MAX:
+        self._writer.write(frames)
+        self.written_at = time.monotonic()
+        if self.backlog() > WAITING_BYTES_MAX:
             self._abort()
 
-    async def drain(self) -> None:
-        """Waits while the other end has much to read, but not for ever."""
+    def backlog(self) -> int:
+        """Returns the bytes that wait to be sent."""
+        return 0 if self.is_closed or self._writer.is_closing() else self._writer.transport.get_write_buffer_size()
+
+    async def drain(self) -> bool:
+        """Waits while the other end has much to read. Returns False after a timeout or an error."""
         try:
             await asyncio.wait_for(self._writer.drain(), DRAIN_TIME_MAX)
         except (OSError, asyncio.TimeoutError):
-            pass
+            return False
+        return True
 
     async def hear(self) -> Optional[Json]:
         """The next message; none when the connection has ended. The caller bounds this wait by calling `close`."""
         try:
-            length = int.from_bytes(await self._reader.readexactly(4), "big")
-            if length > FRAME_BYTES_MAX:
+            if not self._is_within_frame:
+                self.frame_bytes = int.from_bytes(await self._reader.readexactly(4), "big")
+                self._is_within_frame = True
+            if self.frame_bytes > FRAME_BYTES_MAX:
                 return None
-            message = json.loads(await self._reader.readexactly(length))
+            payload = await self._reader.readexactly(self.frame_bytes)
+            self._is_within_frame = False
+            message = json.loads(payload)
         except (OSError, EOFError, RecursionError, ValueError):
             return None
         self.heard_at = time.monotonic()

@@ -1,7 +1,7 @@
 """Fuzzes the client's parsers with atheris.
 
-    fuzz.py files|frames -max_total_time=SECONDS    search, and save a failing input in target/python-fuzz
-    fuzz.py files|frames FILE                       replay an input
+    fuzz.py files|frames|gossip -max_total_time=SECONDS    search, and save a failing input in target/python-fuzz
+    fuzz.py files|frames|gossip FILE                       replay an input
 """
 
 import logging

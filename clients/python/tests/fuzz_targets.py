@@ -14,6 +14,7 @@ import simulated_loop
 
 import coterie
 from coterie import aio, closed, tokens, wire
+from coterie.gossip import core
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -143,6 +144,35 @@ def frames(data: bytes) -> aio.Member:
     return member
 
 
+def gossip(data: bytes) -> None:
+    """Plays `data` to a gossip core with two neighbours. Fails after a duplicate, an invalid output or endless work.
+
+    A line is `p` or `d` and a frame's payload, `b` for a broadcast, `l` for a new link, or `w` for 40 seconds.
+    """
+    neighbours, now, delivered = {b"p": PEER, b"d": "10.0.0.1:4"}, 0.0, set()
+    member, receiver = core.Gossip(None), core.Gossip(None)
+    member.handle_view(now, 5, {OWN: (5, 7), PEER: (4, 7)})
+    member.handle_admission(now, coterie.MemberId(OWN, 5), None)
+    receiver.handle_link(now, OWN)
+    for line in [b"l", *data.split(b"\n")[:64], b"w"]:
+        now += 40 if line == b"w" else 0.1
+        if line == b"l":
+            for neighbour in neighbours.values():
+                member.handle_link(now, neighbour)
+        elif line == b"b":
+            member.broadcast(now, b"own")
+        elif line[:1] in neighbours:
+            with contextlib.suppress(*wire.INVALID_MESSAGE):
+                member.handle_sync(now, neighbours[line[:1]], json.loads(line[1:]))
+        for effect in [it for _ in range(8) for it in member.poll(now)]:
+            if isinstance(effect, core.Send):
+                receiver.handle_sync(now, OWN, json.loads(wire.encode(effect.message)))
+            elif isinstance(effect, core.Deliver):
+                assert effect.rumor.id() not in delivered
+                delivered.add(effect.rumor.id())
+        assert member.deadline() > now
+
+
 def corpus(name: str) -> list[bytes]:
     return [bytes.fromhex(line) for line in (ROOT / f"testing/fuzz/corpus/{name}.hex").read_text().split()]
 
@@ -171,6 +201,26 @@ def admission(**fields: Any) -> bytes:
         + frame("s", "COTERIE_CLUSTER", cluster="ab" * 16)
         + frame("s", "COTERIE_ADMITTED", **admitted)
     )
+
+
+def sync_frames(sender: str) -> bytes:
+    """Returns a frame of each operation."""
+    origin, span = {**wire.place("", PEER), "incarnation": 4}, {"low": 1, "high": 3}
+    summary = {"origin": origin, "sent": span, "held": span, "expired": {"sequence": 1, "age_ms": 9}, "proof": None}
+    operations: dict[str, dict[str, Any]] = {
+        "begin": {},
+        "summary": {"origins": [summary, {**summary, "origin": OWN_ID}]},
+        "rumor": {"origin": origin, "seq": 2, "age_ms": 0, "base64": "/w==", "via": "a", "proof": "ab" * 96},
+        "served": {"origin": origin, "span": span},
+        "request": {"origin": origin, "spans": [span]},
+        "confirm": {"span": {"low": 2, "high": 2}},
+        "confirmed": {"seq": 1},
+    }
+    return b"".join(frame(sender, "COTERIE_SYNC", op=op, **fields) for op, fields in operations.items())
+
+
+def gossip_inputs() -> list[bytes]:
+    return [b"b\n" + sync_frames("p") + pause + sync_frames("d") + b"b\n" for pause in (b"", b"w\n" * 4 + b"l\n")]
 
 
 def frame_inputs() -> list[bytes]:
@@ -208,6 +258,7 @@ def frame_inputs() -> list[bytes]:
     return [
         *(admission() + pong + pong + push + update for push in pushes),
         *(admission() + hello + link for link in links),
+        *(mode + admission() + hello + sync_frames("d") + sync_frames("p") + update for mode in (b"", b"k\n")),
         b"k\n" + admission() + hello + signed + update,
         pong
         + frame("s", "REGISTER_RESPONSE", status="ok", epoch=5, incarnation=5, peer_list=[entry(PEER, 4)])
@@ -220,4 +271,5 @@ def frame_inputs() -> list[bytes]:
 TARGETS: dict[str, tuple[Callable[[bytes], object], Callable[[], list[bytes]]]] = {
     "files": (files, file_inputs),
     "frames": (frames, frame_inputs),
+    "gossip": (gossip, gossip_inputs),
 }

@@ -57,6 +57,7 @@ class BackgroundTest(FaultTest):
         for payload in payloads:
             writer.write(len(payload).to_bytes(4, "big") + payload)
         await until(lambda: "127.0.0.1:1" not in member._links, "the end of the link")
+        self.assertEqual((await within_deadline(connection.hear()))["op"], "begin")
         self.assertIsNone(await within_deadline(connection.hear()))
 
     def gossip(self, **fields):
@@ -116,9 +117,9 @@ class BackgroundTest(FaultTest):
     async def test_link_is_dropped_after_exception(self):
         member = await self.join([(await self.start(ScriptedSeed())).address])
         with self.assertLogs("coterie", "ERROR") as logs:
-            fail_once(member, "_on_gossip")
+            fail_once(member._gossip, "handle_basic")
             await self.link(member, self.gossip())
-            await self.logged(logs, "_on_gossip failed")
+            await self.logged(logs, "handle_basic failed")
 
     async def test_invalid_frame_drops_only_its_link(self):
         member = await self.join([(await self.start(ScriptedSeed())).address])
@@ -131,7 +132,7 @@ class BackgroundTest(FaultTest):
         for name, payload in payloads.items():
             with self.subTest(name), self.assertNoLogs("coterie", "ERROR"):
                 await self.link(member, payload)
-                self.assertEqual(member._recent.get(), [])
+                self.assertEqual(member._gossip.recent.get(), [])
 
     async def test_name_is_resolved_when_no_thread_can_start(self):
         seed = await self.start(ScriptedSeed())

@@ -118,6 +118,7 @@ class LinkTest(FaultTest):
         seed = await self.start(ScriptedSeed())
         link, _ = await self.connect(await self.join([seed.address]))
         link.say("HELLO", wire.place("", UNREACHABLE))
+        self.assertEqual((await within_deadline(link.hear()))["op"], "begin")
         for _ in range(3):
             self.assertEqual((await within_deadline(link.hear()))["type"], "PING")
             link.say("PONG", wire.place("from_", UNREACHABLE))

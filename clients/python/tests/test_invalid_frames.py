@@ -75,4 +75,4 @@ class InvalidFrameTest(unittest.TestCase):
         for depth, accepted in ((127, 1), (128, 0)):
             extra = json.loads("[" * depth + "]" * depth)
             member = frames(frame("p", "GOSSIP", **wire.place("origin_", PEER), content="", extra=extra))
-            self.assertEqual(len(member._known), accepted)
+            self.assertEqual(len(member._gossip.core.cache._unnumbered), accepted)

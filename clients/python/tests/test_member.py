@@ -207,15 +207,15 @@ class ClosedTest(unittest.TestCase):
         """A member passes on the words of another, changed; and a stranger says those of a member."""
         with self.join(self.nodes.token) as one, self.join(self.nodes.token) as other:
             heard, mine = other.messages(), one._member
-            said = {"content": "hello", **wire.place("origin_", one.address), "seq": 9, "incarnation": mine._incarnation}
-            genuine = {**said, "id": wire.identity(one.address, mine._incarnation, 9, "hello")}
+            said = {"content": "hello", **wire.place("origin_", one.address), "seq": 9, "incarnation": mine.id().incarnation}
+            genuine = {**said, "id": wire.identity(one.address, mine.id().incarnation, 9, "hello")}
             assert mine._guard is not None
             genuine["proof"] = mine._guard.sign(genuine)
             forged = [{**genuine, "content": "other"}, {**genuine, "proof": "00" * 96}, {**genuine, "via": 5}]
             for gossip in forged:
-                with contextlib.suppress(ValueError):
-                    other._call(lambda: other._member._on_gossip(gossip, None))
-            other._call(lambda: other._member._on_gossip(genuine, None))
+                with contextlib.suppress(*wire.INVALID_MESSAGE):
+                    other._call(lambda: other._member._gossip.handle_basic(gossip, None))
+            other._call(lambda: other._member._gossip.handle_basic(genuine, None))
             self.assertEqual(next(heard).content, "hello")
 
     def test_who_was_removed_comes_back_with_another_key(self) -> None:

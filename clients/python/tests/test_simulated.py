@@ -124,11 +124,12 @@ class SimulatedTest(unittest.TestCase):
         async with await self.join() as member:
             incarnation = member.view().members[OWN_ADDRESS].incarnation
             for sequence in (1, 2, 4):
-                member._on_gossip(self.gossip(OWN_ADDRESS, incarnation, sequence), None)
-            member._on_gossip(self.gossip(OWN_ADDRESS, incarnation + 1, 3), None)
+                member._gossip.handle_basic(self.gossip(OWN_ADDRESS, incarnation, sequence), None)
+            member._gossip.handle_basic(self.gossip(OWN_ADDRESS, incarnation + 1, 3), None)
             await member.broadcast("new")
             await member.broadcast("new")
-            self.assertEqual([sent["seq"] for sent in member._recent.get() if sent["content"] == "new"], [3, 5])
+            recent = member._gossip.recent.get()
+            self.assertEqual([sent["seq"] for sent in recent if sent["content"] == "new"], [3, 5])
 
     @simulated
     async def test_message_under_reused_member_id_is_delivered_after_restore(self):
@@ -136,10 +137,11 @@ class SimulatedTest(unittest.TestCase):
         async with await self.join() as member:
             messages, gossip = member.messages(), self.gossip("127.0.0.1:7002", 2, 1)
             self.play("commit a join=7002")
-            member._on_gossip(gossip, None)
+            member._gossip.handle_basic(gossip, None)
             self.assertEqual((await asyncio.wait_for(anext(messages), 5)).content, "hello")
             self.play("start 1 old")
             await asyncio.sleep(60)
             self.assertEqual(member.view().resets, 1)
-            member._on_gossip(gossip, None)
+            self.assertEqual(await messages.next_or_missed(5), coterie.Missed(1))
+            member._gossip.handle_basic(gossip, None)
             self.assertEqual((await asyncio.wait_for(anext(messages), 5)).content, "hello")
