@@ -6,6 +6,7 @@
 
 mod aftermath;
 pub mod bench;
+pub mod broadcast;
 mod canary;
 mod containers;
 mod delay;

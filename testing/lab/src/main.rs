@@ -9,6 +9,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::options::parse;
 use coterie_common::net::process::{self, exit};
 use coterie_lab::bench::{self, HostsArgs};
+use coterie_lab::broadcast::{self, BroadcastArgs};
 use coterie_lab::matrix::{self, MatrixArgs};
 use coterie_lab::soak::{self, SoakArgs};
 use coterie_local_cluster::process::die_with_parent;
@@ -32,6 +33,11 @@ enum Command {
     /// Count suspicions, removals and traffic under packet loss and delay [example: lab soak
     /// --network wan --delay 65ms --jitter 20ms --loss 1]
     Soak(SoakArgs),
+    /// Compare broadcasts with those of gossipsub, Serf and NATS [example: lab broadcast --systems coterie,nats]
+    Broadcast(BroadcastArgs),
+    /// Run one member of `lab broadcast`
+    #[command(hide = true, subcommand)]
+    BroadcastMember(broadcast::Member),
     #[command(flatten)]
     Operator(coterie_cli::command::Command),
 }
@@ -53,6 +59,8 @@ fn main() -> ExitCode {
             exit("lab", result)
         }
         Ok(Command::Soak(args)) => exit("lab", process::prepare().and_then(|()| soak::run(&args))),
+        Ok(Command::Broadcast(args)) => exit("lab", process::prepare().and_then(|()| broadcast::run(&args))),
+        Ok(Command::BroadcastMember(member)) => exit("lab", member.run()),
         Ok(Command::Operator(command)) => command.execute(),
         Err(failure) => exit("lab", Err(failure)),
     }
