@@ -90,6 +90,24 @@ class ScriptedNeighbourTest(FaultTest):
         link.write(b"".join(map(wire.frame, [*burst, {"type": "COTERIE_CLOSE"}])))
         self.assertEqual(await contents(reader, 3_000), [""] * 3_000)
 
+    async def test_burst_of_basic_neighbour_causes_no_ping(self):
+        self.set("gossip.shell.BUSY_PING_INTERVAL", 0)
+        self.set("keepalive.PING_AFTER", 600)
+        reader, link = self.member.messages(), await self.link(begins=False)
+        link.say("GOSSIP", frames.basic_fields(Rumor(OTHER, 1, b"x" * (1 << 19))))
+        await contents(reader, 1)
+        link.say("PING")
+        self.assertEqual([it["type"] for it in await hear(link, "PONG")], ["PONG"])
+
+    async def test_evicted_text_is_not_replayed(self):
+        self.set("recent.KEEP_TIME", 600)
+        for content in (b"evicted", *[LARGEST] * 16, b"cached"):
+            await self.member._gossip.broadcast(content)
+        connection = await wire.Connection.open(self.member.address, DEADLINE)
+        self.addCleanup(connection.close)
+        connection.say("HELLO", wire.place("", OTHER.address))
+        self.assertEqual([it["content"] for it in await hear(connection, "begin") if "content" in it], ["cached"])
+
     async def test_broadcast_yields(self):
         await self.link()
         asyncio.get_running_loop().call_soon(other_work := mock.Mock())

@@ -14,7 +14,7 @@ class Messages(Iterator[Message[Content]]):
 
     def __init__(self, thread: LoopThread, reader: readers.Messages[Content]) -> None:
         self._thread = thread
-        self._reader: readers.Messages[Content] = reader
+        self._reader: readers.Messages[Content] | None = reader
 
     def __next__(self) -> Message[Content]:
         if not isinstance(item := self._read(with_notices=False), Message):
@@ -29,12 +29,18 @@ class Messages(Iterator[Message[Content]]):
         """
         return self._read(with_notices=True, timeout=timeout)
 
+    def close(self) -> None:
+        """Ends the iteration, and discards the unread messages."""
+        self._reader = None
+
     def _read(self, with_notices: bool, timeout: float | None = None) -> Message[Content] | Missed | None:
         """Uses the member's thread only to wait. A round trip for each message could not keep up with a burst."""
+        if (reader := self._reader) is None:
+            return None
         is_running = True
-        while (item := self._reader._take(with_notices)) is None and is_running:
+        while (item := reader._take(with_notices)) is None and is_running:
             try:
-                is_running = self._thread.run(self._reader._wait(with_notices, timeout))
+                is_running = self._thread.run(reader._wait(with_notices, timeout))
             except StoppedError:
                 is_running = False
         return item

@@ -25,6 +25,7 @@ from .links import Link, Links
 from .origin import REPAIR_TIME_MAX
 from .origins import Loss
 from .readers import Readers
+from .sequences import Span
 
 KINDS = ("GOSSIP", frames.SYNC)
 """The types of the messages that go through the inbox."""
@@ -64,6 +65,8 @@ class Broadcasts:
         self._timer: asyncio.TimerHandle | None = None
         self._due_at = math.inf
         self._sent_at = -math.inf
+        self._has_sent_in_run = False
+        """Whether the member has broadcast since it took its run ID. Before the admission, that uses its former ID."""
         self._not_sent_to_basic = 0
         """The number of this member's latest broadcast that no basic link has carried."""
         self._abandoned = 0, -math.inf
@@ -74,6 +77,7 @@ class Broadcasts:
     def handle_run(self, address: str, run_id: int, sign: Sign | None) -> None:
         """Takes the identity under which the member registers from now on."""
         self._address, self._run_id, self._sign = address, run_id, sign
+        self._has_sent_in_run = False
 
     def handle_view(self, roster: Roster, resets: int) -> None:
         now, before, previous = time.monotonic(), self.core.own, None
@@ -94,7 +98,9 @@ class Broadcasts:
         self.core.handle_view(now, roster.epoch, {**roster.others, member.address: (member.incarnation, self._run_id)})
         if is_admission:
             self.core.handle_admission(now, member, self._sign, previous)
-        if previous is not None and self._sent_at > -math.inf:
+        # A member that joined after this one's removal cannot verify the former ID.
+        has_sent_unverifiable = is_admission and self._has_sent_in_run and self._verify is not None
+        if has_sent_unverifiable or (previous is not None and self._sent_at > -math.inf):
             self.core.handle_discarded_broadcasts(now)
         self._run_at(now)
 
@@ -107,11 +113,18 @@ class Broadcasts:
         link.run_id = None if self._verify is None else run_id
         # The neighbour may be a basic one.
         for fields in self.recent.get():
-            if (origin := wire.at(fields, "origin_")) != neighbour and origin in self.core.keys.members:
+            origin = wire.at(fields, "origin_")
+            if origin != neighbour and origin in self.core.keys.members and self._is_cached(fields):
                 connection.write(_basic_frame(fields))
         proof = None if self._sign is None else self._sign(signing.link(neighbour, run_id))
         connection.say(frames.SYNC, op="begin", proof=proof)
         self._restart(neighbour)
+
+    def _is_cached(self, fields: Json) -> bool:
+        """A replay has no age. An evicted one would make a new member report the evicted messages after it."""
+        rumor = frames.parse_basic(fields)
+        origin, span = self.core.origins.all.get(rumor.origin), Span(rumor.sequence, rumor.sequence)
+        return not rumor.sequence or (origin is not None and any(origin.held_within(span)))
 
     def handle_closed(self, connection: Connection) -> bool:
         """Returns whether that has ended a link."""
@@ -148,7 +161,8 @@ class Broadcasts:
         self._inbox.put(connection, message)
         self._run_at(now := time.monotonic())
         if self._inbox.is_full(connection):
-            if now - connection.written_at >= BUSY_PING_INTERVAL:
+            # An older sender closes without a confirmation. A write would then reset the connection and lose its data.
+            if connection in self.links.begun and now - connection.written_at >= BUSY_PING_INTERVAL:
                 connection.say("PING", wire.place("from_", self._address))
             await self._inbox.wait(connection)
 
@@ -194,7 +208,7 @@ class Broadcasts:
         if self.readers.has_ended:
             _log.warning("%s: a broadcast was not sent, because the member has left", self._address)
             return await asyncio.sleep(0)
-        self._sent_at = time.monotonic()
+        self._sent_at, self._has_sent_in_run = time.monotonic(), True
         rumor = self.core.broadcast(self._sent_at, content)
         if not self._flood_basic(rumor, Source(self._sent_at)):
             self._not_sent_to_basic = rumor.sequence
