@@ -33,9 +33,6 @@ use crate::raft::{old_and_new_programs, snapshots_installed};
 /// can therefore catch up only from a snapshot.
 const ENTRIES_FOR_SNAPSHOT: u64 = 6_500;
 
-/// The number of changes that the writers commit while a seed starts.
-const ENTRIES_DURING_START: u64 = 300;
-
 /// Long timeouts for loaded, unoptimized nodes, by the name of the option that all releases accept.
 const TIMEOUTS: [&str; 2] = ["--patience", "4s"];
 
@@ -274,26 +271,19 @@ impl Mixed {
         leader
     }
 
-    /// Starts a seed while the writers commit a limited number of changes. The other two seeds are a quorum, so an
-    /// unlimited load runs at their full speed, and an unoptimized seed that verifies signatures never catches up.
-    fn start_under_load(&mut self, seed: usize, program: &Path) {
-        self.wanted.store(self.written.load(Ordering::Relaxed) + ENTRIES_DURING_START, Ordering::Relaxed);
-        start_seed(&mut self.cluster, seed, program);
-    }
-
     /// Stops a seed until the others have purged the entries that it lacks, and starts it with `program`.
     fn catch_up_by_snapshot(&mut self, seed: usize, program: &Path) {
         assert_eq!(self.cluster.stop(seed), Some(0));
         let before = snapshots_installed(&self.cluster, seed);
         self.write(ENTRIES_FOR_SNAPSHOT);
-        self.start_under_load(seed, program);
+        start_seed(&mut self.cluster, seed, program);
         wait_until("the seed to install a snapshot", || snapshots_installed(&self.cluster, seed) > before);
         self.wait_for_agreement();
     }
 
     fn restart_seed(&mut self, seed: usize, program: &Path) {
         assert_eq!(self.cluster.stop(seed), Some(0));
-        self.start_under_load(seed, program);
+        start_seed(&mut self.cluster, seed, program);
         self.write(100);
     }
 
