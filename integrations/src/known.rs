@@ -3,27 +3,13 @@
 //! Each reader keeps a cursor and reads at its own pace. If the changes after its cursor are no longer kept, it gets
 //! the whole view.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use coterie_common::clock::entropy;
 use coterie_common::{Catalog, Change, Epoch, Event, View};
 
 use crate::cursor::Cursor;
-
-/// The maximum number of steps kept for readers that fall behind.
-const STEPS_KEPT: usize = 1_024;
-
-/// The changes from one view to the next.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Step {
-    pub(crate) epoch: Epoch,
-    pub(crate) changes: Arc<[Change]>,
-    /// The number of members after the changes.
-    pub(crate) members: usize,
-    /// The services of the members that the changes add or update.
-    pub(crate) catalog: Arc<Catalog>,
-}
+use crate::steps::{Step, Steps};
 
 /// The next update for a reader.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +17,7 @@ pub(crate) enum Update {
     /// The whole view, for a reader that is new or too far behind.
     View(Arc<View>, Arc<Catalog>),
     /// The step that follows the reader's cursor.
-    Step(Step),
+    Step(Arc<Step>),
 }
 
 /// The current view and the most recent steps that led to it.
@@ -42,7 +28,7 @@ pub struct KnownMembers {
     catalog: Arc<Catalog>,
     /// The epoch of the node's newest view, while that is withheld because members are rejoining.
     withheld: Option<Epoch>,
-    steps: VecDeque<Step>,
+    steps: Steps,
     /// The epoch just before the oldest kept step. A reader at an earlier epoch needs the whole view.
     floor: Epoch,
     /// A random ID, generated at each reset. A reader whose cursor has another ID needs the whole view.
@@ -92,17 +78,8 @@ impl KnownMembers {
         if applied.is_empty() {
             return;
         }
-        let catalog = Arc::new(changed_services(&self.catalog, &applied));
-        self.steps.push_back(Step {
-            epoch: view.epoch,
-            changes: applied.into(),
-            members: view.len(),
-            catalog,
-        });
-        if self.steps.len() > STEPS_KEPT
-            && let Some(oldest) = self.steps.pop_front()
-        {
-            self.floor = oldest.epoch;
+        if let Some(evicted) = self.steps.push(view.epoch, applied, view.len(), &self.catalog) {
+            self.floor = evicted;
         }
     }
 
@@ -152,7 +129,7 @@ impl KnownMembers {
         if self.withheld.is_some() || self.skipped_after >= Some(cursor.epoch) {
             return true;
         }
-        let later = self.steps.iter().rev().take_while(|step| step.epoch > cursor.epoch);
+        let later = self.steps.after(cursor.epoch);
         later.flat_map(|step| step.changes.iter()).any(|change| matches!(change.event, Event::Died(..)))
     }
 
@@ -162,26 +139,11 @@ impl KnownMembers {
             None if self.view.epoch == Epoch(0) => None,
             None => Some((self.cursor(), Update::View(Arc::clone(&self.view), Arc::clone(&self.catalog)))),
             Some(cursor) => {
-                let next = self.steps.partition_point(|step| step.epoch <= cursor.epoch);
-                let step = self.steps.get(next)?.clone();
+                let step = Arc::clone(self.steps.after(cursor.epoch).next()?);
                 Some((Cursor { epoch: step.epoch, ..cursor }, Update::Step(step)))
             }
         }
     }
-}
-
-/// Returns the part of `catalog` that concerns `changes`. A whole catalog for each kept step would take too much memory.
-fn changed_services(catalog: &Catalog, changes: &[Change]) -> Catalog {
-    let mut part = Catalog::default();
-    for change in changes {
-        match &change.event {
-            Event::Joined(member) | Event::Updated(member) | Event::Replaced { new: member, .. } => {
-                part.copy_member(catalog, member.id);
-            }
-            Event::Left(_) | Event::Died(..) => {}
-        }
-    }
-    part
 }
 
 #[cfg(test)]
@@ -189,6 +151,7 @@ mod tests {
     use coterie_common::{Address, Certainty, Incarnation, MemberId};
 
     use super::*;
+    use crate::steps::STEPS_KEPT;
 
     fn left(epoch: u64) -> [Change; 1] {
         let address = Address::new([127, 0, 0, 1].into(), 1);

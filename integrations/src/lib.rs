@@ -21,6 +21,7 @@ mod hooks;
 mod http;
 mod known;
 mod listen_address;
+mod memory;
 mod message_history;
 mod metrics;
 mod node;
@@ -32,6 +33,7 @@ mod registrations;
 mod runtime;
 mod seed_lists;
 mod seed_topics;
+mod steps;
 mod ui;
 mod versions;
 
@@ -52,6 +54,7 @@ pub use http::shard_groups::{ShardGroupJson, ShardGroupsJson, shard_groups_unsup
 pub use http::shard_owners::{ShardOwnersJson, ShardSelection};
 pub use known::KnownMembers;
 pub use listen_address::parse_listen_address;
+pub use memory::tags_memory;
 pub use message_history::MessageHistory;
 pub use metrics::common_metric_catalog;
 pub use node::{KnownTopic, NodeApi};

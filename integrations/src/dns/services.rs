@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use coterie_common::{Catalog, Endpoint, Event, View};
+use coterie_common::{Catalog, Endpoint, MemberId, View, find_instance};
 use hickory_server::proto::rr::Name;
 
 use super::names::key;
@@ -130,24 +130,21 @@ impl ServiceNames {
             self.services.retain(|name, _| catalog.has_same_endpoints(&self.catalog, name));
             self.catalog = catalog;
         }
-        // The indexes depend on the members' tags, which are part of the view.
+        // The indexes depend on the members' tags, and on which endpoints are plain services.
         while let Some((cursor, update)) = known.next_update(self.cursor) {
             match update {
                 Update::View(..) => self.services.clear(),
-                Update::Step(step) => step.changes.iter().for_each(|change| self.apply(&change.event)),
+                Update::Step(step) => {
+                    step.members_with_new_tags_or_ids().for_each(|id| self.discard_services_of(id))
+                }
             }
             self.cursor = Some(cursor);
         }
     }
 
-    fn apply(&mut self, event: &Event) {
-        match event {
-            Event::Joined(member) | Event::Updated(member) | Event::Replaced { new: member, .. } => {
-                for endpoint in self.catalog.endpoints_of(member.id) {
-                    self.services.remove(&endpoint.instance.service);
-                }
-            }
-            Event::Left(_) | Event::Died(..) => {}
+    fn discard_services_of(&mut self, member: MemberId) {
+        for endpoint in self.catalog.endpoints_of(member) {
+            self.services.remove(&endpoint.instance.service);
         }
     }
 
@@ -185,7 +182,7 @@ impl ServiceNames {
 fn index_tags(catalog: &Catalog, service: &str, view: &View) -> BTreeMap<Vec<String>, Tagged> {
     let mut index = BTreeMap::<_, Tagged>::new();
     for endpoint in catalog.endpoints(service) {
-        let is_plain = catalog.registered_by(endpoint.member).iter().all(|it| it.id != endpoint.instance.id);
+        let is_plain = find_instance(catalog.registered_by(endpoint.member), &endpoint.instance.id).is_none();
         let member_tags = view.get(endpoint.member).filter(|_| is_plain).into_iter().flat_map(|it| &it.tags);
         let member_tags = member_tags.map(|(name, value)| key(&format!("{name}={value}")));
         for key in endpoint.instance.tags.iter().map(|tag| key(tag)).chain(member_tags) {

@@ -151,11 +151,12 @@ async fn run_after_writes(
     let mut done = 0;
     loop {
         let is_new = |written: &Option<Written>| written.as_ref().is_some_and(|it| it.writes > done);
-        let Ok(Some(Written { known, writes, .. })) = written.wait_for(is_new).await.map(|it| it.clone())
+        let summary = |written: &Written| (written.known.view().epoch, written.writes);
+        let Ok(Some((epoch, writes))) = written.wait_for(is_new).await.map(|it| it.as_ref().map(summary))
         else {
             return;
         };
-        let result = health.commands.run(&command, &json!({ "epoch": known.view().epoch.0 }), TIME_MAX).await;
+        let result = health.commands.run(&command, &json!({ "epoch": epoch.0 }), TIME_MAX).await;
         health.record(&hook, &result);
         if result.is_ok() {
             done = writes;

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::http::members::{MemberJson, ViewJson};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::known::{KnownMembers, Step, Update};
+use crate::known::{KnownMembers, Update};
 
 /// The delay before a change is sent to readers.
 ///
@@ -62,9 +62,11 @@ pub(crate) async fn events(
 pub(crate) fn as_json(update: &Update) -> (&'static str, Value) {
     match update {
         Update::View(view, catalog) => ("view", json!(ViewJson::new(view, catalog))),
-        Update::Step(Step { epoch, changes, members, catalog }) => {
-            let changes: Vec<Value> = changes.iter().map(|change| change_json(change, catalog)).collect();
-            ("changes", json!({ "epoch": epoch.0, "members": members, "changes": changes }))
+        Update::Step(step) => {
+            let catalog = step.catalog();
+            let changes: Vec<Value> =
+                step.changes.iter().map(|change| change_json(change, &catalog)).collect();
+            ("changes", json!({ "epoch": step.epoch.0, "members": step.members, "changes": changes }))
         }
     }
 }
