@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::limits::CONSUL_VANISHED_SERVICES_KEPT;
-use coterie_common::{Catalog, Endpoint, MemberId, View};
+use coterie_common::{Catalog, Endpoint, MemberId, View, differing_instances, find_instance};
 use tokio::sync::watch;
 
 use crate::node_names::NodeNames;
@@ -29,12 +29,12 @@ pub(super) enum Subject {
 
 /// Returns whether `member` is in maintenance mode.
 pub(super) fn is_draining(catalog: &Catalog, member: MemberId) -> bool {
-    catalog.of(member).is_some_and(|advertisement| advertisement.is_draining)
+    catalog.advertised_by(member).is_some_and(|advertisement| advertisement.is_draining)
 }
 
 /// Returns whether `endpoint` is a plain service, which is listed with the tags of its member.
 pub(super) fn is_plain(catalog: &Catalog, endpoint: &Endpoint) -> bool {
-    catalog.registered_by(endpoint.member).iter().all(|instance| instance.id != endpoint.instance.id)
+    find_instance(catalog.registered_by(endpoint.member), &endpoint.instance.id).is_none()
 }
 
 /// The state that queries read, and the queries that wait for it to change.
@@ -80,13 +80,15 @@ impl Directory {
         let mut services = BTreeSet::<String>::new();
         let has_new_catalog = !Arc::ptr_eq(&old, &catalog);
         if has_new_catalog {
-            let names = old.endpoint_names().chain(catalog.endpoint_names());
+            let has_other_names = old.endpoint_names().ne(catalog.endpoint_names());
+            let names = old.endpoint_names().filter(|_| has_other_names).chain(catalog.endpoint_names());
             services.extend(names.filter(|name| !catalog.has_same_endpoints(&old, name)).map(str::to_owned));
             // An instance can replace a plain service with an equal endpoint, but it lacks the member's tags.
-            let updated = self.view.members().filter(|member| member.updated > old_epoch);
-            let endpoints = updated.flat_map(|member| catalog.endpoints_of(member.id));
-            let replaced = endpoints.filter(|it| is_plain(&old, it) != is_plain(&catalog, it));
-            services.extend(replaced.map(|it| it.instance.service.clone()));
+            for member in self.view.members().filter(|member| member.updated > old_epoch) {
+                let changed =
+                    differing_instances(old.registered_by(member.id), catalog.registered_by(member.id));
+                services.extend(changed.map(|instance| instance.service.clone()));
+            }
         }
         // An instance is listed with the name and the tags of its member.
         for member in &changed_nodes {

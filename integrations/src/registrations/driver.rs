@@ -57,6 +57,7 @@ async fn start(store: Registrations, file: Option<RegistrationsFile>) {
 async fn run(store: Registrations) {
     let mut changes = store.changes();
     let mut tasks = BTreeMap::new();
+    let mut tasks_version = None;
     loop {
         if store.0.clock.now() >= store.table().deadline() {
             store.edit(Table::poll);
@@ -64,10 +65,18 @@ async fn run(store: Registrations) {
         changes.mark_unchanged();
         let (events, deadline) = {
             let mut table = store.table();
-            update_tasks(&store, &table, &mut tasks);
+            if tasks_version.replace(table.tasks_version()) != Some(table.tasks_version()) {
+                update_tasks(&store, &table, &mut tasks);
+            }
             (std::mem::take(&mut table.events), table.deadline())
         };
-        for event in events {
+        if events.lost > 0 {
+            tracing::warn!(
+                "the event log lacks {} events of registrations, because the peer is overloaded",
+                events.lost
+            );
+        }
+        for event in events.lines {
             store.0.host.log(event).await;
         }
         // The store holds the sender, so only the timeout can fail.

@@ -16,6 +16,7 @@ mod store;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
+mod unlogged;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -227,8 +227,7 @@ impl Registrations {
 
     /// Returns the ID of the instance that has the check `check`.
     pub(crate) fn owner_of(&self, check: &str) -> Option<String> {
-        let has_check = |it: &&Registration| it.checks.iter().any(|it| it.id() == check);
-        self.table().registrations.values().find(has_check).map(|it| it.id.clone())
+        self.table().owners.get(check).cloned()
     }
 
     /// Adds or replaces one check of an instance.

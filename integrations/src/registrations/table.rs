@@ -16,6 +16,7 @@ use super::error::RegistrationError::{
     self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
 };
 use super::file::SavedInstance;
+use super::unlogged::UnloggedEvents;
 
 /// The number of bytes of a check's output that a log event shows.
 const LOGGED_OUTPUT_BYTES_MAX: usize = 300;
@@ -81,11 +82,15 @@ pub(super) struct Undecided {
 pub(super) struct Table {
     host: Arc<dyn InstanceHost>,
     pub(super) registrations: BTreeMap<String, Registration>,
+    /// The next deadline of each registration, with its ID.
+    deadlines: BTreeSet<(Instant, String)>,
+    /// The ID of each check's instance, by the ID of the check.
+    pub(super) owners: BTreeMap<String, String>,
     pub(super) undecided: BTreeMap<String, Undecided>,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
     /// The lines that the driver has not logged yet.
-    pub(super) events: Vec<EventLine>,
+    pub(super) events: UnloggedEvents,
     /// The number of registrations that the seeds have refused.
     pub(super) refused: u64,
     /// The number of instances that a failing check has deregistered.
@@ -99,9 +104,11 @@ impl Table {
         Table {
             host,
             registrations: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            owners: BTreeMap::new(),
             undecided: BTreeMap::new(),
             revision: 0,
-            events: Vec::new(),
+            events: UnloggedEvents::default(),
             refused: 0,
             expired: 0,
             last_serial: 0,
@@ -256,7 +263,8 @@ impl Table {
 
     /// Fails the TTL checks that have run out, and deregisters the instances that have failed for too long.
     pub(super) fn poll(&mut self, now: Instant) {
-        let due = self.registrations.values().filter(|it| now >= deadline_of(it));
+        let due = self.deadlines.iter().take_while(|(deadline, _)| now >= *deadline);
+        let due = due.filter_map(|(_, id)| self.registrations.get(id));
         for mut registration in due.cloned().collect::<Vec<_>>() {
             let id = registration.id.clone();
             if registration.checks.iter().any(|check| now >= check.deregistration_deadline()) {
@@ -270,8 +278,13 @@ impl Table {
 
     /// Returns when `poll` is next due.
     pub(super) fn deadline(&self) -> Instant {
-        let first = self.registrations.values().map(deadline_of).min();
+        let first = self.deadlines.first().map(|(deadline, _)| *deadline);
         first.filter(|_| !self.is_stopped).unwrap_or(Instant::NEVER)
+    }
+
+    /// Returns a value that changes whenever the probes or the undecided registrations do, but not with any health.
+    pub(super) fn tasks_version(&self) -> (u64, u64, usize) {
+        (self.revision, self.last_serial, self.undecided.len())
     }
 
     /// Returns the content of the file.
@@ -389,7 +402,9 @@ impl Table {
             self.registrations.get(id).map(|it| it.event("INSTANCE_DEREGISTERED").with("cause", cause));
         self.put(id, None)?;
         self.undecided.remove(id);
-        self.events.extend(event);
+        if let Some(event) = event {
+            self.events.push(event);
+        }
         Ok(())
     }
 
@@ -398,7 +413,7 @@ impl Table {
         // The weight of a degraded instance can take more bytes, and exceed the member's limit. The health matters more.
         if self.put(id, Some(new.clone())).is_err() && !self.is_stopped {
             let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)));
-            self.registrations.insert(id.to_owned(), new);
+            self.store(id, Some(new));
         }
     }
 
@@ -414,7 +429,7 @@ impl Table {
         }
         let Some(new) = new else {
             self.revision += 1;
-            self.registrations.remove(id);
+            self.store(id, None);
             return Ok(());
         };
         let is_redefined = old.is_none_or(|old| !old.has_definitions_of(&new));
@@ -439,8 +454,23 @@ impl Table {
                 self.events.push(event.with("output", output));
             }
         }
-        self.registrations.insert(id.to_owned(), new);
+        self.store(id, Some(new));
         Ok(())
+    }
+
+    /// Replaces or removes a registration and its entries in the indexes.
+    fn store(&mut self, id: &str, new: Option<Registration>) {
+        if let Some(old) = self.registrations.remove(id) {
+            for check in &old.checks {
+                self.owners.remove(check.id());
+            }
+            self.deadlines.remove(&(deadline_of(&old), old.id));
+        }
+        if let Some(new) = new {
+            self.owners.extend(new.checks.iter().map(|check| (check.id().to_owned(), id.to_owned())));
+            self.deadlines.insert((deadline_of(&new), id.to_owned()));
+            self.registrations.insert(id.to_owned(), new);
+        }
     }
 }
 

@@ -209,6 +209,34 @@ fn refusal_returns_to_the_last_accepted_definition() {
 }
 
 #[test]
+fn indexes_forget_replaced_checks_and_removed_instances() {
+    let mut peer = Peer::new();
+    for (id, ttl) in [("first", "1s"), ("second", "9s")] {
+        peer.web(&json!([{"id": id, "ttl": ttl, "initial_health": "healthy"}])).unwrap();
+    }
+    assert_eq!(peer.table.owners, BTreeMap::from([("second".to_owned(), "web".to_owned())]));
+    assert_eq!(peer.table.deadline(), peer.now + Duration::from_secs(9));
+    peer.table.deregister("web").unwrap();
+    assert_eq!((peer.table.owners.len(), peer.table.deadline()), (0, Instant::NEVER));
+}
+
+#[test]
+fn tasks_change_with_checks_and_decisions_but_not_with_health() {
+    let mut peer = Peer::new();
+    let mut changes_tasks = |change: fn(&mut Peer)| {
+        let before = peer.table.tasks_version();
+        change(&mut peer);
+        peer.table.tasks_version() != before
+    };
+    for _ in 0..2 {
+        assert!(changes_tasks(|peer| peer.web(&json!([{"ttl": "1s"}, {"tcp": "127.0.0.1:1"}])).unwrap()));
+    }
+    assert!(changes_tasks(|peer| peer.decide(Ok(()))));
+    assert!(changes_tasks(|peer| peer.table.remove_check("web", "web:2").unwrap()));
+    assert!(!changes_tasks(|peer| assert_eq!(peer.report(None, Healthy), Ok(true))));
+}
+
+#[test]
 fn stopped_table_publishes_no_recovery() {
     let mut peer = Peer::new();
     peer.web(&json!([{"ttl": "1s", "initial_health": "healthy", "deregister_after": "1s"}])).unwrap();

@@ -91,6 +91,15 @@ impl Local {
         all
     }
 
+    /// Returns one instance. A blocking query calls this after each change, so a registered one copies no others.
+    fn find(state: &ConsulState, id: &str) -> Option<Local> {
+        let Ok(registration) = state.http.node.registrations()?.get(id) else {
+            return Local::all(state).remove(id);
+        };
+        let instance = registration.instance();
+        Some(Local { tags: service_tags(&instance, None), instance, registration: Some(registration) })
+    }
+
     fn service(&self) -> Value {
         let mut service = json!(ServiceJson::new(&self.instance, self.tags.clone()));
         if let Some(Registration { definition, .. }) = &self.registration {
@@ -176,7 +185,7 @@ pub(super) async fn service(
     let wait = parameters.duration("wait")?.filter(|wait| !wait.is_zero()).unwrap_or(WAIT).min(WAIT_MAX);
     finish(&mut parameters)?;
     let read = || {
-        let service = Local::all(&state).get(&id)?.service();
+        let service = Local::find(&state, &id)?.service();
         let mut hasher = DefaultHasher::new();
         service.to_string().hash(&mut hasher);
         Some((service, format!("{:x}", hasher.finish())))
