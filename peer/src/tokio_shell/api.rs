@@ -15,12 +15,13 @@ use coterie_integrations::{
 };
 use tokio::runtime;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::coop::unconstrained;
 
 use super::http_candidates::HttpCandidates;
 use super::metrics::{metrics, service_metrics};
 use super::node::{Handle, PeerEvent, Topics};
+use super::view_backlog::{ViewEvents, forward_view_events};
 
 /// Starts `integrations` for a running peer. Call it on the peer's runtime.
 pub fn start_integrations(
@@ -66,8 +67,10 @@ struct PeerApi {
 impl coterie_integrations::NodeApi for PeerApi {
     fn follow(&self, known: Arc<watch::Sender<KnownMembers>>) -> NodeFuture<()> {
         let handle = self.peer.clone();
-        let mut events = self.peer.subscribe();
+        let (sender, mut batches) = mpsc::channel(1);
+        self.runtime.spawn(forward_view_events(self.peer.subscribe(), sender));
         Box::pin(async move {
+            let mut events = ViewEvents::new();
             // Read the whole view at the start, and again after a reset or after missing events.
             while let Some(status) = handle.status().await {
                 match status.catalog {
@@ -76,26 +79,13 @@ impl coterie_integrations::NodeApi for PeerApi {
                     None if status.view.epoch == Epoch(0) => {}
                     None => known.send_modify(|known| known.withhold(status.view.epoch)),
                 }
-                loop {
-                    match events.recv().await {
-                        Ok(PeerEvent::Changed { epoch, catalog: None, .. }) => {
-                            known.send_modify(|known| known.withhold(epoch));
-                        }
-                        // Only the status names the cluster.
-                        Ok(PeerEvent::Changed { .. }) if known.borrow().view().cluster().is_none() => break,
-                        Ok(PeerEvent::Changed { epoch, changes, catalog: Some(catalog), .. }) => {
-                            known.send_modify(|known| known.apply(epoch, &changes, catalog));
-                        }
-                        Ok(PeerEvent::Skipped) => known.send_modify(KnownMembers::mark_gap),
-                        Ok(
-                            PeerEvent::Message(_)
-                            | PeerEvent::Sent(_)
-                            | PeerEvent::Missed(_)
-                            | PeerEvent::TagsRejected { .. },
-                        ) => {}
-                        Ok(PeerEvent::Reset | PeerEvent::Complete) | Err(RecvError::Lagged(_)) => break,
-                        Err(RecvError::Closed) => return,
+                let mut is_following = true;
+                while is_following {
+                    if events.is_empty() {
+                        let Some(batch) = batches.recv().await else { return };
+                        events = batch;
                     }
+                    known.send_modify(|known| is_following = apply_events(known, &mut events));
                 }
             }
         })
@@ -192,6 +182,27 @@ impl coterie_integrations::NodeApi for PeerApi {
         let handle = self.peer.clone();
         Box::pin(async move { handle.stop().await })
     }
+}
+
+/// Moves `events` into `known`. Returns `false`, and leaves the later events, if the caller must read the whole view.
+fn apply_events(known: &mut KnownMembers, events: &mut ViewEvents) -> bool {
+    while let Some(event) = events.pop_front() {
+        match event {
+            PeerEvent::Changed { epoch, catalog: None, .. } => known.withhold(epoch),
+            // Only the status names the cluster.
+            PeerEvent::Changed { .. } if known.view().cluster().is_none() => return false,
+            PeerEvent::Changed { epoch, changes, catalog: Some(catalog), .. } => {
+                known.apply(epoch, &changes, catalog);
+            }
+            PeerEvent::Skipped => known.mark_gap(),
+            PeerEvent::Reset | PeerEvent::Complete => return false,
+            PeerEvent::Message(_)
+            | PeerEvent::Sent(_)
+            | PeerEvent::Missed(_)
+            | PeerEvent::TagsRejected { .. } => {}
+        }
+    }
+    true
 }
 
 /// Appends each broadcast and each loss to `history`.

@@ -30,6 +30,8 @@ mod tags;
 #[cfg(coterie_simulated)]
 pub mod tap;
 #[cfg(feature = "cli")]
+mod view_backlog;
+#[cfg(feature = "cli")]
 mod wrapped;
 
 pub use coterie_common::ServiceError;
