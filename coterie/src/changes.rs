@@ -6,14 +6,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use coterie_common::message::ClusterId;
-use coterie_common::{Certainty, Epoch, Event, Member, MemberId, View};
+use coterie_common::{Certainty, Epoch, Event, Member, MemberId, View, tag_bytes};
 use futures_core::Stream;
 
 use crate::feed::{FeedItem, FeedReader};
 
-/// The limit on the total number of members in the views queued for one reader, about 60 MB. Beyond it, the oldest
-/// changes are dropped.
-const QUEUED_MEMBERS_MAX: usize = 1 << 20;
+/// The limit on the memory of the changes queued for one reader. Beyond it, the oldest changes are dropped.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+
+/// The estimated memory of one member's entry in a view. The views share the members themselves.
+const VIEW_ENTRY_BYTES: usize = 64;
+
+/// The estimated memory of one tag, without its text.
+const TAG_ENTRY_BYTES: usize = 160;
 
 /// The limit on the number of changes queued for one reader, however small their views are.
 const QUEUED_CHANGES_MAX: usize = 4_096;
@@ -75,7 +80,7 @@ pub enum ViewEvent {
 
 /// A stream of membership changes, returned by [`LocalMember::changes`](crate::LocalMember::changes).
 ///
-/// Each stream buffers up to 4,096 changes, and fewer if the views are large. Beyond that it drops the oldest changes
+/// Each stream buffers up to 4,096 changes, within 64 MiB with their views. Beyond that it drops the oldest changes
 /// and yields [`ViewEvent::Missed`]. A slow reader never delays the member.
 #[derive(Debug)]
 pub struct Changes {
@@ -134,12 +139,21 @@ impl Stream for Changes {
 }
 
 impl FeedItem for ViewChange {
-    const QUEUED_SIZE_MAX: usize = QUEUED_MEMBERS_MAX;
+    const QUEUED_SIZE_MAX: usize = QUEUED_BYTES_MAX;
 
     /// Counts a view only once if adjacent changes share it.
     fn size(&self, adjacent: Option<&Self>) -> usize {
         let is_shared = adjacent.is_some_and(|adjacent| Arc::ptr_eq(&adjacent.view, &self.view));
-        QUEUED_MEMBERS_MAX / QUEUED_CHANGES_MAX + if is_shared { 0 } else { self.view.len() }
+        let view = if is_shared { 0 } else { self.view.len() * VIEW_ENTRY_BYTES };
+        let tags = if let ViewEvent::Joined(member)
+        | ViewEvent::Updated(member)
+        | ViewEvent::Replaced { new: member, .. } = &self.event
+        {
+            tag_bytes(&member.tags) + member.tags.len() * TAG_ENTRY_BYTES
+        } else {
+            0
+        };
+        view + tags.max(QUEUED_BYTES_MAX / QUEUED_CHANGES_MAX)
     }
 
     /// Turns this change into `Missed`, or keeps a reset visible. Its view already includes the dropped change.
@@ -246,6 +260,22 @@ mod tests {
         assert_eq!(events, [Poll::Ready(ViewEvent::EpochsReset), Poll::Ready(ViewEvent::Missed)]);
     }
 
+    #[test]
+    fn queue_limit_counts_tags() {
+        let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
+        let tags = (0..2_000).map(|key| (key.to_string(), String::new())).collect();
+        let member = Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(1) });
+        let feed = Feed::new();
+        let mut changes = Changes::new(None, feed.subscribe());
+        for epoch in 1..=300 {
+            feed.publish(&ViewChange { event: ViewEvent::Updated(Arc::clone(&member)), ..change(epoch) });
+        }
+        let left = read(&mut changes);
+        assert!(left[0].1 && left.len() * 2_000 * TAG_ENTRY_BYTES <= QUEUED_BYTES_MAX, "{}", left.len());
+        (0..QUEUED_CHANGES_MAX as u64).for_each(|epoch| feed.publish(&change(epoch)));
+        assert_eq!(read(&mut changes).len(), QUEUED_CHANGES_MAX, "the whole capacity is free again");
+    }
+
     /// Without a limit on members, 4,096 queued views of 10,000 members would take 2 GB.
     #[test]
     fn queue_limit_counts_shared_view_once() {
@@ -264,7 +294,7 @@ mod tests {
         assert_eq!(read(&mut changes), [(Epoch(2_000), false); 2_000]);
         (2_001..=4_000).for_each(|epoch| feed.publish(&ViewChange { view: view(epoch), ..change(epoch) }));
         let left = read(&mut changes);
-        assert!(left.len() * members.len() <= QUEUED_MEMBERS_MAX, "{} views", left.len());
+        assert!(left.len() * members.len() * VIEW_ENTRY_BYTES <= QUEUED_BYTES_MAX, "{} views", left.len());
         assert_eq!((left[0].1, left.last()), (true, Some(&(Epoch(4_000), false))));
     }
 }

@@ -97,7 +97,10 @@ impl<T: FeedItem> Backlog<T> {
             && let Some(dropped) = self.pop()
             && let Some(next) = self.items.front_mut()
         {
+            // The item may lose its content. What it shares with its neighbour stays.
+            let before = next.size(None);
             next.absorb_dropped(&dropped);
+            self.size = self.size + next.size(None) - before;
         }
     }
 
