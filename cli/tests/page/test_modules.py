@@ -61,6 +61,18 @@ MANY = """
   return [before, cluster.epochs()[0]];
 """
 
+CHURN = """
+  const [address, tags] = ['127.0.0.1:6003', { name: 'p3', notes: 'a'.repeat(2000) }];
+  const member = (incarnation, health) => ({ address, incarnation, tags, instances: [{ id: 'a', service: 'a', health }] });
+  tell('view', { epoch: 1, members: [member(1, 'healthy')] });
+  tell('changes', { epoch: 2, changes: [{ what: 'updated', member: member(1, 'unhealthy') }] });
+  const changes = [...Array(given).keys()]
+    .map((index) => ({ what: 'replaced', former_incarnation: index + 1, member: member(index + 2, 'healthy') }));
+  tell('changes', { epoch: given + 2, changes });
+  const kept = [cluster.former[0], cluster.updates[0].life];
+  return [cluster.former.length, ...kept.map((life) => [Object.keys(life.tags), 'instances' in life])];
+"""
+
 PLACES = """
 const done = arguments[0];
 import('/page/layout.js').then(({ Layout }) => {
@@ -155,6 +167,9 @@ class ModulesTest(unittest.TestCase):
         """Of the epochs before only those were shown who were remembered by chance."""
         kept = re.search(r"TOMBSTONES_KEPT: usize = ([\d_]+)", (COMMON / "limits.rs").read_text())[1]
         self.assertEqual(self.play(MANY, int(kept)), [1, 101])
+
+    def test_history_is_bounded_while_no_seed_answers(self) -> None:
+        self.assertEqual(self.play(CHURN, 10_001), [10_000, [["name"], False], [["name"], False]])
 
     def test_nobody_jumps_because_somebody_else_comes_or_goes_and_who_is_back_stands_where_it_stood(self):
         self.browser.execute_script(d3())

@@ -35,6 +35,15 @@ const NAME_LENGTH_MAX = 40;
 /** The number of changes of health that the page keeps. */
 const UPDATES_MAX = 300;
 
+/** The length of a member's tags as JSON above which the page's own history keeps only the name. */
+const KEPT_TAGS_LENGTH_MAX = 1024;
+
+/** Returns the part of a member that the page's own history keeps. Its instances alone may take 64 KiB. */
+const summarize = ({ address, incarnation, tags = {} }) => {
+  const isShort = JSON.stringify(tags).length <= KEPT_TAGS_LENGTH_MAX;
+  return { address, incarnation, tags: isShort ? tags : { ...(tags.name && { name: abbreviate(tags.name) }) } };
+};
+
 const HOUR = 3600 * 1000;
 
 /** Asks when that is wanted. However often it is while an answer is awaited, it asks once more, and no oftener. */
@@ -236,7 +245,7 @@ export class Cluster extends EventTarget {
   #remember(ended) {
     const told = new Set(ended.map(({ incarnation }) => incarnation));
     this.#news = this.#news.filter(({ incarnation }) => !told.has(incarnation));
-    this.former = [...this.#news, ...ended];
+    this.former = [...this.#news, ...ended].slice(0, ENDED_KEPT);
   }
 
   /** What whoever is there is called, or was there last. */
@@ -294,18 +303,20 @@ export class Cluster extends EventTarget {
       const place = member?.address ?? address;
       const before = this.members.get(place);
       if (before && what !== 'updated' && before.incarnation === (incarnation ?? former)) {
-        const life = { ...before, epoch, how: what, certainty };
+        const life = { ...summarize(before), epoch, how: what, certainty };
         this.#news = [life, ...this.#news];
         this.former = [life, ...this.former];
         if (what === 'died') died = life;
       }
       if (before && what === 'updated') {
-        const seen = describeUpdate(before, member).map((update) => ({ ...update, epoch, life: member, at: new Date() }));
+        const seen = describeUpdate(before, member).map((update) => ({ ...update, epoch, life: summarize(member), at: new Date() }));
         this.updates = [...seen, ...this.updates].slice(0, UPDATES_MAX);
       }
       if (member) this.members.set(place, member);
       else if (before?.incarnation === incarnation) this.members.delete(place);
     }
+    this.#news.splice(ENDED_KEPT);
+    this.former.splice(ENDED_KEPT);
     if (died) this.dispatchEvent(new CustomEvent('death', { detail: died }));
     this.#tell();
     this.look();

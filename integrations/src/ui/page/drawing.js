@@ -86,7 +86,15 @@ export class Drawing {
     this.#ask();
   }
 
+  /** Forgets the animations that have ended. */
+  #expire(now) {
+    for (const [name, { since }] of this.#gone) if (now - since >= FADES) this.#gone.delete(name);
+    this.#flying = this.#flying.filter(({ since }) => now - since < FLIES);
+  }
+
   #ask() {
+    // A hidden page draws no frames, but still receives changes.
+    this.#expire(performance.now());
     if (this.#asked) return;
     this.#asked = true;
     requestAnimationFrame((now) => {
@@ -122,7 +130,7 @@ export class Drawing {
     const nodes = [...this.#layout.nodes.values()];
     const [right, down] = [width, height].map((whole) => Math.max(whole / 2 - EDGE, 1));
     const reachOf = ({ x, y }) => Math.max(Math.abs(x) / right, Math.abs(y) / down);
-    for (const [name, { since }] of this.#gone) if (now - since >= FADES) this.#gone.delete(name);
+    this.#expire(now);
     const departed = new Map([...this.#gone, ...this.#dead]);
     const reach = [...nodes, ...departed.values()].reduce((most, node) => Math.max(most, reachOf(node)), INNER / down);
     // Nobody moves because another one came, as long as all have room and the room is used.
@@ -143,7 +151,6 @@ export class Drawing {
     this.#drawWell(this.#scene.peers.filter(({ state }) => state === 'well'), colour('peer'));
     for (const peer of this.#scene.peers) this.#drawPeer(peer, colour);
     for (const seed of this.#scene.seeds) this.#drawSeed(seed, colour);
-    this.#flying = this.#flying.filter(({ since }) => now - since < FLIES);
     const flying = this.#flying.map((flight) => ({ ...flight, part: Math.max(now - flight.since, 0) / FLIES }));
     for (const flight of [...(this.#scene.flights ?? []), ...flying]) this.#drawFlight(flight, colour);
     const opacityOf = ({ since = now }) => Math.min(1 - (now - since) / FADES, 1);
