@@ -1,0 +1,1 @@
+../../cli/tests/consul/clusters.py

@@ -1,0 +1,67 @@
+"""The cluster of the long run: secure, with leases and every integration."""
+
+import sys
+from pathlib import Path
+
+from nodes import HTTP_TOKEN, Node, Nodes, registration
+from programs import HOST, Programs
+from samples import KIB, LOG_FILE_BYTES
+
+INSTANCES = 100
+LOG_FILE = "outputfile_events.txt"
+PYTHON_CLIENT = Path(__file__).absolute().parents[2] / "clients/python"
+
+
+class FullCluster(Nodes):
+    def __init__(self, programs: Programs, program: Path) -> None:
+        super().__init__(programs, program, seeds=3)
+        self.command("keygen")
+        self.create_token("join.token", "--reusable")
+        programs.write("http.token", HTTP_TOKEN)
+        programs.write("members.j2", "{% for member in members %}{{ member.ip }}\n{% endfor %}")
+        self.seeds = [
+            self._start(f"seed-{number}", "seed", port, "--lease", "5s", "--data-dir", f"seed-{number}/data")
+            for number, port in enumerate(self.seed_ports, 1)
+        ]
+        # Has the large record, whose instances change their health.
+        self.host = self._start_peer("peer-host")
+        # Registers and deregisters instances, and sends broadcasts.
+        self.worker = self._start_peer("peer-worker")
+        # Runs the hooks, and streams the broadcasts.
+        self.reader = self._start_peer(
+            "peer-reader",
+            *("--hosts-file", "peer-reader/data/hosts", "--template", "members.j2:peer-reader/data/members"),
+            *("--on-event", "true", "--on-file-change", "true"),
+            *("--on-death", "true", "--on-death-file", "peer-reader/data/deaths"),
+        )
+        self.servers = list(self.all)
+        script = Path(__file__).absolute().with_name("python_member.py")
+        python = programs.start("python", "env", f"PYTHONPATH={PYTHON_CLIENT}", sys.executable, script)
+        self.all.append(Node("python", "python", {}, python))
+        self.wait_for_members(len(self.all) - len(self.seeds))
+        for index in range(INSTANCES):
+            self.host.request("PUT", "/v1/agent/service/register", registration(f"app-{index}"), "consul")
+        # Release 0.2.0 lacks this route.
+        self.streams_messages = "/v1/messages" in self.reader.get("/openapi.json")["paths"]
+
+    def command(self, *words: object) -> None:
+        """Runs an operator's command that must succeed."""
+        self.programs.run(self.program, *words, "--config", "seeds.csv")
+
+    def create_token(self, file: str, *options: object) -> None:
+        key = f"seed_{HOST}_{self.seed_ports[0]}.key"
+        self.programs.run(self.program, "token", "--key-file", key, "--for", "30days", "--to", file, *options)
+
+    def _start_peer(self, name: str, *options: object) -> Node:
+        options += ("--token-file", "join.token", "--registrations-file", f"{name}/data/registrations.json")
+        return self._start(name, "peer", self.programs.port(), *options)
+
+    def _start(self, name: str, role: str, port: int, *options: object) -> Node:
+        for directory in ("data", "logs"):
+            (self.directory / name / directory).mkdir(parents=True)
+        # A node logs too little in one run to fill the file, so the file starts almost full.
+        log = self.directory / name / "logs" / LOG_FILE
+        with log.open("wb") as file:
+            file.truncate(LOG_FILE_BYTES - 256 * KIB)
+        options += ("--http-token", "http.token", "--log-file", log)
+        return self.start(name, role, port, ["http", "http-monitor", "dns", "consul"], *options)

@@ -1,0 +1,1 @@
+../support/python/processes.py

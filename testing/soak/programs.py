@@ -1,0 +1,1 @@
+../../cli/tests/consul/programs.py

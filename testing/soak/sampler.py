@@ -1,0 +1,73 @@
+"""Measures the cluster of the long run."""
+
+import usage
+from churn import Churn
+from full_cluster import LOG_FILE
+from nodes import Node
+from pacing import Workload
+from samples import Sample
+
+SEED_TOTALS = {
+    "members": "coterie_members",
+    "instance bytes": 'coterie_capacity_used{resource="instance_bytes"}',
+    "entries": "coterie_applied",
+    "term": "coterie_term",
+    "joined": "coterie_members_joined_total",
+    "left": "coterie_members_left_total",
+    "died": "coterie_members_died_total",
+}
+
+
+class Sampler:
+    def __init__(self, churn: Churn, workloads: list[Workload]) -> None:
+        self._churn = churn
+        self._cluster = churn.cluster
+        self._workloads = workloads
+        self._totals: dict[str, float] = {}
+
+    def take(self, seconds: float, progress: float) -> Sample:
+        nodes = {node.name: self._measure(node) for node in self._cluster.all}
+        # A backup holds the registry, as a snapshot does.
+        self._record("snapshot bytes", self._churn.backup_bytes)
+        self._record("broadcast bytes", self._churn.broadcast_bytes)
+        self._record("rotations", min(nodes[node.name]["rotated"] for node in self._cluster.servers))
+        for workload in self._workloads:
+            self._record(workload.name, workload.succeeded)
+            self._record(f"failed {workload.name}", workload.failed)
+        return Sample(seconds, progress, dict(self._totals), nodes)
+
+    def _record(self, name: str, value: float) -> None:
+        self._totals[name] = max(self._totals.get(name, 0), value)
+
+    def _measure(self, node: Node) -> dict[str, float]:
+        pid = node.process.pid
+        measures = {
+            "memory": usage.private_memory(pid),
+            "descriptors": usage.descriptors(pid),
+            "threads": usage.threads(pid),
+            "cpu seconds": usage.cpu_seconds(pid),
+        }
+        if node.role == "python":
+            return measures
+        metrics = node.metrics()
+        data = usage.files(self._cluster.directory / node.name / "data").values()
+        logs = usage.files(self._cluster.directory / node.name / "logs")
+        measures |= {
+            "series": len(metrics),
+            # redb doubles the length of its sparse file, so only the allocated blocks show a trend.
+            "disk": sum(file.st_blocks * 512 for file in data),
+            "event log": sum(file.st_size for file in logs.values()),
+            "rotated": int(f"{LOG_FILE}.1" in logs),
+        }
+        if node.role == "seed":
+            measures["store"] = sum(file.st_size for file in data)
+            # A seed drops all empty groups at once. That cycle is longer than a window, so only its bound is checked.
+            measures["group series"] = sum(name.startswith("coterie_shard_group_") for name in metrics)
+            measures["series"] -= measures["group series"]
+            for name, series in SEED_TOTALS.items():
+                self._record(name, metrics.get(series, 0))
+        else:
+            streams_messages = node is self._cluster.reader and self._cluster.streams_messages
+            measures["broadcast histories"] = 2 if streams_messages else 1
+            measures["removals"] = metrics.get("coterie_own_removals_total", 0)
+        return measures

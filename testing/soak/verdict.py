@@ -1,0 +1,168 @@
+"""Judges the samples of a long run. README.md explains the rules."""
+
+from dataclasses import dataclass, field
+
+from samples import KIB, LOG_FILE_BYTES, MIB, Sample
+
+BROADCAST_HISTORY_BYTES = 16 * MIB
+
+# Each of a seed's shard groups has five metrics.
+GROUP_SERIES_MAX = 256 * 5
+
+# The share of a workload's operations that may fail. Some do while the seeds change their leader.
+FAILED_SHARE_MAX = 0.1
+
+WINDOW_SAMPLES_MIN = 10
+
+# The rise of each measure that counts as noise: an amount or a share of the level, whichever is more.
+TOLERANCES = {
+    "memory": (MIB, 0.05),
+    "disk": (MIB, 0.2),
+    "descriptors": (8, 0.1),
+    "threads": (2, 0.0),
+    "series": (15, 0.05),
+}
+
+
+@dataclass(frozen=True)
+class History:
+    """A bounded history of docs/reference/limits.md. It wraps once for each `capacity` items that it receives."""
+
+    name: str
+    capacity: int
+    # The totals whose sum is the number of those items.
+    inputs: tuple[str, ...]
+    # Two wraps fill a history before the first window starts.
+    wraps_min: int = 3
+
+    def wraps(self, sample: Sample) -> float:
+        return sum(sample.totals.get(name, 0) for name in self.inputs) / self.capacity
+
+
+CHANGES = ("joined", "left", "health")
+
+HISTORIES = (
+    History("Raft log between snapshots", 5_000, ("entries",)),
+    History("Recent changes, timestamps of epochs", 10_000, CHANGES),
+    History("Recent epochs for /v1/events", 1_024, CHANGES),
+    History("Former members at a seed", 10_000, ("left", "died"), wraps_min=2),
+    History("Former members at a peer", 1_024, ("left", "died")),
+    History("Tags of former members, of 180 bytes", 128 * KIB // 180, ("left", "died")),
+    History("Evidence of deaths", 1_000, ("died",)),
+    History("Former addresses of a reusable token", 1_000, ("leave", "crash")),
+    History("Tokens without a member", 256, ("scoped_member",)),
+    History("Tokens that have read", 256, ("token_read",)),
+    History("Shard groups without a candidate", 256, ("scoped_member",)),
+    History("Services whose last instance died", 256, ("crash", "scoped_member")),
+    History("Consul's indexes of former services", 4_096, ("instance", "crash", "scoped_member")),
+    History("Broadcasts, /v1/messages", BROADCAST_HISTORY_BYTES, ("broadcast bytes",)),
+    History("Event log, which starts almost full", 1, ("rotations",), wraps_min=1),
+    # No run of minutes fills these two.
+    History("Addresses of tokens with --uses", 50_000, ("scoped_member",), wraps_min=0),
+    History("Senders of broadcasts", 50_000, ("scoped_member",), wraps_min=0),
+)
+
+
+@dataclass
+class Verdict:
+    report: list[str] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
+
+
+def show(measure: str, value: float) -> str:
+    return f"{value / MIB:.1f} MiB" if measure in ("memory", "disk", "store", "event log") else f"{value:.0f}"
+
+
+def limits(sample: Sample, node: str) -> dict[str, float]:
+    """Returns the bounds of docs/operate/tuning.md. It has none for a Python member."""
+    members, instances = sample.totals["members"], sample.totals["instance bytes"]
+    # Each of the two files may end with one write beyond its limit.
+    event_log = 2 * (LOG_FILE_BYTES + MIB)
+    if node.startswith("seed"):
+        return {
+            "memory": 64 * MIB + members * 48 * KIB + 20 * instances,
+            "store": 64 * MIB + 10 * sample.totals["snapshot bytes"],
+            "group series": GROUP_SERIES_MAX,
+            "event log": event_log,
+        }
+    if node.startswith("peer"):
+        broadcasts = sample.nodes[node]["broadcast histories"] * BROADCAST_HISTORY_BYTES
+        return {"memory": 16 * MIB + members * 4 * KIB + 10 * instances + broadcasts, "event log": event_log}
+    return {}
+
+
+def exceeds_limit(sample: Sample) -> bool:
+    return any(
+        measures[measure] > limit
+        for node, measures in sample.nodes.items()
+        for measure, limit in limits(sample, node).items()
+    )
+
+
+def _judge_limits(samples: list[Sample], verdict: Verdict) -> None:
+    verdict.report.append(f"\n{'Closest to the limit':40}{'used':>12}{'limit':>12}")
+    for node in samples[0].nodes:
+        for measure in limits(samples[0], node):
+            points = [(sample.nodes[node][measure], limits(sample, node)[measure], sample) for sample in samples]
+            used, limit, sample = max(points, key=lambda point: point[0] / point[1])
+            verdict.report.append(f"{node:14}{measure:26}{show(measure, used):>12}{show(measure, limit):>12}")
+            if used > limit:
+                amounts = f"{show(measure, used)} of {show(measure, limit)} after {sample.seconds:.0f} s"
+                verdict.failures.append(f"{node} {measure} exceeds its limit: {amounts}")
+
+
+def _level(values: list[float]) -> float:
+    """Returns the lower quartile, which ignores peaks and a few dips."""
+    return sorted(values)[len(values) // 4]
+
+
+def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
+    windows = [[sample for sample in samples if sixth < sample.progress * 6 <= sixth + 1] for sixth in (3, 4, 5)]
+    if min(map(len, windows)) < WINDOW_SAMPLES_MIN:
+        verdict.failures.append("there are too few samples to judge growth")
+        return
+    verdict.report.append(f"\n{'Level in each sixth':40}{'fourth':>12}{'fifth':>12}{'last':>12}{'tolerance':>12}")
+    for node, measures in samples[0].nodes.items():
+        for measure, (amount, share) in TOLERANCES.items():
+            if measure not in measures:
+                continue
+            first, second, last = (_level([sample.nodes[node][measure] for sample in window]) for window in windows)
+            tolerance = max(amount, share * first)
+            cells = [show(measure, value) for value in (first, second, last, tolerance)]
+            verdict.report.append(f"{node:14}{measure:26}" + "".join(f"{cell:>12}" for cell in cells))
+            is_steady_rise = last - first > tolerance and min(second - first, last - second) > tolerance / 4
+            is_late_jump = last - max(first, second) > 6 * tolerance
+            if is_steady_rise or is_late_jump:
+                verdict.failures.append(f"{node} {measure} still grows: {', '.join(cells[:3])}")
+
+
+def _judge_wraps(last: Sample, verdict: Verdict) -> None:
+    verdict.report.append(f"\n{'History':40}{'wraps':>12}{'needed':>12}")
+    for history in HISTORIES:
+        wraps = history.wraps(last)
+        verdict.report.append(f"{history.name:40}{wraps:12.2f}{history.wraps_min:12}")
+        if last.progress >= 1 and wraps < history.wraps_min:
+            verdict.failures.append(f"too few wraps: {history.name}: {wraps:.2f} of {history.wraps_min}")
+
+
+def _judge_operations(last: Sample, verdict: Verdict) -> None:
+    verdict.report.append(f"\n{'Workload':40}{'succeeded':>12}{'failed':>12}")
+    for name, succeeded in last.totals.items():
+        if (failed := last.totals.get(f"failed {name}")) is not None:
+            verdict.report.append(f"{name:40}{succeeded:12.0f}{failed:12.0f}")
+            if failed > max(3, FAILED_SHARE_MAX * (succeeded + failed)):
+                verdict.failures.append(f"{name} failed too often: {failed:.0f} of {succeeded + failed:.0f}")
+
+
+def judge(samples: list[Sample]) -> Verdict:
+    if not samples:
+        return Verdict(failures=["there are no samples"])
+    verdict, last = Verdict(), samples[-1]
+    _judge_operations(last, verdict)
+    _judge_wraps(last, verdict)
+    _judge_limits(samples, verdict)
+    if last.progress >= 1:
+        _judge_growth(samples, verdict)
+    else:
+        verdict.failures.append(f"the run ended early: {last.progress:.0%} of its work in {last.seconds:.0f} s")
+    return verdict
