@@ -115,8 +115,8 @@ pub trait CandidateApi: fmt::Debug + Send + Sync {
     /// Returns for how long the client may act on all that the candidate holds.
     fn renew(&self, id: &str) -> NodeFuture<Result<Duration, CandidateError>>;
 
-    /// Gives up `holding`, on which the client has stopped working.
-    fn release(&self, id: &str, holding: Holding) -> NodeFuture<Result<(), CandidateError>>;
+    /// Gives up `holdings`, on which the client has stopped working. If one of them is not held, it gives up none.
+    fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>>;
 
     /// Ends the candidate at once, because the client has stopped all its work.
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>>;

@@ -44,6 +44,11 @@ pub(crate) fn is_candidate_path(path: &str) -> bool {
     }
 }
 
+/// Returns the candidate's ID if `path` is that of a renewal.
+pub(crate) fn renewed_candidate(path: &str) -> Option<&str> {
+    path.strip_prefix("/v1/candidates/")?.strip_suffix("/renew")
+}
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ElectionCandidateQuery {
@@ -63,6 +68,32 @@ pub(crate) struct RenewalJson {
     /// For how many milliseconds the client may act on all that the candidate holds, counted from before it sent the
     /// request. It is 0 if the candidate holds nothing.
     valid_ms: u64,
+}
+
+/// A leadership or a shard to release, or a list of them.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum ReleaseJson {
+    One(Holding),
+    Many(Vec<Holding>),
+}
+
+impl ReleaseJson {
+    /// Chooses the variant by the first byte, because serde's error for an untagged enum does not name the cause.
+    fn parse(body: &[u8]) -> serde_json::Result<Self> {
+        if body.trim_ascii_start().starts_with(b"[") {
+            serde_json::from_slice(body).map(ReleaseJson::Many)
+        } else {
+            serde_json::from_slice(body).map(ReleaseJson::One)
+        }
+    }
+
+    fn into_holdings(self) -> Vec<Holding> {
+        match self {
+            ReleaseJson::One(holding) => vec![holding],
+            ReleaseJson::Many(holdings) => holdings,
+        }
+    }
 }
 
 impl From<CandidateError> for Problem {
@@ -162,16 +193,17 @@ pub(crate) async fn renew_candidate(
     Ok(Json(RenewalJson { valid_ms: u64::try_from(valid.as_millis()).unwrap_or(0) }))
 }
 
-/// Release a leadership or a shard
+/// Release a leadership or shards
 ///
-/// Stop its work first, because the successor starts at once. The candidate stays. The body may be the `leading` or
-/// `release` line itself. The status is 409 if the candidate does not hold that token.
+/// Stop the work first, because the successor starts at once. The candidate stays. The body may be the `leading` or
+/// `release` line itself, or an array of such lines. If the candidate does not hold one of them, the status is 409 and
+/// nothing is released.
 #[utoipa::path(
     post,
     path = "/v1/candidates/{id}/release",
     params(("id" = String, Path, description = "The ID in the first line of the candidate's stream")),
-    request_body(content = Holding, content_type = "application/json"),
-    responses((status = 204, description = "The candidate no longer holds it"), Problem)
+    request_body(content = ReleaseJson, content_type = "application/json"),
+    responses((status = 204, description = "The candidate no longer holds them"), Problem)
 )]
 pub(crate) async fn release_holding(
     State(shared): State<HttpState>,
@@ -179,12 +211,12 @@ pub(crate) async fn release_holding(
     RequestBody(body): RequestBody,
 ) -> Result<StatusCode, Problem> {
     let candidates = candidates_of(&shared)?;
-    let holding = serde_json::from_slice(&body).map_err(|error| {
+    let release = ReleaseJson::parse(&body).map_err(|error| {
         Problem::bad_request(format!(
-            r#"{error}; send a JSON object such as {{"token": 12}} or {{"token": 12, "shard": 3}}"#
+            r#"{error}; send a JSON object such as {{"token": 12}} or {{"token": 12, "shard": 3}}, or an array of them"#
         ))
     })?;
-    candidates.release(&path?.0, holding).await?;
+    candidates.release(&path?.0, release.into_holdings()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -260,6 +292,15 @@ mod tests {
         {
             assert!(!is_candidate_path(path), "{path}");
         }
+    }
+
+    #[test]
+    fn lines_of_the_largest_group_fit_in_one_release() {
+        let line = |shard| CandidateEvent::Release(Holding { token: (1 << 53) - 1, shard: Some(shard) });
+        let lines: Vec<_> = (0..GROUP_SHARDS_MAX).map(line).collect();
+        let body = serde_json::to_vec(&lines).unwrap();
+        assert!(body.len() <= coterie_common::limits::CONTENT_BYTES_MAX);
+        assert_eq!(ReleaseJson::parse(&body).unwrap().into_holdings().len(), lines.len());
     }
 
     #[test]

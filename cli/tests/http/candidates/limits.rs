@@ -1,21 +1,13 @@
 //! Candidates and the other clients of the HTTP server do not keep each other from working.
 
-use std::io::{BufRead, BufReader, Read};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
+use super::pools::open;
 use super::{ELECTION, form, group, lead, wait_for_metric};
 use crate::common::candidate::Candidate;
-use crate::common::http::{get, http_request, send};
+use crate::common::http::{get, http_request};
 use crate::common::is_open;
-
-/// Sends a request that must succeed, and keeps the connection open.
-fn open(peer: SocketAddr, request: &str) -> TcpStream {
-    let stream = send(peer, &format!("{request} HTTP/1.1"), "");
-    let mut status = String::new();
-    BufReader::new(&stream).read_line(&mut status).unwrap();
-    assert_eq!(status, "HTTP/1.1 200 OK\r\n", "{request}");
-    stream
-}
 
 #[test]
 fn candidates_are_limited_and_take_no_connection_from_other_clients() {
@@ -38,10 +30,11 @@ fn candidates_are_limited_and_take_no_connection_from_other_clients() {
     wait_for_metric(peer, "http_candidates 63");
     let next = Candidate::start(peer, ELECTION);
 
-    // The server closes an idle connection after 10 s. It must not close the streams, which are older.
-    let mut idle = kept.pop().unwrap();
-    idle.read_to_end(&mut Vec::new()).unwrap();
-    assert!(!is_open(&idle));
+    // An incomplete head times out after 10 s. The streams and the idle connections are older, and must stay open.
+    let mut stalled = kept.pop().unwrap();
+    stalled.write_all(b"GET /hea").unwrap();
+    stalled.read_to_end(&mut Vec::new()).unwrap();
+    assert!(kept.iter().all(is_open));
     assert!(!leader.renew().unwrap().is_zero() && next.renew().is_some());
 }
 

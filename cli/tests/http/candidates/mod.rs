@@ -2,6 +2,7 @@
 
 mod leases;
 mod limits;
+mod pools;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -131,6 +132,22 @@ fn http_clients_of_one_peer_share_shards_and_hand_them_over() {
 }
 
 #[test]
+fn list_of_shards_is_released_completely_or_not_at_all() {
+    let (_cluster, [peer]) = form(&[], &[]);
+    let first = Candidate::start(peer, &group(1_024));
+    for _ in 0..1_024 {
+        first.expect("leading");
+    }
+    let second = Candidate::start(peer, &group(1_024));
+    let requested: Vec<Line> = (0..512).map(|_| first.expect("release")).collect();
+    let list: Vec<_> = requested.iter().map(|line| &line.json).collect();
+    assert_eq!(first.release(&json!([list[0], {"token": 1, "shard": 0}])), 409);
+    assert_eq!([json!([]), json!(list), json!(list)].map(|body| first.release(&body)), [204, 204, 409]);
+    let moved: Vec<Line> = (0..512).map(|_| second.expect("leading")).collect();
+    assert_eq!(shards_of(&moved), shards_of(&requested));
+}
+
+#[test]
 fn http_client_gets_every_shard_of_the_largest_group() {
     let (_cluster, [peer]) = form(&[], &[]);
     let owner = Candidate::start(peer, &group(16_384));
@@ -183,6 +200,7 @@ fn bad_requests_for_candidates_name_their_cause() {
         (peer, &release, "", 400, "send a JSON object"),
         (peer, &release, r#"{"token":1,"shard":0}"#, 409, "does not hold shard 0 with token 1"),
         (peer, &release, r#"{"token":1.798E15,"shard":0.0}"#, 409, "shard 0 with token 1798000000000000"),
+        (peer, &release, r#" [{"shard":0}]"#, 400, "missing field `token`"),
         (peer, &release, r#"{"token":1.5}"#, 400, "1.5 is negative or has a fraction"),
         (peer, &release, r#"{"token":1,"shard":4294967296}"#, 400, "too large"),
         (peer, "GET /v1/elections/a/candidates", "", 405, "use POST"),

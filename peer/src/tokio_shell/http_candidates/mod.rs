@@ -145,8 +145,8 @@ impl CandidateApi for HttpCandidates {
         self.ask(id, Request::Renew)
     }
 
-    fn release(&self, id: &str, holding: Holding) -> NodeFuture<Result<(), CandidateError>> {
-        self.ask(id, |reply| Request::Release(holding, reply))
+    fn release(&self, id: &str, holdings: Vec<Holding>) -> NodeFuture<Result<(), CandidateError>> {
+        self.ask(id, |reply| Request::Release(holdings, reply))
     }
 
     fn withdraw(&self, id: &str) -> NodeFuture<Result<(), CandidateError>> {

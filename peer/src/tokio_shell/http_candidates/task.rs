@@ -27,7 +27,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, CandidateError>>;
 #[derive(Debug)]
 pub(super) enum Request {
     Renew(Reply<Duration>),
-    Release(Holding, Reply<()>),
+    Release(Vec<Holding>, Reply<()>),
     Withdraw(Reply<()>),
 }
 
@@ -183,8 +183,8 @@ impl Candidate {
     fn handle_request(&mut self, request: Request) -> Result<(), Ending> {
         match request {
             Request::Renew(reply) => drop(reply.send(Ok(self.renew()?))),
-            Request::Release(holding, reply) => {
-                let _ = reply.send(self.release(holding));
+            Request::Release(holdings, reply) => {
+                let _ = reply.send(self.release(&holdings));
                 // Many releases can keep a client from its heartbeats for a long time.
                 self.renewals.postpone_expiry(self.check_deadline()?);
             }
@@ -213,13 +213,17 @@ impl Candidate {
         Ok(if may_act { self.renewals.grant(now, lease_end) } else { Duration::ZERO })
     }
 
-    fn release(&mut self, holding: Holding) -> Result<(), CandidateError> {
-        if self.held.remove(&holding).is_none() {
+    fn release(&mut self, holdings: &[Holding]) -> Result<(), CandidateError> {
+        if let Some(holding) = holdings.iter().find(|holding| !self.held.contains_key(*holding)) {
             return Err(CandidateError::Conflict(format!(
                 "this candidate does not hold {holding}; send the `token` and `shard` of its `leading` line, once"
             )));
         }
-        self.source.release(holding);
+        for holding in holdings {
+            if self.held.remove(holding).is_some() {
+                self.source.release(*holding);
+            }
+        }
         if self.held.is_empty() {
             self.renewals.handle_all_released();
         }
@@ -248,7 +252,7 @@ impl Candidate {
                 biased;
                 Some(request) = self.slot.requests.recv() => match request {
                     Request::Renew(_) => {}
-                    Request::Release(holding, reply) => drop(reply.send(self.release(holding))),
+                    Request::Release(holdings, reply) => drop(reply.send(self.release(&holdings))),
                     Request::Withdraw(reply) => return drop(reply.send(Ok(()))),
                 },
                 () = sleep(pause) => {}
