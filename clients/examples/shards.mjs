@@ -41,15 +41,26 @@ async function campaign() {
   let candidate, failure;
   let hasEnded = false;
   let isValid = () => false; // It covers all shards of this candidate.
+  const stopped = []; // The `leading` lines of the shards that wait for their release.
+  let releasing = Promise.resolve();
+
+  /** Releases all shards whose work has stopped, in one request. */
+  async function releaseStopped() {
+    const batch = stopped.splice(0);
+    if (hasEnded || batch.length === 0) return;
+    await send('POST', `${candidate}/release`, JSON.stringify(batch));
+    console.log(batch.map((line) => `released shard ${line.shard}`).join('\n'));
+  }
 
   async function work(line, stop) {
     while (!stop.aborted) {
       if (isValid()) await write(stores[line.shard], line.token);
       await sleep(100, null, { signal: stop }).catch(() => {});
     }
-    if (hasEnded) return;
-    await send('POST', `${candidate}/release`, JSON.stringify(line));
-    console.log(`released shard ${line.shard}`);
+    stopped.push(line);
+    // One request is in flight at a time. The shards that stop meanwhile share the next one.
+    releasing = releasing.then(releaseStopped);
+    await releasing;
   }
 
   try {

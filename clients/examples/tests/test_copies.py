@@ -2,6 +2,7 @@
 
 import re
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 from cluster import EXAMPLES, ROOT, Cluster, HttpCandidate, Process
@@ -89,6 +90,24 @@ def test_replaced_work_stops_at_the_deadline(tmp_path, name):
         peer.wait_for_renewals(10)
         # One step can be late, as `Store.check` explains.
         assert client.output().count("working") <= 1
+
+
+def test_two_copies_balance_1024_shards_with_few_requests(tmp_path):
+    source = with_work("shards.mjs", {"mjs": ""}).replace("const response =", "console.log(path); const response =")
+    command = build(tmp_path, "shards.mjs", source)
+    stores = [SimpleNamespace(address="unused")] * 1024
+
+    def shards(process, verb):
+        return set(re.findall(rf"^{verb} shard (\d+)\s", process.output(), re.MULTILINE))
+
+    with Cluster(tmp_path, has_leases=False) as cluster:
+        first = HttpCandidate(cluster, "Node", command, stores).process
+        wait_until("all shards", lambda: len(shards(first, "owning")) == 1024)
+        second = HttpCandidate(cluster, "Node", command, stores).process
+        wait_until("half of the shards", lambda: len(shards(second, "owning")) == 512)
+        wait_until("their releases", lambda: shards(first, "released") == shards(second, "owning"))
+        assert "ended:" not in first.output() + second.output()
+        assert first.output().count("/release\n") < 128
 
 
 def test_java_sets_no_timeout_on_the_stream(tmp_path):
