@@ -1,6 +1,7 @@
 """Sends a record that a member owns, until the seeds have committed its latest state.
 
 One update is in flight at a time, and the changes made meanwhile share the next. `Resend` paces the updates.
+The delays grow with the size of the record, and with each update that is replaced before any answer.
 """
 
 from __future__ import annotations
@@ -11,10 +12,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from . import wire
-from .waiting import Resend
+from .waiting import RESEND_DELAY, Resend
 
 ANSWER_WAIT = 0.2
-"""Seconds that a change waits for the answer to the update before it."""
+"""Seconds that a change waits at least for the answer to the update before it."""
+
+BYTES_PER_DELAY = 12 << 10
+"""The bytes of a record that lengthen its delays by their base value. The seeds need longer for a large record."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +49,11 @@ class RecordSender:
     def __init__(self) -> None:
         self._sequence = 0
         self._in_flight: Record | None = None
-        self._first_sent_at = 0.0
+        self._replace_at = 0.0
+        """When a change no longer waits for the answer to the update in flight."""
+        self._confirmed = 0
+        self._replaced = 0
+        """The number of updates that were replaced in flight since the last commit."""
         self._is_changed = False
         self._resend = Resend()
 
@@ -68,13 +76,15 @@ class RecordSender:
 
     def confirm(self, sequence: int) -> bool:
         """Records that the update with `sequence` is committed. Returns False if the member has sent no such update."""
+        if self._confirmed < sequence <= self._sequence:
+            self._confirmed, self._replaced = sequence, 0
         if sequence == self._sequence:
             self._in_flight = None
         return sequence <= self._sequence
 
     def cancel(self) -> None:
         """Stops sending, because the seeds have dropped the record."""
-        self._in_flight, self._is_changed = None, False
+        self._in_flight, self._is_changed, self._replaced = None, False, 0
 
     def on_history_read(self) -> None:
         """Makes an update due, because a restore of all seeds can discard updates without changing the view."""
@@ -84,14 +94,19 @@ class RecordSender:
         """Returns when the next update is due, or infinity if the seeds have the current record."""
         if self._in_flight is None:
             return self._resend.allowed_at if self._is_changed else math.inf
-        return self._first_sent_at + ANSWER_WAIT if self._is_changed else self._resend.due_at
+        return self._replace_at if self._is_changed else self._resend.due_at
 
     def take(self, current: Callable[[], Record]) -> tuple[int, int, Record]:
         """Returns the attempt number, the sequence number and the record of the update that is due."""
         if self._in_flight is None or self._is_changed:
-            now = time.monotonic()
-            self._in_flight, self._first_sent_at, self._is_changed = current(), now, False
+            self._replaced += self._in_flight is not None
+            self._in_flight, self._is_changed = current(), False
+            self._replace_at = time.monotonic() + min(ANSWER_WAIT * self._scale(self._in_flight), RESEND_DELAY[1])
             self._sequence += 1
             self._resend.start()
-        self._resend.take()
-        return self._resend.attempts, self._sequence, self._in_flight
+        self._resend.take(self._scale(self._in_flight))
+        return self._replaced + self._resend.attempts, self._sequence, self._in_flight
+
+    def _scale(self, record: Record) -> int:
+        """Returns the factor for the delays. One late answer is no sign of an overload yet."""
+        return (1 + len(record.signed) // BYTES_PER_DELAY) << min(max(0, self._replaced - 1), 16)

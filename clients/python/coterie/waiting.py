@@ -25,6 +25,9 @@ class Signal:
 
     def __init__(self) -> None:
         self._waiters: set[asyncio.Future[None]] = set()
+        self._conditions: dict[asyncio.Future[None], Callable[[], object]] = {}
+        """The waiters that wake only if their condition holds."""
+        self._is_check_due = False
         self.has_ended = False
         """Whether the member has left, so that its state changes no more."""
 
@@ -32,24 +35,43 @@ class Signal:
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(None)
+        if self._conditions and not self._is_check_due:
+            self._is_check_due = True
+            next(iter(self._conditions)).get_loop().call_soon(self._check_conditions)
+
+    def _check_conditions(self) -> None:
+        self._is_check_due = False
+        for waiter, condition in self._conditions.items():
+            if not waiter.done() and (self.has_ended or condition()):
+                waiter.set_result(None)
 
     def end(self) -> None:
         self.has_ended = True
         self.notify()
 
-    async def wait_for(self, condition: Callable[[], object], timeout: float | None = None) -> bool:
-        """Returns whether `condition` came to hold before the timeout and before the member left."""
+    async def wait_for(
+        self, condition: Callable[[], object], timeout: float | None = None, is_pure: bool = False
+    ) -> bool:
+        """Returns whether `condition` came to hold before the timeout and before the member left.
+
+        A condition `is_pure` if it changes nothing and raises nothing. It is then checked without waking the task,
+        which is much cheaper when many calls wait.
+        """
         deadline = None if timeout is None else time.monotonic() + timeout
         while not condition():
             remaining = None if deadline is None else deadline - time.monotonic()
             if self.has_ended or (remaining is not None and remaining <= 0):
                 return False
             waiter = asyncio.get_running_loop().create_future()
-            self._waiters.add(waiter)
+            if is_pure:
+                self._conditions[waiter] = condition
+            else:
+                self._waiters.add(waiter)
             try:
                 await asyncio.wait([waiter], timeout=remaining)
             finally:
                 self._waiters.discard(waiter)
+                self._conditions.pop(waiter, None)
         return True
 
 
@@ -89,13 +111,13 @@ class Resend:
     def stop(self) -> None:
         self.due_at = math.inf
 
-    def take(self) -> bool:
-        """Returns whether the request is due, and then schedules the next attempt."""
+    def take(self, scale: int = 1) -> bool:
+        """Returns whether the request is due, and then schedules the next attempt. `scale` lengthens its delay."""
         now = time.monotonic()
         if now < self.due_at:
             return False
         first, longest = RESEND_DELAY
-        self.due_at = now + min(first * 2 ** min(self.attempts, 16), longest)
+        self.due_at = now + min(scale * first * 2 ** min(self.attempts, 16), longest)
         self.allowed_at = max(self.allowed_at, now - PACE_INTERVAL * PACE_BURST) + PACE_INTERVAL
         self.attempts += 1
         return True
