@@ -23,10 +23,12 @@ from .keepalive import Keepalive
 from .listener import Listener
 from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
 from .process import Lifetime
+from .push_parser import PushParser
 from .push_session import RELEASE, VERSION
 from .session import Session
 from .shard_group.aio import Candidacy as Candidacy, OwnerChanges as OwnerChanges, Shard as Shard, ShardGroup as ShardGroup
 from .signing import id_fields
+from .steps import Pacer, Steps
 from .tasks import keep_running, log_failure
 from .view import Change, MemberId, Message as Message, Missed as Missed, View, changes
 from .wire import Connection, Json
@@ -39,6 +41,12 @@ LINKS = 4
 
 LINKS_MAX = 16
 """The number of links at which a member of a secure cluster no longer dials back."""
+
+CONNECTIONS_MAX = 512
+"""The number of connections, beside those with seeds, at which an inbound one replaces another."""
+
+JURY_PROBES_MAX = 256
+"""The number of concurrent probes for juries. The member casts no vote on further requests."""
 
 VIEW_EVERY = 1.0
 """Seconds between two questions for the view."""
@@ -141,6 +149,11 @@ class Member(Features):
         self._life = 0
         self._history = History(len(self._seeds))
         self._sessions: dict[str, Session] = {}
+        self._parser = PushParser()
+        self._pacer = Pacer()
+        self._handling = asyncio.Lock()
+        """Held while a seed's frame is handled, so that no other session changes the view during a pause."""
+        self._jury_probes: set[asyncio.Task[None]] = set()
         self._problems: dict[str, str] = {}
         self._keepalive = Keepalive()
         self._is_stale = False
@@ -367,6 +380,10 @@ class Member(Features):
         connection = Connection(reader, writer)
         if self._has_left:
             return connection.close()
+        held = [it for it in self._link_tasks if not it.is_closed]
+        if len(held) >= CONNECTIONS_MAX:
+            # The new connection may be a probe, which must get an answer.
+            min(held, key=lambda it: (self._links.of(it) is not None, it.heard_at)).close()
         self._open.add(connection)
         self._start_reading(connection)
 
@@ -398,7 +415,11 @@ class Member(Features):
                 self._note_problem(seed, problem)
             await asyncio.sleep(self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
         del self._session_tasks[seed]
-        self._extension.lease.discard(seed)
+        self._problems.pop(seed, None)
+        self._history.forget_seed(seed)
+        self._extension.forget_seed(seed)
+        if self._guard is not None:
+            self._guard.forget_seed(seed)
 
     async def _run_session(self, seed: str) -> None:
         life = self._life
@@ -414,9 +435,7 @@ class Member(Features):
         credentials: Json = {"life": life} if self._guard is None else {"token": self._guard.token}
         session = self._sessions[seed] = self._extension.open_session(seed, connection, credentials, life)
         try:
-            while (message := await connection.hear()) is not None:
-                self._extension.on_message(session, message)
-                self._on_session(session, message)
+            await self._read_session(session)
             if not connection.is_closed:
                 self._note_problem(seed, "closed the connection")
         finally:
@@ -424,6 +443,29 @@ class Member(Features):
             # `leave` closes the connection itself, and waits for that.
             if not self._has_left:
                 self._close(connection)
+
+    async def _read_session(self, session: Session) -> None:
+        """Handles the seed's frames in order, until the connection ends."""
+        connection, backlog = session.connection, session.backlog
+        reading = self._begin(backlog.fill(connection, self._pacer, lambda: self._extension.is_renewing(session),
+                                           lambda it: self._extension.renew_early(session, it)))
+        try:
+            while not connection.is_closed and (payload := await backlog.peek()) is not None:
+                async with self._handling:
+                    await self._pacer.run(self._on_frame(session, payload), lambda: connection.is_closed)
+                    await self._catch_up_shards()
+                backlog.pop()
+        finally:
+            failure = reading.exception() if reading.done() and not reading.cancelled() else None
+            reading.cancel()
+        if failure is not None:
+            raise failure
+
+    def _on_frame(self, session: Session, payload: bytes) -> Steps[None]:
+        message = yield from self._parser.parse(payload)
+        yield
+        yield from self._extension.on_message(session, message, len(payload))
+        self._on_session(session, message)
 
     def _registered_sessions(self) -> list[Session]:
         return [s for s in self._sessions.values() if s.incarnation is not None and not s.connection.is_closed]
@@ -512,7 +554,8 @@ class Member(Features):
 
     def _take_view(self, roster: Roster) -> None:
         before, lives_before = self._view, self._life_at
-        members = [MemberId(address, incarnation) for address, (incarnation, _) in roster.others.items()]
+        members = [known if (known := before.members.get(address)) and known.incarnation == incarnation
+                   else MemberId(address, incarnation) for address, (incarnation, _) in roster.others.items()]
         self._life_at = {address: life for address, (_, life) in roster.others.items()}
         after = View.of(roster.epoch, [*members, MemberId(self.address, roster.incarnation)], self._history.resets)
         if roster.details is None:
@@ -545,10 +588,8 @@ class Member(Features):
             self._update_shards(view, is_complete)
         self._gossip.handle_view(roster, view.resets)
         self._settle_speech()
-        for change in found:
-            self._changes_and_updates.tell(change)
-            if change.what != "updated":
-                self._changes.tell(change)
+        self._changes_and_updates.tell(found)
+        self._changes.tell([it for it in found if it.what != "updated"])
 
     def _on_transient(self, run_ids: dict[MemberId, int]) -> None:
         for member, run_id in run_ids.items():
@@ -573,7 +614,8 @@ class Member(Features):
     def _check_deadlines(self) -> None:
         """Closes the connections that have stopped answering, and logs when the view becomes stale."""
         for session in self._sessions.values():
-            if problem := session.overdue():
+            # The answer may be in the backlog.
+            if not session.backlog and (problem := session.overdue()):
                 self._note_problem(session.seed, problem)
                 session.connection.close()
         self._keepalive.check(self.address)
@@ -679,7 +721,10 @@ class Member(Features):
             suspect = wire.at(message, "suspect_")
             # The answer repeats fields of the request.
             wire.check_forwardable(message)
-            self._begin(self._answer_jury(connection, suspect, message.get("incarnation")))
+            incarnation = None if message.get("incarnation") is None else wire.unsigned(message["incarnation"])
+            if len(self._jury_probes) < JURY_PROBES_MAX:
+                self._jury_probes.add(probe := self._begin(self._answer_jury(connection, suspect, incarnation)))
+                probe.add_done_callback(self._jury_probes.discard)
         return neighbour
 
     async def _dial_back(self, neighbour: str) -> None:

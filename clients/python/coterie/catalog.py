@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, lru_cache
+from operator import attrgetter
 
 from . import wire
 from .instances import Endpoint, Health, Registration, ServiceInstance, parse_ip
+from .steps import Steps
 from .view import MemberId, View
+
+_MEMBER_ORDER = attrgetter("address", "incarnation")
+"""The order of `MemberId` as a key, which sorts much faster."""
 
 
 @dataclass(frozen=True)
@@ -17,6 +22,10 @@ class Service:
 
     port: int
     is_healthy: bool
+
+
+_shared_service = lru_cache(maxsize=1_024)(Service)
+"""Most members use the same ports. Fewer objects shorten the pauses of the garbage collector."""
 
 
 @dataclass(frozen=True)
@@ -60,11 +69,13 @@ class MemberRecords:
         """A registered instance hides an advertised service whose name is its ID."""
         return {name: it for name, it in self.advertised.services.items() if name not in self.registered.instances}
 
-    def endpoints(self, member: MemberId) -> list[Endpoint]:
-        instances = dict(self.registered.instances)
+    def endpoints(self, member: MemberId, only: str | None = None) -> list[Endpoint]:
+        """Returns the endpoints of all services, or `only` of one."""
+        instances = {key: it for key, it in self.registered.instances.items() if only in (None, it.service)}
         for name, service in self._plain_services().items():
-            health: Health = "healthy" if service.is_healthy else "unhealthy"
-            instances[name] = ServiceInstance(name, service.port, health=health)
+            if only in (None, name):
+                health: Health = "healthy" if service.is_healthy else "unhealthy"
+                instances[name] = ServiceInstance(name, service.port, health=health)
         return [Endpoint(member, instances[key], self.advertised.is_draining) for key in sorted(instances)]
 
     def advertisement(self, member: MemberId) -> Advertisement:
@@ -79,7 +90,7 @@ class MemberRecords:
             if instance.port and (instance.address is None or parse_ip(instance.address) == own_ip):
                 shown = services.get(instance.service)
                 if shown is None or (instance.is_available and not shown.is_healthy):
-                    services[instance.service] = Service(instance.port, instance.is_available)
+                    services[instance.service] = _shared_service(instance.port, instance.is_available)
         return replace(self.advertised, services=dict(sorted(services.items())))
 
 
@@ -99,7 +110,7 @@ class Catalog:
     @cached_property
     def _instances(self) -> dict[str, list[Instance]]:
         found: dict[str, list[Instance]] = {}
-        for member in sorted(self.advertisements):
+        for member in sorted(self.advertisements, key=_MEMBER_ORDER):
             advertisement = self.advertisements[member]
             for name, service in advertisement.services.items():
                 instance = Instance(member, service.port, service.is_healthy, advertisement.is_draining)
@@ -119,24 +130,38 @@ class Catalog:
         return [instance for instance in self._instances.get(service, ()) if instance.is_available]
 
     @cached_property
-    def _endpoints(self) -> dict[str, list[Endpoint]]:
-        found: dict[str, list[Endpoint]] = {}
-        for member in sorted(self.advertisements):
-            for endpoint in self.endpoints_of(member):
-                found.setdefault(endpoint.instance.service, []).append(endpoint)
+    def _providers(self) -> dict[str, list[MemberId]]:
+        """The members that have an endpoint of each service."""
+        found: dict[str, list[MemberId]] = {}
+        for member, advertisement in self.advertisements.items():
+            names = set(advertisement.services)
+            if (records := self._records.get(member)) is not None:
+                names.update(it.service for it in records.registered.instances.values())
+            for name in names:
+                found.setdefault(name, []).append(member)
         return found
+
+    @cached_property
+    def _endpoints(self) -> dict[str, list[Endpoint]]:
+        """The services that the program has looked up. Listing all of a large catalog would stall the event loop."""
+        return {}
 
     def endpoint_names(self) -> list[str]:
         """Returns the names of the services that have an endpoint, in order."""
-        return sorted(self._endpoints)
+        return sorted(self._providers)
 
     def endpoints(self, service: str) -> list[Endpoint]:
         """Returns all endpoints of a service, whatever their health, ordered by member and then by ID."""
+        if service not in self._endpoints and service in self._providers:
+            members = sorted(self._providers[service], key=_MEMBER_ORDER)
+            self._endpoints[service] = [
+                found for it in members for found in records_of(self, it).endpoints(it, service)
+            ]
         return list(self._endpoints.get(service, ()))
 
     def available_endpoints(self, service: str) -> list[Endpoint]:
         """Returns the endpoints of a service that should get requests."""
-        return [endpoint for endpoint in self._endpoints.get(service, ()) if endpoint.is_available]
+        return [endpoint for endpoint in self.endpoints(service) if endpoint.is_available]
 
     def endpoints_of(self, member: MemberId) -> list[Endpoint]:
         """Returns the endpoints of a member, ordered by ID."""
@@ -150,10 +175,13 @@ class CatalogUpdate:
     advertisements: Mapping[MemberId, Advertisement] = field(default_factory=dict)
     registrations: Mapping[MemberId, Registration] = field(default_factory=dict)
 
-    def apply(self, catalog: Catalog) -> Catalog:
+    def apply(self, catalog: Catalog) -> Steps[Catalog]:
         """Returns `catalog` with these entries. A whole view starts from the empty catalog."""
+        if not self.advertisements and not self.registrations:
+            return catalog
         advertisements, records = dict(catalog.advertisements), dict(catalog._records)
         for member in {**self.advertisements, **self.registrations}:
+            yield
             old = records_of(catalog, member)
             new = MemberRecords(
                 self.advertisements.get(member, old.advertised), self.registrations.get(member, old.registered)
@@ -170,20 +198,21 @@ def records_of(catalog: Catalog, member: MemberId) -> MemberRecords:
 
 def restrict(catalog: Catalog, view: View) -> Catalog:
     """Returns the catalog at the epoch of `view`, without the members that the view lacks."""
-    return Catalog(
-        view.epoch,
-        {member: it for member, it in catalog.advertisements.items() if member in view},
-        {member: it for member, it in catalog._records.items() if member in view},
-    )
+    current = view.members.get
+    gone = [
+        it for it in catalog.advertisements if not (now := current(it.address)) or now.incarnation != it.incarnation
+    ]
+    if not gone:
+        return replace(catalog, epoch=view.epoch)
+    advertisements, records = dict(catalog.advertisements), dict(catalog._records)
+    for member in gone:
+        del advertisements[member]
+        records.pop(member, None)
+    return Catalog(view.epoch, advertisements, records)
 
 
-def parse_advertisements(message: wire.Json) -> dict[MemberId, Advertisement]:
-    """Returns the entries of a `CATALOG` message."""
-    return {
-        MemberId(wire.at(entry), int(entry["incarnation"])): Advertisement(
-            {name: Service(int(it["port"]), bool(it["healthy"])) for name, it in entry["services"].items()},
-            bool(entry["draining"]),
-            int(entry["sequence"]),
-        )
-        for entry in message["members"]
-    }
+def parse_advertisement(entry: wire.Json) -> tuple[MemberId, Advertisement]:
+    """Parses an entry of a `CATALOG` message."""
+    services = {name: _shared_service(int(it["port"]), bool(it["healthy"])) for name, it in entry["services"].items()}
+    member = MemberId(wire.at(entry), int(entry["incarnation"]))
+    return member, Advertisement(services, bool(entry["draining"]), int(entry["sequence"]))

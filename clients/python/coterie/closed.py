@@ -58,6 +58,9 @@ class Guard:
         """The private key of the current run."""
         return self._key
 
+    def forget_seed(self, seed: str) -> None:
+        self._announced.pop(seed, None)
+
     def add_seed(self, address: str, key: str) -> None:
         """Accepts a seed that was added to the cluster. Its key in the seed list stays valid, because it may be newer."""
         self._announced[address] = key

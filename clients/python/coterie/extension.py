@@ -29,6 +29,7 @@ from .rollback import LEADERS, Part, Replicated
 from .session import Session
 from .shard_group.candidacies import Candidacies
 from .shard_group.table import KIND as SHARD_GROUPS
+from .steps import Steps
 from .topics import Topics
 from .view import Change, MemberId
 from .view_sync import Host, ViewSync
@@ -40,6 +41,9 @@ if TYPE_CHECKING:
 
 RECONNECT_DELAY_MIN = 0.1
 """The shortest delay, in seconds, before a member with a lease dials a lost seed again."""
+
+LEASE_BYTES_MAX = 8 << 10
+"""The size up to which a frame may be a grant. One that names the largest sets of voters is smaller."""
 
 _UPGRADE = "install a newer release on the seeds and run `coterie upgrade`"
 
@@ -77,6 +81,7 @@ class Extension:
         self._is_extended: dict[str, bool] = {}
         """What each seed supported when it last answered."""
         self._timer: asyncio.TimerHandle | None = None
+        self._polls_soon = False
         self._leave = Resend()
         self._reads_services = False
         self._resets = 0
@@ -279,7 +284,36 @@ class Extension:
             for session in self.sync.sessions():
                 session.ping(True)
 
-    def on_message(self, session: Session, message: wire.Json) -> None:
+    def forget_seed(self, seed: str) -> None:
+        self.lease.discard(seed)
+        self._is_extended.pop(seed, None)
+
+    def is_renewing(self, session: Session) -> bool:
+        """Returns whether the session's grants extend a running lease, so that they may overtake its backlog.
+
+        The seeds take nothing from a member during its lease, so a renewal depends on no earlier push. A grant that
+        starts a lease keeps its place, because the pushes before it say what the member has lost.
+        """
+        return isinstance(session, PushSession) and session.trusted_at is not None and self.lease.remaining() > 0
+
+    def renew_early(self, session: Session, payload: bytes) -> bool:
+        """Handles a frame if it is a grant, and returns whether it was one."""
+        if len(payload) > LEASE_BYTES_MAX or b"COTERIE_LEASE" not in payload or not isinstance(session, PushSession):
+            return False
+        message = wire.decode(payload)
+        if message.get("type") != "COTERIE_LEASE":
+            return False
+        self._on_lease(session, message)
+        session.early_nonce = wire.unsigned(message["nonce"])
+        self.poll()
+        return True
+
+    def _on_lease(self, session: PushSession, message: wire.Json) -> None:
+        self.lease_time = session.lease_time = max(wire.unsigned(message["ms"]) / 1000, lease.LEASE_RANGE[0])
+        if self.own is not None and session.trusted_at is not None and not self.is_leaving:
+            self.lease.record(session.seed, message, self.own.incarnation)
+
+    def on_message(self, session: Session, message: wire.Json, frame_bytes: int) -> Steps[None]:
         """Handles the messages of the extension, and ignores all others."""
         kind = str(message.get("type"))
         if not isinstance(session, PushSession) or not (kind == "PONG" or kind.startswith("COTERIE_")):
@@ -296,11 +330,13 @@ class Extension:
                 session.register()
         if kind == "PONG":
             self.sync.on_pong(session, bool(message.get("ready")))
-        elif (whole := session.assemble(message)) is not None:
-            self._on_whole_message(session, whole)
-        self.poll()
+        elif (whole := session.assemble(message, frame_bytes)) is not None:
+            yield from self._on_whole_message(session, whole)
+        # These take effect only with the view or the changes that follow.
+        if kind not in ("COTERIE_INSTANCES", "COTERIE_CATALOG"):
+            self.poll()
 
-    def _on_whole_message(self, session: PushSession, message: wire.Json) -> None:
+    def _on_whole_message(self, session: PushSession, message: wire.Json) -> Steps[None]:
         kind = message["type"].removeprefix("COTERIE_")
         if kind in ("CHANGES", "VIEW", "LEADERS", "TOPIC"):
             session.pushed_at = time.monotonic()
@@ -313,9 +349,8 @@ class Extension:
             if session.cluster_version >= INSTANCES.version:
                 self.instances.on_upgraded()
         elif kind == "LEASE":
-            self.lease_time = session.lease_time = max(wire.unsigned(message["ms"]) / 1000, lease.LEASE_RANGE[0])
-            if self.own is not None and session.trusted_at is not None and not self.is_leaving:
-                self.lease.record(session.seed, message, self.own.incarnation)
+            if message["nonce"] >= session.early_nonce:
+                self._on_lease(session, message)
         elif kind == "REJOINING":
             self.hold.on_rejoining()
         elif kind == "LEADERS":
@@ -325,7 +360,7 @@ class Extension:
         elif kind == "CAMPAIGNS_REFUSED":
             self.elections.on_refused(_refusals(message, "number"))
         elif kind == "TOPIC":
-            self.topics.on_push(session, message)
+            yield from self.topics.on_push(session, message)
         elif kind == "RECORD_UPDATED" and message["kind"] == SHARD_GROUPS.name:
             self._on_candidacies_answer(message)
         elif kind == "RECORD_UPDATED" and message["kind"] == INSTANCES.name:
@@ -345,7 +380,7 @@ class Extension:
         else:
             if kind == "CLOSE" and message["reason"] in ("other_cluster", "recovered"):
                 self.lease.discard(session.seed)
-            self.sync.on_message(session, message)
+            yield from self.sync.on_message(session, message)
 
     def _on_instances_answer(self, message: wire.Json) -> None:
         if (error := _error(message)) is None:
@@ -366,9 +401,12 @@ class Extension:
     # ---- time ----
 
     def poll_soon(self) -> None:
-        self._poll_at(0)
+        # Replacing the timer in each iteration of the event loop would keep it from firing.
+        if not self._polls_soon:
+            self._poll_at(0)
 
     def _poll_at(self, due_at: float) -> None:
+        self._polls_soon = due_at == 0
         if self._timer is not None:
             self._timer.cancel()
         if due_at < math.inf and not self.signal.has_ended:

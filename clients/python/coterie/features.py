@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 import weakref
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import replace
 
 from .catalog import Catalog, Service
@@ -17,9 +19,11 @@ from .options import check_name, check_service, check_tags
 from .own_instances import KIND as INSTANCES
 from .process import Lifetime
 from .push_session import EXTENSION_VERSION
+from .pushes import Delta, replay
 from .shard_group.aio import ShardGroup
 from .shard_group.table import KIND as SHARD_GROUPS
 from .shards import ShardEvent, Shards, ShardTracker
+from .steps import Pacer, Steps
 from .view import MemberId, View
 from .waiting import Latest
 
@@ -48,6 +52,7 @@ class Features:
     _view: View
     _extension: Extension
     _lifetime: Lifetime
+    _pacer: Pacer
     _shard_readers: weakref.WeakSet[ShardEvents]
 
     def _describe_seeds(self) -> str:
@@ -64,9 +69,12 @@ class Features:
         return self._extension
 
     async def _commit(self, what: str, is_done: Callable[[], object], timeout: float | None) -> None:
+        self._extension.poll()
+        await self._wait_for_commit(what, is_done, timeout)
+
+    async def _wait_for_commit(self, what: str, is_done: Callable[[], object], timeout: float | None) -> None:
         extension = self._extension
-        extension.poll()
-        await extension.signal.wait_for(lambda: is_done() or extension.is_leaving, timeout)
+        await extension.signal.wait_for(lambda: is_done() or extension.is_leaving, timeout, is_pure=True)
         if not is_done():
             if extension.is_leaving:
                 raise LeftError
@@ -153,18 +161,28 @@ class Features:
 
     def shards(self, shards: Shards) -> ShardEvents:
         """Iterates over the shards that this member gains and loses, starting with those that it owns now."""
-        extension = self._require("`shards`")
+        self._require("`shards`")
         if not isinstance(shards, Shards):
             raise TypeError(f"invalid shards {shards!r}: pass a `coterie.Shards`, such as `coterie.Shards(256)`")
         reader = ShardEvents(self, ShardTracker(shards))
-        reader._tracker.update(self._view, None if extension.is_leaving else extension.own)
+        reader._queue([(self._view, True)])
         self._shard_readers.add(reader)
         return reader
 
     def _update_shards(self, view: View, is_complete: bool) -> None:
-        own = None if self._extension.is_leaving else self._extension.own
         for reader in self._shard_readers:
-            reader._tracker.update(view, own, is_complete)
+            reader._queue([(view, is_complete)])
+
+    def _replay_shards(self, deltas: list[Delta]) -> None:
+        for reader in self._shard_readers:
+            reader._queue(replay(self._view, deltas))
+
+    async def _catch_up_shards(self) -> None:
+        """Call it after each push, so that views do not pile up at a reader that the program does not read."""
+        for reader in [it for it in self._shard_readers if it._updates]:
+            await self._pacer.run(reader._catch_up())
+            # The program can take an event before the next push.
+            await asyncio.sleep(0)
 
     # ---- services ----
 
@@ -247,7 +265,7 @@ class Features:
         extension = self._require_running("`register`", INSTANCES.version)
         own = extension.instances
         check_instance(instance)
-        check_limits({**own.desired, instance.id: instance}.values())
+        check_limits(own.sizes_with(instance))
         if instance.id in extension.services.services:
             raise _id_conflict(instance.id)
         before = own.desired.get(instance.id)
@@ -297,7 +315,9 @@ class Features:
                 return own.error(instance_id)
             return extension.services.error if instance is not None and extension.awaits_drain() else None
 
-        await self._commit(f"instance {instance_id!r}", lambda: is_decided() or error(), timeout)
+        # Concurrent calls share one update.
+        extension.poll_soon()
+        await self._wait_for_commit(f"instance {instance_id!r}", lambda: is_decided() or error(), timeout)
         if (found := error()) is not None:
             raise found
 
@@ -411,19 +431,41 @@ class ShardEvents(AsyncIterator[ShardEvent]):
     def __init__(self, member: Features, tracker: ShardTracker) -> None:
         self._member = member
         self._tracker = tracker
+        self._updates: deque[Steps[None]] = deque()
+        """The tracker's unfinished work. Any task may continue it, so a cancellation loses nothing."""
+
+    def _queue(self, views: Iterable[tuple[View, bool]]) -> None:
+        """Takes the next views, each with whether it is complete."""
+        extension, tracker = self._member._extension, self._tracker
+        own = None if extension.is_leaving else extension.own
+        if own is None:
+            self._updates.clear()
+            tracker.lose_all()
+        else:
+            updates = (tracker.update_in_steps(view, own, is_complete) for view, is_complete in views)
+            self._updates.append(step for update in updates for step in update)
+
+    def _catch_up(self) -> Steps[None]:
+        while self._updates:
+            try:
+                yield next(self._updates[0])
+            except StopIteration:
+                self._updates.popleft()
 
     async def __anext__(self) -> ShardEvent:
         self._member._lifetime.check()
         found: list[ShardEvent] = []
 
         def take() -> bool:
-            if event := self._tracker.next_event():
+            if not self._updates and (event := self._tracker.next_event()):
                 found.append(event)
-            return bool(found)
+            return bool(found or self._updates)
 
-        if not await self._member._extension.signal.wait_for(take):
-            raise StopAsyncIteration
-        return found[0]
+        while await self._member._extension.signal.wait_for(take):
+            if found:
+                return found[0]
+            await self._member._pacer.run(self._catch_up())
+        raise StopAsyncIteration
 
     def renew(self, shard: int) -> None:
         """Asks for a higher token for `shard`, because a resource has rejected the current one."""

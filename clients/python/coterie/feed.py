@@ -3,17 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import deque
 from dataclasses import replace
-from typing import AsyncIterator, Callable, Generic, TypeVar
+from typing import AsyncIterator, Callable, Generic, Sequence, TypeVar
 from weakref import ref
 
-from .view import Change
+from .view import Change, View
 
 T = TypeVar("T", bound=Change)
 
 WAITING_MAX = 1_000
 """Items that wait for one reader, before it misses the oldest."""
+
+WAITING_BYTES_MAX = 64 << 20
+"""The estimated memory of the former views that one reader's changes keep, before it misses the oldest changes."""
+
+MEMBER_BYTES = 512
+TAG_BYTES = 128
+"""The memory of a member and of a tag, beside the tag's characters."""
+
+
+def _unshared_bytes(view: View, later: View) -> int:
+    """Estimates the memory of `view` that `later` does not share."""
+    members = sum(later.members.get(address) is not it for address, it in view.members.items())
+    tags = (it for address, it in view.tags.items() if later.tags.get(address) is not it)
+    tag_bytes = sum(TAG_BYTES * len(it) + sum(map(len, (*it, *it.values()))) for it in tags)
+    return sys.getsizeof(view.members) + sys.getsizeof(view.tags) + MEMBER_BYTES * members + tag_bytes
 
 
 class Feed(Generic[T]):
@@ -31,11 +47,12 @@ class Feed(Generic[T]):
         self._readers.append(ref(reader, self._readers.remove))
         return reader
 
-    def tell(self, item: T) -> None:
+    def tell(self, items: Sequence[T]) -> None:
+        """Queues the changes that led to one view."""
         # Of a copy, for readers come and go in other threads.
         for known in list(self._readers):
             if (reader := known()) is not None:
-                reader.push(item)
+                reader.push(items)
         self.news.set()
 
     def end(self) -> None:
@@ -48,14 +65,21 @@ class Reader(AsyncIterator[T]):
 
     def __init__(self, feed: Feed[T]) -> None:
         self._feed = feed
-        self._waiting: deque[T] = deque()
+        self._waiting: deque[tuple[T, int]] = deque()
+        """Each change, with the value of `_bytes` when it was queued."""
+        self._bytes = 0
+        """The memory of all former views that were ever queued."""
         self._missed = 0
 
-    def push(self, item: T) -> None:
-        if len(self._waiting) == WAITING_MAX:
+    def push(self, items: Sequence[T]) -> None:
+        if not items:
+            return
+        if self._waiting:
+            self._bytes += _unshared_bytes(self._waiting[-1][0].view, items[0].view)
+        self._waiting.extend((item, self._bytes) for item in items)
+        while len(self._waiting) > WAITING_MAX or self._bytes - self._waiting[0][1] > WAITING_BYTES_MAX:
             self._waiting.popleft()
             self._missed += 1
-        self._waiting.append(item)
 
     def __aiter__(self) -> Reader[T]:
         return self
@@ -68,5 +92,5 @@ class Reader(AsyncIterator[T]):
             self._feed.news.clear()
             await self._feed.news.wait()
         missed, self._missed = self._missed, 0
-        item = self._waiting.popleft()
+        item, _ = self._waiting.popleft()
         return replace(item, missed=missed) if missed else item

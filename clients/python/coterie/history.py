@@ -15,6 +15,7 @@ import random
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from . import rollback, wire
 from .session import Session
@@ -37,8 +38,7 @@ def jitter(low: float, high: float) -> float:
     return _random.uniform(low, high)
 
 
-@dataclass(frozen=True)
-class Details:
+class Details(NamedTuple):
     """What only an extended session says about a member."""
 
     tags: Mapping[str, str]
@@ -112,6 +112,9 @@ class History:
     def on_diverged(self) -> None:
         """Makes the next admission count as a reset, if there is a view."""
         self.has_diverged = self.roster.epoch > 0
+
+    def forget_seed(self, seed: str) -> None:
+        self._highest_epochs.pop(seed, None)
 
     def confirm(self, sent_at: float) -> None:
         """Records that a seed had nothing newer than the view for a request sent at `sent_at`."""

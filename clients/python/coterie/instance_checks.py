@@ -45,11 +45,11 @@ def check_instance(instance: ServiceInstance) -> None:
         )
 
 
-def check_limits(instances: Collection[ServiceInstance]) -> None:
-    """Checks the limits of one member. Each instance must be valid."""
-    if len(instances) > INSTANCES_MAX:
+def check_limits(sizes: Collection[int]) -> None:
+    """Checks the limits of one member, whose instances have these sizes."""
+    if len(sizes) > INSTANCES_MAX:
         raise ValueError(f"a member can register at most {INSTANCES_MAX} instances")
-    if (size := sum(len(signing.instance(instance)) for instance in instances)) > MEMBER_BYTES_MAX:
+    if (size := sum(sizes)) > MEMBER_BYTES_MAX:
         raise ValueError(f"the member's instances would take {size} bytes; the limit is {MEMBER_BYTES_MAX}")
 
 

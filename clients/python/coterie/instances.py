@@ -19,6 +19,8 @@ HEALTH_VALUES: tuple[Health, ...] = ("healthy", "degraded", "unhealthy")
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
+_NO_METADATA = ReadOnlyDict()
+
 
 @dataclass(frozen=True, init=False)
 class ServiceInstance:
@@ -63,7 +65,7 @@ class ServiceInstance:
             id=service if id is None else id,
             address=address,
             tags=tuple(tags),
-            metadata=ReadOnlyDict(metadata or {}),
+            metadata=ReadOnlyDict(metadata) if metadata else _NO_METADATA,
             weight=weight,
             health=health,
             is_draining=bool(is_draining),
@@ -118,6 +120,8 @@ class Registration:
     """By ID, in ascending order."""
     sequence: int = field(default=0, compare=False)
     """The number of the member's update that set them."""
+    member: MemberId | None = field(default=None, compare=False)
+    """The owner of a record that a seed has sent."""
 
 
 def parse_ip(text: str) -> IpAddress | None:
@@ -147,11 +151,13 @@ def parse_instance(item: wire.Json) -> ServiceInstance:
     )
 
 
-def parse_registrations(message: wire.Json) -> dict[MemberId, Registration]:
-    """Returns the entries of an `INSTANCES` message."""
-    return {
-        MemberId(wire.at(entry), int(entry["incarnation"])): Registration(
-            {instance.id: instance for instance in map(parse_instance, entry["instances"])}, int(entry["sequence"])
-        )
-        for entry in message["members"]
-    }
+def parse_registration(entry: wire.Json, member: MemberId, known: Registration) -> Registration:
+    """Returns the record in an entry of an `INSTANCES` message. It shares everything that is equal with `known`."""
+    instances = {}
+    for item in entry["instances"]:
+        instance = known.instances.get(item["id"])
+        if instance is None or to_json(instance) != item:
+            instance = parse_instance(item)
+        instances[instance.id] = instance
+    parsed = Registration(instances, int(entry["sequence"]), member)
+    return known if (member, parsed.sequence, parsed) == (known.member, known.sequence, known) else parsed

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from . import signing
 from .instances import Registration, ServiceInstance, to_json
@@ -31,6 +31,8 @@ def record(instances: Mapping[str, ServiceInstance]) -> Record:
 class OwnInstances:
     def __init__(self) -> None:
         self.desired: Mapping[str, ServiceInstance] = {}
+        self._sizes: dict[str, int] = {}
+        """The size of each desired instance."""
         self.sequence = 0
         """The sequence number of the first update that has the desired instances."""
         self.shown = Registration()
@@ -54,7 +56,14 @@ class OwnInstances:
         if instance != self.desired.get(instance_id) or self.error(instance_id) is not None:
             others = {key: it for key, it in self.desired.items() if key != instance_id}
             self.desired = others if instance is None else {**others, instance_id: instance}
+            self._sizes.pop(instance_id, None)
+            if instance is not None:
+                self._sizes[instance_id] = len(signing.instance(instance))
             self._restart()
+
+    def sizes_with(self, instance: ServiceInstance) -> Collection[int]:
+        """Returns the sizes that the instances would have after a `put` of this valid one."""
+        return {**self._sizes, instance.id: len(signing.instance(instance))}.values()
 
     def error(self, instance_id: str) -> Exception | None:
         return (self.errors or {}).get(instance_id)

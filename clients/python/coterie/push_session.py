@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from . import lease, session, wire
-from .catalog import CatalogUpdate
+from .catalog import Catalog, CatalogUpdate
 from .history import Roster
 from .leaders import Leaders
 from .rollback import Part, Replicated
@@ -24,6 +24,9 @@ READS_SERVICES_VERSION = 5
 """The first version at which a member can decline urgent pushes of withdrawals."""
 
 RELEASE = "python-0.3.0"
+
+MESSAGE_BYTES_MAX = 64 << 20
+"""The size of all parts of one message. It is twice what a seed queues for a connection."""
 
 PING_INTERVAL = 1.0
 """Seconds between two pings, unless the seed or its leases need another interval."""
@@ -41,7 +44,7 @@ class Check:
 
     roster: Roster
     """The members in the seed's admission."""
-    services: CatalogUpdate
+    catalog: Catalog
     epoch: int
     """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
     awaits: Literal["read", "changes", "view"] = "read"
@@ -64,6 +67,7 @@ class PushSession(session.Session):
         self._tags = tags
         self._pings_sent_at: deque[float] = deque()
         self._parts: dict[str, list[object]] = {}
+        self._parts_bytes = 0
         self._reads_services = True
         self.opened_at = time.monotonic()
         self.pinged_at = 0.0
@@ -91,6 +95,8 @@ class PushSession(session.Session):
         self.requested_interval = 0.0
         self.lease_time = 0.0
         """The length of the seed's leases in seconds, or 0 if it has offered none."""
+        self.early_nonce = 0
+        """The nonce of the latest grant that has overtaken the backlog. The grants in the backlog may be older."""
         self.services = CatalogUpdate()
         """The part of the catalog that belongs to the next view or changes."""
         self.leaders = Leaders()
@@ -134,16 +140,19 @@ class PushSession(session.Session):
         interval = max(self.requested_interval, min(PING_INTERVAL, self.timeout / PINGS_PER_TIMEOUT))
         return self.pinged_at + (min(interval, self.lease_time / PINGS_PER_LEASE) if self.lease_time else interval)
 
-    def assemble(self, message: wire.Json) -> wire.Json | None:
+    def assemble(self, message: wire.Json, frame_bytes: int) -> wire.Json | None:
         """Returns a whole message, or None if more parts follow."""
         if "more" not in message:
             return message
+        self._parts_bytes += frame_bytes
+        if self._parts_bytes > MESSAGE_BYTES_MAX:
+            raise ValueError(f"the parts of a message exceed {MESSAGE_BYTES_MAX} bytes")
         for key, value in message.items():
             if isinstance(value, list):
                 self._parts.setdefault(key, []).extend(value)
         if message["more"]:
             return None
-        lists, self._parts = self._parts, {}
+        lists, self._parts, self._parts_bytes = self._parts, {}, 0
         return {**message, **lists}
 
     def overdue(self) -> str | None:

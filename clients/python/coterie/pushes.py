@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from . import wire
 from .history import Details, Roster
 from .read_only import ReadOnlyDict
 from .signing import parse_id
+from .steps import Steps
 from .view import Change, MemberId, View
 
 
@@ -21,15 +23,23 @@ def _details(member: wire.Json) -> Details:
     return Details(_Tags(member["tags"]), wire.unsigned(member["updated"]), member["wire"] == "native")
 
 
-def parse_roster(message: wire.Json, own: MemberId) -> Roster | None:
-    """Returns the members of an `ADMITTED` or a `VIEW`, or None if `own` is not among them."""
-    members = {wire.at(member): member for member in message["members"]}
-    if own.address not in members or parse_id(members[own.address]) != own:
+def parse_member(entry: wire.Json) -> tuple[str, tuple[int, int], Details]:
+    """Returns the address, the incarnation and run ID, and the details in an entry of an `ADMITTED` or a `VIEW`."""
+    return wire.at(entry), (wire.unsigned(entry["incarnation"]), wire.unsigned(entry["life"])), _details(entry)
+
+
+def build_roster(message: wire.Json, own: MemberId, held: Roster) -> Steps[Roster | None]:
+    """Returns the parsed members of an `ADMITTED` or a `VIEW`, or None if `own` is not among them.
+
+    The result shares equal details with `held`, which makes comparing the two fast.
+    """
+    others, details, known = {}, {}, held.details or {}
+    for address, run, new in message["members"]:
+        yield
+        others[address], details[address] = run, known[address] if known.get(address) == new else new
+    if own.address not in others or others.pop(own.address)[0] != own.incarnation:
         return None
-    others = {
-        at: (int(it["incarnation"]), wire.unsigned(it["life"])) for at, it in members.items() if at != own.address
-    }
-    return Roster(int(message["epoch"]), own.incarnation, others, {at: _details(it) for at, it in members.items()})
+    return Roster(int(message["epoch"]), own.incarnation, others, details)
 
 
 def find_deaths(view: View, later: Roster, changes: Iterable[wire.Json]) -> dict[MemberId, str | None]:
@@ -42,6 +52,33 @@ def find_deaths(view: View, later: Roster, changes: Iterable[wire.Json]) -> dict
     return {member: end.get("certainty", "forgotten") for member, end in missing.items() if end.get("what") != "left"}
 
 
+class Delta(NamedTuple):
+    """The visible changes of one epoch."""
+
+    epoch: int
+    members: Mapping[str, tuple[MemberId | None, Mapping[str, str]]]
+    """The member and its tags at each changed address."""
+    is_complete: bool
+    """Whether the changes show no gap before this epoch."""
+
+
+def replay(view: View, deltas: Iterable[Delta]) -> Iterator[tuple[View, bool]]:
+    """Yields the state after each delta, and whether it is complete. Each state is valid only until the next.
+
+    These are not views of the cluster. A seed that has restarted rebuilds its changes from the latest state, which
+    loses departed members and earlier tags.
+    """
+    members, tags = dict(view.members), dict(view.tags)
+    for delta in deltas:
+        for address, (member, new_tags) in delta.members.items():
+            tags[address] = new_tags
+            if member is None:
+                members.pop(address, None)
+            else:
+                members[address] = member
+        yield replace(view, epoch=delta.epoch, members=members, tags=tags), delta.is_complete
+
+
 @dataclass(frozen=True)
 class Batch:
     """The result of one `CHANGES` message."""
@@ -50,25 +87,21 @@ class Batch:
     view: View
     changes: list[Change]
     """The changes that a program can see. All have `view` as their view."""
-    steps: list[tuple[View, bool]]
-    """The state after each epoch of the batch, and whether the changes show no gap before it.
-
-    These are not views of the cluster. A seed that has restarted rebuilds its changes from the latest state, which
-    loses departed members and earlier tags.
-    """
+    deltas: list[Delta]
     transient: dict[MemberId, int]
     """The run IDs of the members that joined and departed within the batch."""
 
 
-def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> Batch:
+def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> Steps[Batch]:
     """Applies the changes of `message` that are newer than `view`."""
     others, details = dict(roster.others), dict(roster.details or {})
     members, tags = dict(view.members), dict(view.tags)
-    visible, steps, run_ids = [], [], {}
+    visible, deltas, run_ids = [], [], {}
     new = (change for change in message["changes"] if change["epoch"] > view.epoch)
     for epoch, changes in itertools.groupby(new, key=lambda change: int(change["epoch"])):
-        is_complete = True
+        is_complete, changed = True, {}
         for change in changes:
+            yield
             what, member = change["what"], parse_id(change)
             address, former = member.address, members.get(member.address)
             if what in ("joined", "replaced"):
@@ -95,8 +128,11 @@ def apply(roster: Roster, view: View, own_address: str, message: wire.Json) -> B
             # A change of services is also an update.
             if what != "updated" or former_tags != details[address].tags:
                 visible.append((what, member, change.get("certainty")))
-        steps.append((View(epoch, dict(members), view.resets, dict(tags), view.cluster), is_complete))
+                changed[address] = members.get(address), tags.get(address, {})
+        if changed or not is_complete:
+            deltas.append(Delta(epoch, changed, is_complete))
     after = View(max(view.epoch, int(message["epoch"])), members, view.resets, tags, view.cluster)
     found = [Change(what, member, after, certainty=certainty) for what, member, certainty in visible]
+    yield
     transient = {member: run_id for member, run_id in run_ids.items() if member not in after and member not in view}
-    return Batch(Roster(after.epoch, roster.incarnation, others, details), after, found, steps, transient)
+    return Batch(Roster(after.epoch, roster.incarnation, others, details), after, found, deltas, transient)

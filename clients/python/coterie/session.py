@@ -6,6 +6,7 @@ import time
 from collections import deque
 
 from . import wire
+from .backlog import Backlog
 
 LIST_TIMEOUT = 5.0
 """Seconds in which a seed must answer a request for the member list."""
@@ -20,6 +21,7 @@ class Session:
     def __init__(self, seed: str, connection: wire.Connection, address: str, credentials: wire.Json) -> None:
         self.seed = seed
         self.connection = connection
+        self.backlog = Backlog()
         self._address = wire.place("", address)
         self._credentials = credentials
         self._lists_sent_at: deque[float] = deque()

@@ -12,6 +12,7 @@ from hashlib import sha256
 from types import MappingProxyType
 from typing import Literal
 
+from .steps import Steps, finish
 from .view import MemberId, View
 
 SHARDS_MAX = 65_536
@@ -87,10 +88,10 @@ class Shards:
         """Returns the owners of the shards in `view`."""
         return Assignment(self, view)
 
-    def _contenders(self, view: View) -> dict[int, MemberId]:
-        """Returns the oldest matching member for each hash of a member's key."""
-        oldest: dict[int, MemberId] = {}
+    def _find_contenders(self, view: View, oldest: dict[int, MemberId]) -> Steps[None]:
+        """Fills `oldest` with the oldest matching member for each hash of a member's key."""
         for address, member in view.members.items():
+            yield
             tags = view.tags.get(address, {})
             if any(tags.get(key) != value for key, value in self._tags.items()):
                 continue
@@ -98,7 +99,6 @@ class Shards:
             member_hash = _hash((f"name:{name}" if name else f"address:{address}").encode())
             if member.incarnation < oldest.setdefault(member_hash, member).incarnation:
                 oldest[member_hash] = member
-        return oldest
 
 
 class Assignment:
@@ -107,7 +107,8 @@ class Assignment:
     def __init__(self, shards: Shards, view: View) -> None:
         self.epoch = view.epoch
         self._shards = shards
-        self._contenders = shards._contenders(view)
+        self._contenders: dict[int, MemberId] = {}
+        finish(shards._find_contenders(view, self._contenders))
         self._owners: dict[int, MemberId | None] = {}
 
     def owner(self, key: str | bytes) -> MemberId | None:
@@ -125,7 +126,7 @@ class Assignment:
     def shards_of(self, member: MemberId) -> list[int]:
         """Returns the shards that `member` owns, in ascending order."""
         own = _OwnShards(self._shards.count)
-        own.update(self._contenders, member)
+        finish(own.update(self._contenders, member))
         return sorted(own.owned)
 
 
@@ -140,11 +141,15 @@ class _OwnShards:
         self.owned: set[int] = set()
         self.holder: tuple[MemberId, int] | None = None
         """The member and the hash of its key, if it can own shards."""
-        self._shard_hashes = [_shard_hash(shard) for shard in range(count)]
+        self._count = count
+        self._shard_hashes: list[int] = []
         self._rivals: dict[int, list[int]] = {}
         """The shards that the member does not own, by the hash of a rival. Every contender has an entry."""
 
-    def update(self, contenders: Mapping[int, MemberId], own: MemberId | None) -> None:
+    def update(self, contenders: Mapping[int, MemberId], own: MemberId | None) -> Steps[None]:
+        for shard in range(len(self._shard_hashes), self._count):
+            yield
+            self._shard_hashes.append(_shard_hash(shard))
         holder = next(((member, key) for key, member in contenders.items() if member == own), None)
         is_new = holder != self.holder
         self.holder = holder
@@ -156,11 +161,12 @@ class _OwnShards:
         vacated = [shard for key in self._rivals.keys() - contenders.keys() for shard in self._rivals.pop(key)]
         self._rivals.update((key, []) for key in added)
         if added:
-            self._contest(list(self.owned), holder[1], added)
-        self._contest(list(range(len(self._shard_hashes))) if is_new else vacated, holder[1], list(contenders))
+            yield from self._contest(list(self.owned), holder[1], added)
+        yield from self._contest(list(range(self._count)) if is_new else vacated, holder[1], list(contenders))
 
-    def _contest(self, shards: list[int], own_hash: int, rivals: list[int]) -> None:
+    def _contest(self, shards: list[int], own_hash: int, rivals: list[int]) -> Steps[None]:
         for shard in shards:
+            yield
             shard_hash = self._shard_hashes[shard]
             own_score = _score(shard_hash, own_hash)
             rival = next((key for key in rivals if _score(shard_hash, key) > own_score), None)
@@ -205,9 +211,15 @@ class ShardTracker:
 
         `is_complete` must be false if the member may have skipped a view since the previous call.
         """
+        finish(self.update_in_steps(view, own, is_complete))
+
+    def update_in_steps(self, view: View, own: MemberId | None, is_complete: bool) -> Steps[None]:
+        """Does the work of `update`. It must end before the next update or `next_event`."""
         before, holder = self._view, self._own.holder
+        contenders: dict[int, MemberId] = {}
+        yield from self._shards._find_contenders(view, contenders)
+        yield from self._own.update(contenders, own)
         self._view = view
-        self._own.update(self._shards._contenders(view), own)
         # The tokens of another history say nothing about this one.
         is_same = (view.cluster, view.resets, self._own.holder) == (before.cluster, before.resets, holder)
         self._lose(
@@ -219,6 +231,11 @@ class ShardTracker:
                 or (token < view.epoch and (not is_complete or shard in self._rejected))
             ]
         )
+
+    def lose_all(self) -> None:
+        """Handles the end of the membership. An unfinished update must not continue."""
+        self._own = _OwnShards(self._shards.count)
+        self._lose(list(self._held))
 
     def renew(self, shard: int) -> None:
         """Asks for a higher token for `shard`, because a resource has rejected the current one.

@@ -15,6 +15,7 @@ from . import wire
 from .errors import RejectedError
 from .records import RecordKind
 from .rollback import Part
+from .steps import Steps
 
 if TYPE_CHECKING:
     from .push_session import PushSession
@@ -31,7 +32,7 @@ class Topic(Generic[T]):
 
     kind: RecordKind
     name: str
-    apply: Callable[[T | None, wire.Json], T] = field(compare=False)
+    apply: Callable[[T | None, wire.Json], Steps[T]] = field(compare=False)
     """Returns the content after a push, and leaves the earlier content unchanged. None stands for an empty one."""
     can_precede: Callable[[TopicState[T], T], bool] = field(compare=False)
     """Returns whether further log entries can turn a state into one with this content."""
@@ -102,7 +103,7 @@ class Topics:
         copies = self._subscriptions[topic.key].copies.values()
         return max((copy.needs_lease for copy in copies if copy.state is not None), default=None)
 
-    def on_push(self, session: PushSession, message: wire.Json) -> None:
+    def on_push(self, session: PushSession, message: wire.Json) -> Steps[None]:
         subscription = self._subscriptions.get((message["kind"], message["name"]))
         if subscription is None or (copy := subscription.copies.get(session)) is None:
             return
@@ -115,7 +116,9 @@ class Topics:
             # The seed sent this push before the member unsubscribed and subscribed again.
             return
         topic = subscription.topic
-        state = copy.state = TopicState(int(message["epoch"]), topic.apply(content, message), topic)
+        state = TopicState(int(message["epoch"]), (yield from topic.apply(content, message)), topic)
+        # Equal copies share their memory.
+        copy.state = subscription.current if state == subscription.current else state
         if subscription.current is None or subscription.current.epoch < state.epoch:
             subscription.current = state
 

@@ -104,7 +104,7 @@ def changes(before: View, after: View, dead: set[MemberId]) -> list[Change]:
         new: Optional[MemberId] = after.members.get(old.address)
         if new is None:
             found.append(Change("died" if old in dead else "left", old, after))
-        elif new != old:
+        elif new.incarnation != old.incarnation:
             found.append(Change("replaced", new, after))
         elif after.tags.get(old.address) != before.tags.get(old.address):
             found.append(Change("updated", new, after))

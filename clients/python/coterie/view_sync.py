@@ -12,6 +12,9 @@ has the history of the view. All seeds may have been restored from older copies,
 `rollback` has the comparisons. A rollback restarts every seed. A session therefore needs no check if a seed that has
 passed all steps has answered since the session opened.
 
+The handlers of pushes run in `steps`. No other session's message is handled during their pauses, except a lease's
+renewal. Everything else that invalidates their work closes the session, which abandons it.
+
 The Rust peer must reach the same views. Both run the cases in peer/tests/conformance/cases.txt.
 """
 
@@ -25,14 +28,14 @@ from dataclasses import replace
 from typing import Protocol
 
 from . import clusters, pushes, wire
-from .catalog import Catalog, CatalogUpdate, parse_advertisements, records_of, restrict
+from .catalog import Catalog, CatalogUpdate, records_of, restrict
 from .history import History, Roster
-from .instances import parse_registrations
 from .push_session import Check, PushSession
 from .rollback import Part, Replicated, contradicts, went_back
 from .seed_table import SeedTable
 from .session import Session
 from .signing import id_fields, parse_id
+from .steps import Steps
 from .view import Change, MemberId, View
 
 _log = logging.getLogger("coterie")
@@ -51,7 +54,7 @@ class Host(Protocol):
 
     def _on_roster(self, session: Session, roster: Roster, sent_at: float) -> None: ...
     def _publish(self, view: View, found: list[Change], is_complete: bool) -> None: ...
-    def _update_shards(self, view: View, is_complete: bool) -> None: ...
+    def _replay_shards(self, deltas: list[pushes.Delta]) -> None: ...
     def _on_transient(self, run_ids: dict[MemberId, int]) -> None: ...
     def _on_removed(self) -> None: ...
     def _end_membership(self, reason: str, keep: Session | None = None) -> None: ...
@@ -70,19 +73,19 @@ class Listener(Protocol):
     def on_cluster_changed(self) -> None: ...
 
 
-def _differs(roster: Roster, services: CatalogUpdate, held: Roster, view: View, catalog: Catalog) -> bool:
+def _differs(roster: Roster, services: Catalog, held: Roster, view: View, catalog: Catalog) -> Steps[bool]:
     """Returns whether a seed's `roster` and `services` have another history than `held`, `view` and `catalog`."""
     if roster.contradicts(held):
         return True
     if roster.details is None or held.details is None or roster.is_far_from(held):
         return False
     # Two histories can commit different services of a member at one epoch. Their views are then equal.
-    theirs = services.apply(Catalog())
-    return any(
-        records_of(theirs, member) != records_of(catalog, member)
-        for address, member in view.members.items()
-        if roster.details.get(address) == held.details.get(address)
-    )
+    for address, member in view.members.items():
+        yield
+        is_unchanged = roster.details.get(address) == held.details.get(address)
+        if is_unchanged and records_of(services, member) != records_of(catalog, member):
+            return True
+    return False
 
 
 class ViewSync:
@@ -125,30 +128,30 @@ class ViewSync:
         elif session.trusted_at is not None and not is_ready:
             self._host._note_problem(session.seed, "has no quorum")
 
-    def on_message(self, session: PushSession, message: wire.Json) -> None:
+    def on_message(self, session: PushSession, message: wire.Json) -> Steps[None]:
         kind = message["type"]
         try:
-            self._dispatch(kind, session, message)
+            yield from self._dispatch(kind, session, message)
         finally:
             self._next_catalog = None
             if kind in ("COTERIE_ADMITTED", "COTERIE_VIEW", "COTERIE_CHANGES"):
                 session.services = CatalogUpdate()
 
-    def _dispatch(self, kind: str, session: PushSession, message: wire.Json) -> None:
+    def _dispatch(self, kind: str, session: PushSession, message: wire.Json) -> Steps[None]:
         if kind == "COTERIE_INSTANCES":
-            session.services = replace(session.services, registrations=parse_registrations(message))
+            session.services = replace(session.services, registrations={it.member: it for it in message["members"]})
         elif kind == "COTERIE_CATALOG":
-            session.services = replace(session.services, advertisements=parse_advertisements(message))
+            session.services = replace(session.services, advertisements=dict(message["members"]))
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
             session.cluster = wire.text(message["cluster"])
         elif kind == "COTERIE_ADMITTED":
-            self._on_admitted(session, message)
+            yield from self._on_admitted(session, message)
         elif kind == "COTERIE_CONFIRMED" and session.check is not None and session.check.awaits == "read":
             self._on_confirmed(session, session.check, int(message["epoch"]), bool(message["is_member"]))
         elif kind == "COTERIE_VIEW" and session.incarnation is not None:
-            self._on_view(session, message, MemberId(self._host.address, session.incarnation))
+            yield from self._on_view(session, message, MemberId(self._host.address, session.incarnation))
         elif kind == "COTERIE_CHANGES":
-            self._on_changes(session, message)
+            yield from self._on_changes(session, message)
         elif kind == "COTERIE_SEEDS":
             session.seed_list = message
             self._adopt_seed_list(session)
@@ -222,17 +225,20 @@ class ViewSync:
 
     # ---- the check of a new session ----
 
-    def _on_admitted(self, session: PushSession, message: wire.Json) -> None:
+    def _on_admitted(self, session: PushSession, message: wire.Json) -> Steps[None]:
         host, history = self._host, self._host._history
         own = MemberId(host.address, int(message["incarnation"]))
-        roster, held = pushes.parse_roster(message, own), history.roster
+        held = history.roster
+        roster = yield from pushes.build_roster(message, own, held)
         if roster is None:
             raise ValueError(f"the admission of {own} does not list it")
+        catalog = yield from session.services.apply(Catalog())
+        is_contradiction = yield from self._contradicts(roster, catalog)
         session.on_registered(own.incarnation)
         session.epoch = roster.epoch
         is_new = history.is_joining or own.incarnation != held.incarnation
         # A join that came after the view has an incarnation above the view's epoch.
-        has_diverged = (is_new and own.incarnation <= held.epoch) or self._contradicts(session, roster)
+        has_diverged = (is_new and own.incarnation <= held.epoch) or is_contradiction
         if not is_new and has_diverged:
             return self._on_diverged(session, roster.epoch)
         if is_new and not history.is_joining:
@@ -245,20 +251,20 @@ class ViewSync:
             history.on_diverged()
 
         if is_new and (history.has_diverged or not held.epoch):
-            self._take(session, roster, session.services)
+            self._take(session, roster, catalog)
             self._trust(session)
         elif is_new and self._listener.known_states():
-            self._read(session, own, Check(roster, session.services, epoch=0))
+            self._read(session, own, Check(roster, catalog, epoch=0))
         elif is_new:
             # The view needs no read, because the join is in the log. The changes say how the missing members ended.
-            self._catch_up(session, Check(roster, session.services, epoch=0))
+            self._catch_up(session, Check(roster, catalog, epoch=0))
         elif session.opened_at <= self._vouched_at and self._can_apply_changes():
             session.uncompared.clear()
             if roster.epoch > held.epoch:
                 session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
             self._trust(session)
         elif session.trusted_at is None:
-            self._read(session, own, Check(roster, session.services, held.epoch))
+            self._read(session, own, Check(roster, catalog, held.epoch))
 
     def _read(self, session: PushSession, own: MemberId, check: Check) -> None:
         session.check, session.uncompared = check, self._listener.known_states()
@@ -293,9 +299,9 @@ class ViewSync:
         if not session.uncompared:
             self._vouched_at = max(self._vouched_at, sent_at)
 
-    def _contradicts(self, session: PushSession, roster: Roster) -> bool:
+    def _contradicts(self, roster: Roster, catalog: Catalog) -> Steps[bool]:
         """Returns whether a seed's whole view, or the catalog that came with it, belongs to another history."""
-        return _differs(roster, session.services, self._host._history.roster, self._host._view, self.catalog)
+        return _differs(roster, catalog, self._host._history.roster, self._host._view, self.catalog)
 
     def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
         if went_back(check.epoch, epoch) or (not is_member and epoch <= self._host._view.epoch):
@@ -320,30 +326,32 @@ class ViewSync:
             session.check = replace(check, awaits="view", sent_at=time.monotonic())
             session.connection.say("COTERIE_VIEW_REQUEST", linearizable=True)
 
-    def _check_changes(self, session: PushSession, check: Check, message: wire.Json) -> None:
+    def _check_changes(self, session: PushSession, check: Check, message: wire.Json) -> Steps[None]:
         host, history = self._host, self._host._history
         if not self._can_apply_changes():
             return self._catch_up(session, check)
-        batch = pushes.apply(history.roster, host._view, host.address, message)
+        batch = yield from pushes.apply(history.roster, host._view, host.address, message)
+        catalog = yield from session.services.apply(self.catalog)
         # The changes carry no services for a member whose later updates changed only its tags.
-        if _differs(check.roster, check.services, batch.roster, batch.view, session.services.apply(self.catalog)):
+        if (yield from _differs(check.roster, check.catalog, batch.roster, batch.view, catalog)):
             if not history.is_joining:
                 return self._on_diverged(session, check.roster.epoch)
             history.on_diverged()
         if history.is_joining:
-            self._take(session, check.roster, check.services, message["changes"])
+            self._take(session, check.roster, check.catalog, message["changes"])
         self._trust(session)
 
-    def _check_view(self, session: PushSession, check: Check, roster: Roster, ended: list[wire.Json]) -> None:
+    def _check_view(self, session: PushSession, check: Check, roster: Roster, ended: list[wire.Json]) -> Steps[None]:
         host, history = self._host, self._host._history
         held = history.roster
         has_ended_member = any(end["epoch"] <= held.epoch and parse_id(end) in host._view for end in ended)
-        if self._contradicts(session, roster) or (has_ended_member and not roster.is_far_from(held)):
+        catalog = yield from session.services.apply(Catalog())
+        if (yield from self._contradicts(roster, catalog)) or (has_ended_member and not roster.is_far_from(held)):
             if not history.is_joining:
                 return self._on_diverged(session, roster.epoch)
             history.on_diverged()
         if history.is_joining or roster.epoch > held.epoch or not self._can_apply_changes():
-            self._take(session, roster, session.services, ended)
+            self._take(session, roster, catalog, ended)
         if self._can_apply_changes():
             self._trust(session)
         else:
@@ -374,51 +382,52 @@ class ViewSync:
         """Call it before `view` becomes current, so that the catalog is never older than the view."""
         self.catalog = restrict(self._next_catalog or self.catalog, view)
 
-    def _on_view(self, session: PushSession, message: wire.Json, own: MemberId) -> None:
-        roster, check, ended = pushes.parse_roster(message, own), session.check, list(message.get("ended", ()))
+    def _on_view(self, session: PushSession, message: wire.Json, own: MemberId) -> Steps[None]:
+        check, ended = session.check, list(message.get("ended", ()))
         is_awaited = check is not None and check.awaits != "read"
         if not is_awaited and (session.trusted_at is None or message["epoch"] <= self._host._view.epoch):
             return
+        roster = yield from pushes.build_roster(message, own, self._host._history.roster)
         if roster is None:
             self._host._on_removed()
         elif check is not None:
-            self._check_view(session, check, roster, ended)
+            yield from self._check_view(session, check, roster, ended)
         else:
-            self._take(session, roster, session.services, ended)
+            catalog = yield from session.services.apply(Catalog())
+            self._take(session, roster, catalog, ended)
 
     def _take(
         self,
         session: PushSession,
         roster: Roster,
-        services: CatalogUpdate,
+        catalog: Catalog,
         ended: Iterable[wire.Json] = (),
     ) -> None:
         """Replaces the view by a whole one. `ended` has the changes that removed its missing members."""
         host = self._host
         if not host._history.has_diverged and roster.epoch > host._view.epoch:
             host._dead.update(pushes.find_deaths(host._view, roster, ended))
-        self._next_catalog = services.apply(Catalog())
+        self._next_catalog = catalog
         host._on_roster(session, roster, session.registered_at)
 
-    def _on_changes(self, session: PushSession, message: wire.Json) -> None:
+    def _on_changes(self, session: PushSession, message: wire.Json) -> Steps[None]:
         host, check = self._host, session.check
         if session.trusted_at is None and (check is None or check.awaits != "changes"):
             return
         if message["previous"] > host._view.epoch:
             return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
         if check is not None:
-            self._check_changes(session, check, message)
+            yield from self._check_changes(session, check, message)
         session.epoch = max(session.epoch, int(message["epoch"]))
         if session.trusted_at is None or message["epoch"] <= host._view.epoch:
             return
-        batch = pushes.apply(host._history.roster, host._view, host.address, message)
+        batch = yield from pushes.apply(host._history.roster, host._view, host.address, message)
         if host._view.members[host.address] not in batch.view:
             # The view always contains this member, so it stays as it is until the next admission.
             return host._on_removed()
+        self._next_catalog = yield from session.services.apply(self.catalog)
         # A shard may have had another owner within the batch.
-        for view, is_complete in batch.steps:
-            host._update_shards(view, is_complete)
-        self._next_catalog = session.services.apply(self.catalog)
+        host._replay_shards(batch.deltas)
         host._history.roster = batch.roster
         host._on_transient(batch.transient)
         host._publish(batch.view, batch.changes, is_complete=True)

@@ -24,6 +24,9 @@ DRAIN_TIME_MAX = 5.0
 CLOSE_TIMEOUT = 1.0
 """Seconds that a closed connection gets to send its buffer and to end TLS, before it is aborted."""
 
+ADDRESS_LENGTH_MAX = 260
+"""The longest host name with a port. It bounds the size of the tables that keep a number of received addresses."""
+
 NESTING_MAX = 128
 """The maximum depth of arrays and objects in a message that is forwarded."""
 
@@ -60,6 +63,8 @@ def place(prefix: str, address: str) -> dict[str, Union[str, int]]:
 def at(message: Json, prefix: str = "") -> str:
     """The address in two fields. Raises `ValueError` if it could not be dialled or sent."""
     address = join(message[f"{prefix}ip"], message[f"{prefix}port"])
+    if len(address) > ADDRESS_LENGTH_MAX:
+        raise ValueError(f"an address has {len(address)} characters; the limit is {ADDRESS_LENGTH_MAX}")
     # The resolver encodes a host in this way.
     split(address)[0].encode("idna")
     return address
@@ -102,6 +107,14 @@ def named(gossip: Json) -> str:
 def encode(message: Json) -> bytes:
     """Returns the payload of a frame. Raises `ValueError` if a string is not valid Unicode."""
     return json.dumps(message, ensure_ascii=False).encode()
+
+
+def decode(payload: bytes) -> Json:
+    """Returns the message of a frame. Raises one of `INVALID_MESSAGE` if it is not a JSON object."""
+    message = json.loads(payload)
+    if not isinstance(message, dict):
+        raise ValueError("the frame is not a JSON object")
+    return message
 
 
 def frame(message: Json) -> bytes:
@@ -193,6 +206,14 @@ class Connection:
 
     async def hear(self) -> Optional[Json]:
         """The next message; none when the connection has ended. The caller bounds this wait by calling `close`."""
+        payload = await self.read_frame()
+        try:
+            return None if payload is None else decode(payload)
+        except INVALID_MESSAGE:
+            return None
+
+    async def read_frame(self) -> Optional[bytes]:
+        """Returns the payload of the next frame, or None when the connection has ended."""
         try:
             if not self._is_within_frame:
                 self.frame_bytes = int.from_bytes(await self._reader.readexactly(4), "big")
@@ -201,11 +222,10 @@ class Connection:
                 return None
             payload = await self._reader.readexactly(self.frame_bytes)
             self._is_within_frame = False
-            message = json.loads(payload)
-        except (OSError, EOFError, RecursionError, ValueError):
+        except (OSError, EOFError, ValueError):
             return None
         self.heard_at = time.monotonic()
-        return message if isinstance(message, dict) and not self.is_closed else None
+        return None if self.is_closed else payload
 
     def close(self) -> None:
         if not self.is_closed:

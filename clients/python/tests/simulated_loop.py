@@ -37,9 +37,9 @@ class Connection:
         if not self.is_closed:
             asyncio.get_running_loop().call_soon(self.on_request, json.loads(json.dumps({"type": kind, **message})))
 
-    async def hear(self):
+    async def read_frame(self):
         payload = await self.inbound.get()
-        return None if payload is None or self.is_closed else json.loads(payload)
+        return None if payload is None or self.is_closed else payload.encode()
 
     def close(self):
         self.is_closed = True

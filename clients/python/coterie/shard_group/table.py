@@ -10,6 +10,7 @@ from .. import wire
 from ..records import RecordKind
 from ..shards import Shards
 from ..signing import parse_id
+from ..steps import Steps
 from ..topics import Topic, TopicState
 from ..view import MemberId
 
@@ -45,12 +46,13 @@ def _can_precede(state: TopicState[Table], later: Table) -> bool:
     )
 
 
-def _apply(table: Table | None, push: wire.Json) -> Table:
+def _apply(table: Table | None, push: wire.Json) -> Steps[Table]:
     grants: list[Grant | None] = [None] * min(push["shards"], GROUP_SHARDS_MAX) if table is None else list(table)
     shards = range(len(grants))
     for owner in push["owned"]:
         member, number = parse_id(owner), int(owner["number"])
         for shard, token, is_release_requested in owner["grants"]:
+            yield
             if shard in shards:
                 grants[shard] = Grant(member, number, wire.unsigned(token), bool(is_release_requested))
     for shard in push["unowned"]:
