@@ -4,6 +4,8 @@ import http.client
 import ipaddress
 import itertools
 import json
+import os
+import select
 import signal
 import socket
 import struct
@@ -17,7 +19,7 @@ from typing import Any
 from full_cluster import INSTANCES, FullCluster
 from nodes import COMMON_OPTIONS, TIMEOUT, Node, registration
 from pacing import Workload
-from processes import kill, spawn, wait_until
+from processes import kill, wait_until
 from programs import ENVIRONMENT, HOST, NotOk
 from samples import KIB
 
@@ -49,6 +51,17 @@ def read_event(stream: http.client.HTTPResponse, event: str) -> Any:
     raise NotOk(f"the stream ended before `{event}`, with {line}")
 
 
+def wait_for_join(process: subprocess.Popen[bytes]) -> None:
+    """Returns as soon as the peer has joined. A peer that stays longer downloads all broadcasts, which is costly."""
+    assert process.stdout
+    output, deadline = b"", time.monotonic() + TIMEOUT
+    while b"JOINED" not in output:
+        is_readable = select.select([process.stdout], [], [], max(0, deadline - time.monotonic()))[0]
+        if not is_readable or not (chunk := os.read(process.stdout.fileno(), 4096)):
+            raise NotOk(f"the peer did not join: {output[-300:]!r}")
+        output += chunk
+
+
 class Churn:
     def __init__(self, cluster: FullCluster) -> None:
         self.cluster = cluster
@@ -61,7 +74,7 @@ class Churn:
     def workloads(self) -> list[Workload]:
         """Returns the load. In 900 s, its rates give each history in `verdict.py` the wraps that it needs."""
         workloads = [
-            Workload(self.leave, 19.5, threads=8),
+            Workload(self.leave, 3, threads=4),
             Workload(self.crash, 2.6, threads=3),
             Workload(self.scoped_member, 1, threads=2),
             Workload(self.token_read, 1),
@@ -91,27 +104,33 @@ class Churn:
         ip = ipaddress.IPv4Address("127.64.0.1") + next(self._addresses) % (1 << 23)
         command = (
             *(self.cluster.program, "peer", ip, self._member_port, *COMMON_OPTIONS, "--log-file", "none"),
-            *("--token-file", token, "--messages", messages, "--max-neighbours", 1),
+            *("--token-file", token, "--messages", messages, "--max-neighbours", 1, "--log-events", "membership"),
             *("--tag", f"name={name},image={name:x<160}", *options),
         )
-        log = self.cluster.directory / f"{name}.out"
-        process = spawn(command, log, cwd=self.cluster.directory, env=ENVIRONMENT)
-        try:
-            wait_until("the join", lambda: b"JOINED" in log.read_bytes() or process.poll(), TIMEOUT, 0.03)
-            if process.returncode:
-                raise NotOk(f"{name} exited: {log.read_text()[-300:]}")
-            yield process
-        finally:
-            kill(process)
-            log.unlink()
+        with subprocess.Popen(
+            [str(word) for word in command],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            cwd=self.cluster.directory,
+            env=ENVIRONMENT,
+        ) as process:
+            try:
+                wait_for_join(process)
+                yield process
+            finally:
+                kill(process)
 
     def _wait_for(self, path: str, key: str) -> None:
-        wait_until(path, lambda: self.cluster.reader.get(path)[key], TIMEOUT)
+        wait_until(path, lambda: self.cluster.reader.get(path)[key], TIMEOUT, 0.03)
 
     def leave(self, number: int) -> None:
         with self._member(f"leave-{number}", "join.token") as process:
             process.terminate()
-            process.wait(TIMEOUT)
+            process.communicate(timeout=TIMEOUT)
+
+    def early_leave(self, number: int) -> None:
+        self.leave(-number)
 
     def crash(self, number: int) -> None:
         """Kills the only member with a service."""
@@ -226,7 +245,7 @@ class Churn:
         """Pauses the leader until another seed leads. A restart would hide a leak."""
 
         def leaders(seeds: list[Node]) -> list[Node]:
-            return [seed for seed in seeds if seed.metrics()["coterie_is_leader"]]
+            return [seed for seed in seeds if seed.metrics().get("coterie_is_leader")]
 
         leader = wait_until("a leader", lambda: leaders(self.cluster.seeds), TIMEOUT, 0.3)[0]
         others = [seed for seed in self.cluster.seeds if seed is not leader]

@@ -23,6 +23,9 @@ class FullCluster(Nodes):
             self._start(f"seed-{number}", "seed", port, "--lease", "5s", "--data-dir", f"seed-{number}/data")
             for number, port in enumerate(self.seed_ports, 1)
         ]
+        self.wait_for_members(0)
+
+    def start_members(self) -> None:
         # Has the large record, whose instances change their health.
         self.host = self._start_peer("peer-host")
         # Registers and deregisters instances, and sends broadcasts.
@@ -36,7 +39,7 @@ class FullCluster(Nodes):
         )
         self.servers = list(self.all)
         script = Path(__file__).absolute().with_name("python_member.py")
-        python = programs.start("python", "env", f"PYTHONPATH={PYTHON_CLIENT}", sys.executable, script)
+        python = self.programs.start("python", "env", f"PYTHONPATH={PYTHON_CLIENT}", sys.executable, script)
         self.all.append(Node("python", "python", {}, python))
         self.wait_for_members(len(self.all) - len(self.seeds))
         for index in range(INSTANCES):

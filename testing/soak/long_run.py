@@ -2,6 +2,7 @@
 
 import argparse
 import http.client
+import os
 import signal
 import sys
 import time
@@ -11,13 +12,27 @@ from pathlib import Path
 import samples
 from churn import Churn
 from full_cluster import FullCluster
-from pacing import Pacer
+from pacing import Pacer, Workload
+from processes import wait_until
 from programs import NotOk, Programs
 from sampler import Sampler
 from verdict import exceeds_limit, judge
 
+FULL_SECONDS = 900
+FORMER_MEMBERS = 10_000
 SAMPLE_INTERVAL = 2
 STATUS_INTERVAL = 30
+
+
+def fill_former_members(churn: Churn, count: int, timeout: float) -> None:
+    """Fills the seeds' longest history. A join costs much less while there are no other members and no broadcasts."""
+    print(f"{count} members join and leave", flush=True)
+    workload, start = Workload(churn.early_leave, 200, threads=4), time.monotonic()
+    with Pacer([workload]):
+        wait_until("the former members", lambda: workload.succeeded >= count or workload.failed > 100, timeout)
+    if workload.succeeded < count:
+        raise NotOk(f"{workload.failed} members failed")
+    print(f"they took {time.monotonic() - start:.0f} s", flush=True)
 
 
 def watch(churn: Churn, pacer: Pacer, planned_seconds: float, timeout: float) -> Iterator[samples.Sample]:
@@ -46,14 +61,19 @@ def watch(churn: Churn, pacer: Pacer, planned_seconds: float, timeout: float) ->
 
 
 def record(arguments: argparse.Namespace) -> None:
+    # A node answers HTTP requests at nice level 10. A load at normal priority would starve those threads.
+    os.nice(max(0, 10 - os.nice(0)))
+    timeout = arguments.timeout or 4 * arguments.seconds
     arguments.samples.parent.mkdir(parents=True, exist_ok=True)
     with Programs() as programs, arguments.samples.open("w") as file:
         try:
             churn = Churn(FullCluster(programs, arguments.program))
+            fill_former_members(churn, FORMER_MEMBERS * min(arguments.seconds, FULL_SECONDS) // FULL_SECONDS, timeout)
+            churn.cluster.start_members()
         except AssertionError as error:
             sys.exit(f"the cluster did not start: {error}{programs.log_tails()}")
         with Pacer(churn.workloads()) as pacer:
-            for sample in watch(churn, pacer, arguments.seconds, arguments.timeout or 4 * arguments.seconds):
+            for sample in watch(churn, pacer, arguments.seconds, timeout):
                 print(sample.to_line(), file=file, flush=True)
                 if exceeds_limit(sample) and not arguments.keep_going:
                     return
@@ -64,7 +84,7 @@ def main() -> int:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("program", type=Path, nargs="?", help="the coterie program")
     mode.add_argument("--judge", type=Path, metavar="FILE", help="judge the samples of an earlier run")
-    parser.add_argument("--seconds", type=int, default=900, help="duration on a machine that keeps up (default: 900)")
+    parser.add_argument("--seconds", type=int, default=FULL_SECONDS, help="planned duration (default: %(default)s)")
     parser.add_argument("--timeout", type=int, help="seconds after which a slow run fails (default: 4 times as many)")
     parser.add_argument("--samples", type=Path, default="target/soak.jsonl", help="output file (default: %(default)s)")
     parser.add_argument("--keep-going", action="store_true", help="continue after a node has exceeded a limit")

@@ -58,7 +58,7 @@ class GrowthTest(unittest.TestCase):
             self.assertEqual(failures_with("memory", sawtooth(8 * MIB, period)), [], period)
 
     def test_leak_under_sawtooth_fails(self) -> None:
-        # The rule needs two cycles in a window. The load causes a snapshot about every 50 s.
+        # The rule needs two cycles in a window.
         for period in range(10, 75, 7):
             found = failures_with("memory", sawtooth(8 * MIB, period), ramp(10 * MIB))
             self.assertEqual(found, ["seed memory still grows"], period)

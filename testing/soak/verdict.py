@@ -32,21 +32,21 @@ class History:
     capacity: int
     # The totals whose sum is the number of those items.
     inputs: tuple[str, ...]
-    # Two wraps fill a history before the first window starts.
-    wraps_min: int = 3
+    wraps_min: float = 3
 
     def wraps(self, sample: Sample) -> float:
         return sum(sample.totals.get(name, 0) for name in self.inputs) / self.capacity
 
 
-CHANGES = ("joined", "left", "health")
+# The departures that the peers see. The seeds' counters also include those before the peers start.
+DEPARTURES = ("leave", "crash", "scoped_member")
 
 HISTORIES = (
     History("Raft log between snapshots", 5_000, ("entries",)),
-    History("Recent changes, timestamps of epochs", 10_000, CHANGES),
-    History("Recent epochs for /v1/events", 1_024, CHANGES),
-    History("Former members at a seed", 10_000, ("left", "died"), wraps_min=2),
-    History("Former members at a peer", 1_024, ("left", "died")),
+    History("Recent changes, timestamps of epochs", 10_000, ("joined", "left", "health")),
+    History("Recent epochs for /v1/events", 1_024, (*DEPARTURES, "health")),
+    History("Former members at a seed", 10_000, ("left", "died"), wraps_min=1.5),
+    History("Former members at a peer", 1_024, DEPARTURES),
     History("Tags of former members, of 180 bytes", 128 * KIB // 180, ("left", "died")),
     History("Evidence of deaths", 1_000, ("died",)),
     History("Former addresses of a reusable token", 1_000, ("leave", "crash")),
