@@ -22,7 +22,7 @@ use super::options::Options;
 use super::runtime::scope;
 use super::store::{Store, position};
 use super::transfer::Leadership;
-use super::{Notice, Raft, Types, leader_watchdog};
+use super::{Notice, Raft, Types, compaction, leader_watchdog};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
 
@@ -101,6 +101,7 @@ impl Consensus {
         let server = Server::new(raft.clone());
         tokio::spawn(notify_leader_changes(me, raft.clone(), server.latest_leader(), notices.clone()));
         tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
+        tokio::spawn(compaction::run(raft.clone(), store.clone()));
         let leadership = Leadership::new(me, raft.clone(), server.clone());
         tokio::spawn(leader_watchdog::run(leadership.clone(), store, options.heartbeat, notices));
         Ok(Consensus { me, raft, server, transport, proposals, leadership })

@@ -7,6 +7,7 @@
 //! This module makes no membership decisions, and no other module names an openraft type.
 
 mod commit;
+mod compaction;
 mod consensus;
 mod encoding;
 #[doc(hidden)]

@@ -15,7 +15,7 @@ pub struct Options {
     /// The minimum and maximum election timeout. After a leader's last message, a follower rejects votes for the
     /// maximum. It then waits a random time in this range before it starts an election.
     pub election: (Duration, Duration),
-    /// The number of entries between two snapshots.
+    /// The number of entries between two snapshots. Large entries cause a snapshot sooner.
     pub snapshot_every: u64,
 }
 

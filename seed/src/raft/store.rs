@@ -13,21 +13,22 @@ mod directory;
 mod file;
 mod format;
 mod initial;
+mod log_index;
 pub(super) mod migration;
 mod successor;
 mod traits;
 mod writer;
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::{History, Joiner, LogPosition, OwnAction, OwnRequest, SeedId, TagUpdate};
-use coterie_common::{Histogram, Version, tag_bytes};
+use bytes::Bytes;
+use coterie_common::limits::APPEND_BYTES_MAX;
+use coterie_common::message::{History, LogPosition, SeedId};
+use coterie_common::{Histogram, Version};
 pub use file::is_damaged;
 use openraft::EntryPayload;
 pub use redb::StorageBackend;
@@ -39,8 +40,8 @@ use super::encoding::{decode_row, encode_row, read};
 use super::runtime::Writer;
 use super::{LogEntry, LogId, SnapshotMeta, Vote};
 use crate::core::bootstrap::{history_of, update_history_with};
-use crate::core::entry::Body;
 use crate::core::registry::Registry;
+use log_index::LogIndex;
 use writer::{BatchWriter, COMMIT_MAX, Done, Write};
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
@@ -80,12 +81,13 @@ struct Memory {
     committed_unsent: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// A contiguous suffix of the log. It includes every entry that is not on disk yet.
-    tail: BTreeMap<u64, LogEntry>,
+    log: LogIndex,
     /// The last entry on disk. All earlier entries have been written too.
     written: Option<LogId>,
     /// The last entry of the snapshot on disk. A snapshot from the leader may briefly be ahead of the log.
     snapshot: Option<LogId>,
+    /// The size of that snapshot, in bytes.
+    snapshot_size: u64,
     /// The cluster ID and the seed records according to the whole log.
     history: Option<History>,
     /// The index of the last membership entry, applied or not, or 0 if there is none.
@@ -104,7 +106,7 @@ impl Memory {
 }
 
 /// Returns the index that follows `last`, or 0 for `None`.
-fn after(last: Option<LogId>) -> u64 {
+pub(super) fn after(last: Option<LogId>) -> u64 {
     last.map_or(0, |last| last.index + 1)
 }
 
@@ -202,6 +204,21 @@ impl Store {
         memory.last.max(memory.snapshot).map_or(0, |last| last.index)
     }
 
+    /// Returns the size of the entries of `range`, in bytes.
+    pub(super) fn log_bytes(&self, range: Range<u64>) -> u64 {
+        lock(&self.shared.memory).log.bytes(range)
+    }
+
+    /// Returns the last entry to purge, so that at most `bytes` remain before the index `end`.
+    pub(super) fn last_entry_beyond(&self, end: u64, bytes: u64) -> Option<u64> {
+        lock(&self.shared.memory).log.last_beyond(end, bytes)
+    }
+
+    /// Returns the size of the stored snapshot, in bytes.
+    pub(super) fn snapshot_size(&self) -> u64 {
+        lock(&self.shared.memory).snapshot_size
+    }
+
     /// Loads the registry from the stored snapshot, if there is one.
     pub fn snapshot(&self) -> io::Result<Option<Registry>> {
         self.meta("snapshot")?.map(|data| read_registry(&data)).transpose()
@@ -257,16 +274,29 @@ impl Store {
     /// Rebuilds the history and `voters_at` from the snapshot and the whole log.
     fn refresh_history(&self) -> io::Result<()> {
         let snapshot = self.snapshot()?;
-        let entries = self.entries(.., usize::MAX)?;
         let mut history = snapshot.as_ref().and_then(history_of);
-        entries.iter().for_each(|entry| update_history(&mut history, entry));
-        let names_voters = |entry: &&LogEntry| matches!(entry.payload, EntryPayload::Membership(_));
-        let voters_at = entries.iter().rev().find(names_voters).map_or(0, |entry| entry.log_id.index);
+        let mut voters_at = 0;
+        self.visit_entries(0, |entry| {
+            update_history(&mut history, &entry);
+            if matches!(entry.payload, EntryPayload::Membership(_)) {
+                voters_at = entry.log_id.index;
+            }
+        })?;
         // Publish only the finished result. Another thread that read a partial one would take this seed for empty.
         let mut memory = lock(&self.shared.memory);
         memory.history = history;
         memory.voters_at = voters_at;
         Ok(())
+    }
+
+    /// Calls `visit` with each entry from `start` on. It reads in batches, because an older release's log can be large.
+    fn visit_entries(&self, mut start: u64, mut visit: impl FnMut(LogEntry)) -> io::Result<()> {
+        loop {
+            let batch = self.entries(start.., APPEND_BYTES_MAX)?;
+            let Some(last) = batch.last() else { return Ok(()) };
+            start = last.log_id.index + 1;
+            batch.into_iter().for_each(&mut visit);
+        }
     }
 
     fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
@@ -298,52 +328,22 @@ impl Store {
                 entries.push(decode_row(value.value())?);
             }
         }
-        for entry in tail {
-            bytes += if bytes_max == usize::MAX { 0 } else { size(&entry) };
+        for encoded in tail {
+            bytes += encoded.len();
             if bytes > bytes_max && !entries.is_empty() {
                 return Ok(entries);
             }
-            entries.push(entry);
+            entries.push(decode_row(&encoded)?);
         }
         Ok(entries)
     }
 
     /// Returns the first index held in memory, and the entries of `start..end` that are in memory.
-    fn tail(&self, start: u64, end: u64) -> (u64, Vec<LogEntry>) {
+    fn tail(&self, start: u64, end: u64) -> (u64, Vec<Bytes>) {
         let memory = lock(&self.shared.memory);
-        let tail_start = memory.tail.keys().next().copied().unwrap_or(memory.written_to());
+        let tail_start = memory.log.first_cached().unwrap_or(memory.written_to());
         let from = start.max(tail_start).min(end);
-        (tail_start, memory.tail.range(from..end).map(|(_, entry)| entry.clone()).collect())
-    }
-}
-
-/// Estimates the encoded size of an entry. The size of a `Deaths` body, which carries evidence, is exact.
-fn size(entry: &LogEntry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(e) => match &e.body {
-            Body::Deaths(_)
-            | Body::Own(OwnRequest {
-                action: OwnAction::Campaigns(_) | OwnAction::Services(_) | OwnAction::Record(_),
-                ..
-            }) => to_bytes(e).len(),
-            Body::Join { joiner: Joiner { tags, .. }, .. }
-            | Body::Own(OwnRequest { action: OwnAction::Update(TagUpdate { tags, .. }), .. }) => {
-                256 + tag_bytes(tags)
-            }
-            Body::Bootstrap { .. }
-            | Body::SeedDirectory { .. }
-            | Body::SeedAdd { .. }
-            | Body::SeedRemove(_)
-            | Body::SeedKey { .. }
-            | Body::Revoke(_)
-            | Body::Lease(_)
-            | Body::LargeViews
-            | Body::Upgrade(_)
-            | Body::Own(OwnRequest { action: OwnAction::Leave(_), .. }) => 256,
-            Body::Secure(keys) => 64 * keys.len(),
-            Body::Lapse { votes, .. } => 256 * votes.len(),
-        },
-        EntryPayload::Blank | EntryPayload::Membership(_) => 256,
+        (tail_start, memory.log.cached(from..end))
     }
 }
 
@@ -373,5 +373,12 @@ fn load(database: &Database) -> io::Result<Memory> {
     let snapshot_meta =
         get("snapshot_meta")?.map(|row| decode_row::<SnapshotMeta>(row.value())).transpose()?;
     let snapshot = snapshot_meta.and_then(|snapshot_meta| snapshot_meta.last_log_id);
-    Ok(Memory { vote, committed, purged, last, written: last, snapshot, ..Memory::default() })
+    let snapshot_size = get("snapshot")?.map_or(0, |row| row.value().len() as u64);
+    let mut memory =
+        Memory { vote, committed, purged, last, written: last, snapshot, snapshot_size, ..Memory::default() };
+    for row in log.iter().map_err(disk_error)? {
+        let (index, encoded) = row.map_err(disk_error)?;
+        memory.log.push_size(index.value(), encoded.value().len());
+    }
+    Ok(memory)
 }

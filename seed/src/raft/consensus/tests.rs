@@ -4,6 +4,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::core::Registry;
 use crate::core::entry::Body;
 use crate::raft::Vote;
 use crate::raft::encoding::rpc::{AppendReply, Reply, Request};
@@ -29,8 +30,9 @@ async fn start(
     tokio::spawn(async move {
         loop {
             tokio::select! {
-                Some(request) = requests.recv() => if let StateRequest::Apply(_, done) = request {
-                    let _ = done.send(());
+                Some(request) = requests.recv() => match request {
+                    StateRequest::Apply(_, done) | StateRequest::Replace(_, done) => _ = done.send(()),
+                    StateRequest::Copy(reply) => _ = reply.send(Registry::default()),
                 },
                 Some(notice) = notified.recv() => if let Notice::Watchdog(reply) = notice {
                     let _ = reply.send(());
@@ -54,8 +56,12 @@ async fn single_voter(directory: &std::path::Path) -> Consensus {
 
 /// Commits an entry. A new leader rejects entries for a moment, so this retries.
 async fn commit(log: &Consensus) {
+    commit_body(log, Body::Lease(Duration::ZERO)).await;
+}
+
+async fn commit_body(log: &Consensus, body: Body) {
     let committed = async {
-        while log.raft.client_write(Entry::new(Body::Lease(Duration::ZERO))).await.is_err() {
+        while log.raft.client_write(Entry::new(body.clone())).await.is_err() {
             sleep(PROPOSE_RETRY_DELAY).await;
         }
     };
@@ -75,6 +81,25 @@ async fn single_voter_keeps_leading_beside_a_learner() {
     log.leadership.transfer(u64::MAX).await;
     commit(&log).await;
     assert!(!log.is_transferring());
+}
+
+#[tokio::test]
+async fn large_entries_cause_early_snapshots_and_purges() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = single_voter(directory.path()).await;
+    for _ in 0..2 {
+        let before = log.metrics().snapshot;
+        for _ in 0..8 {
+            assert_eq!(log.metrics().snapshot, before);
+            commit_body(&log, Body::SeedAdd { address: "a".repeat(1 << 20), key: None, replaces: None })
+                .await;
+        }
+        // Each entry takes a little more than 1 MiB, so three fit in 4 MiB.
+        let is_compacted = |now: &RaftMetrics<Types>| {
+            now.snapshot > before && now.purged.map(|it| it.index + 3) == now.last_log_index
+        };
+        log.raft.wait(Some(DEADLINE)).metrics(is_compacted, "").await.unwrap();
+    }
 }
 
 #[tokio::test]

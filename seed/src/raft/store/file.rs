@@ -16,6 +16,9 @@ use super::disk_error;
 /// How many bytes [`rewrite`] copies at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 
+/// The size of redb's cache, whose default is 1 GiB. A seed rarely reads its file, and the kernel caches it too.
+const CACHE_BYTES: usize = 4 << 20;
+
 /// The error for a store file that fails verification. An [`io::Error`] wraps it.
 #[derive(Debug)]
 struct Damaged(String);
@@ -68,6 +71,7 @@ pub(super) fn verified(
 ) -> io::Result<Database> {
     let mut builder = Database::builder();
     builder.set_check_integrity_on_open(true);
+    builder.set_cache_size(CACHE_BYTES);
     // Some header fields have no checksum, and redb checks them with assertions.
     match catch_unwind(AssertUnwindSafe(|| open(&builder))) {
         Ok(opened) => opened.map_err(open_error),

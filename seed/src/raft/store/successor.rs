@@ -52,10 +52,10 @@ impl Store {
         // The first entry of a log, the initial membership, has index 0.
         let from = snapshot.as_ref().map_or(0, |registry| registry.applied() + 1);
         let mut registry = snapshot.unwrap_or_default();
-        for entry in self.entries(from.., usize::MAX)? {
+        self.visit_entries(from, |entry| {
             term = term.max(entry.log_id.committed_leader_id().term);
             apply(&mut registry, entry);
-        }
+        })?;
         Ok((registry, term))
     }
 

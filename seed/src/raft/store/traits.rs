@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 
+use bytes::Bytes;
 use coterie_common::Version;
 use coterie_common::limits::APPEND_BYTES_MAX;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -73,14 +74,15 @@ impl RaftLogStorage<Types> for Store {
         {
             let mut memory = lock(&self.shared.memory);
             for entry in entries {
-                encoded.push((entry.log_id, encode_row(&entry)));
+                let row = Bytes::from(encode_row(&entry).into_boxed_slice());
+                encoded.push((entry.log_id, row.clone()));
                 version = version.max(format::version_of(&entry));
                 update_history(&mut memory.history, &entry);
                 if matches!(entry.payload, EntryPayload::Membership(_)) {
                     memory.voters_at = entry.log_id.index;
                 }
                 memory.last = Some(entry.log_id);
-                memory.tail.insert(entry.log_id.index, entry);
+                memory.log.push(entry.log_id.index, row);
             }
         }
         self.send(Write::Append { entries: encoded, version, done: callback })
@@ -90,7 +92,7 @@ impl RaftLogStorage<Types> for Store {
         let from = after(last_log_id);
         {
             let mut memory = lock(&self.shared.memory);
-            memory.tail.split_off(&from);
+            memory.log.truncate(from);
             if memory.last.is_some_and(|last| last.index >= from) {
                 memory.last = last_log_id.max(memory.purged);
             }
@@ -102,7 +104,7 @@ impl RaftLogStorage<Types> for Store {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         {
             let mut memory = lock(&self.shared.memory);
-            memory.tail = memory.tail.split_off(&(log_id.index + 1));
+            memory.log.purge(log_id.index + 1);
             memory.purged = memory.purged.max(Some(log_id));
             memory.last = memory.last.max(Some(log_id));
         }

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use coterie_common::Version;
 use coterie_common::clock::Clock;
 use openraft::storage::IOFlushed;
@@ -13,16 +14,13 @@ use super::{LOG, META, Memory, after, format, lock};
 use crate::raft::encoding::{decode_row, encode_row};
 use crate::raft::{LogId, SnapshotMeta, Types};
 
-/// The number of entries kept decoded in memory, for followers that lag slightly.
-const KEPT_DECODED: usize = 4_096;
-
 /// The maximum number of requests in one commit.
 pub(super) const COMMIT_MAX: usize = 1_024;
 
 /// A write request, with the callback or channel for its result.
 pub(super) enum Write {
     Append {
-        entries: Vec<(LogId, Vec<u8>)>,
+        entries: Vec<(LogId, Bytes)>,
         /// The highest cluster version of the entries.
         version: Version,
         done: IOFlushed<Types>,
@@ -119,7 +117,7 @@ fn commit(database: &Database, batch: &[Write], committed: Option<LogId>) -> Res
                 Write::Append { entries, version, .. } => {
                     format::raise(&mut meta, *version)?;
                     for (id, bytes) in entries {
-                        log.insert(id.index, bytes.as_slice())?;
+                        log.insert(id.index, &bytes[..])?;
                     }
                 }
                 Write::Vote { vote, .. } => {
@@ -160,19 +158,19 @@ fn record_written(memory: &mut Memory, batch: &[Write]) {
             }
             Write::Truncate { last, .. } if memory.written_to() > after(*last) => memory.written = *last,
             Write::Purge { upto, .. } if memory.written_to() <= upto.index => memory.written = Some(*upto),
-            Write::Snapshot { last, .. } => memory.snapshot = memory.snapshot.max(*last),
-            Write::Truncate { .. }
+            Write::Snapshot { last, data, .. } if *last >= memory.snapshot => {
+                memory.snapshot = *last;
+                memory.snapshot_size = data.len() as u64;
+            }
+            Write::Snapshot { .. }
+            | Write::Truncate { .. }
             | Write::Purge { .. }
             | Write::Vote { .. }
             | Write::KnownDirectories { .. } => {}
         }
     }
     let written_to = memory.written_to();
-    while memory.tail.len() > KEPT_DECODED
-        && memory.tail.first_key_value().is_some_and(|(index, _)| *index < written_to)
-    {
-        memory.tail.pop_first();
-    }
+    memory.log.evict(written_to);
 }
 
 fn notify_waiter(request: Write, failed: Option<&str>) {
