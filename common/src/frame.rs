@@ -9,6 +9,9 @@ use crate::limits::FRAME_BYTES_MAX;
 /// The size of the length prefix, in bytes.
 const HEADER: usize = 4;
 
+/// The size of a frame after which the decoder frees its buffer. An idle connection would otherwise keep that memory.
+const LARGE_FRAME_BYTES: usize = 16 << 10;
+
 /// An error that prevents reading further frames from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
@@ -83,6 +86,8 @@ pub(crate) fn foreign_protocol(bytes: &[u8]) -> Option<FrameError> {
 #[derive(Debug, Default)]
 pub struct Frames {
     buffer: BytesMut,
+    /// Whether the buffer has held a large frame.
+    has_grown: bool,
 }
 
 impl Frames {
@@ -111,6 +116,10 @@ impl Frames {
             return Ok(None);
         }
         let frame = self.buffer.split_to(whole).freeze();
+        self.has_grown |= whole > LARGE_FRAME_BYTES;
+        if self.has_grown && self.buffer.is_empty() {
+            *self = Frames::default();
+        }
         Ok(Some(frame.slice(HEADER..)))
     }
 }
@@ -179,5 +188,17 @@ mod tests {
         let mut at_the_limit = Frames::default();
         at_the_limit.buffer().extend_from_slice(&[0, 0x20, 0, 0, 7]);
         assert_eq!(at_the_limit.next_frame(), Ok(None));
+    }
+
+    #[test]
+    fn empty_buffer_frees_the_memory_of_a_large_frame() {
+        let mut frames = Frames::default();
+        for length in [1_u32 << 20, 3] {
+            frames
+                .buffer()
+                .extend_from_slice(&[&length.to_be_bytes()[..], &vec![1; length as usize]].concat());
+        }
+        assert_eq!([(); 2].map(|()| frames.next_frame().unwrap().unwrap().len()), [1 << 20, 3]);
+        assert!(!frames.buffer().try_reclaim(LARGE_FRAME_BYTES));
     }
 }

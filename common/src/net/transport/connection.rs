@@ -33,6 +33,10 @@ use crate::{Address, Message, PublicKey, Wire};
 /// The bytes reserved for each read. The value is small because a node has thousands of connections.
 const READ_BYTES: usize = 4 << 10;
 
+/// The size that the messages in an inbox may have together, if all are equally long. The n-th message in the queue has
+/// at most an n-th of it, except for the first. With 1,024 places, no mix of sizes adds more than 27 MiB to the first.
+const INBOX_BYTES: usize = 4 << 20;
+
 /// How long to discard input after closing, so that the remote end reads the last frame instead of a reset.
 const LINGER: Duration = Duration::from_millis(500);
 
@@ -99,7 +103,13 @@ impl<K> Inbox<K> {
                 ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}
             }
         }
-        self.usual.send((key, event)).await.is_ok()
+        // A large message needs a short queue, so it waits for many free places and then takes one.
+        let places = self.usual.max_capacity();
+        let last_place = (INBOX_BYTES / bytes.max(1)).clamp(1, places);
+        let permits = self.usual.reserve_many(places - last_place + 1).await;
+        let Some(permit) = permits.ok().and_then(|mut permits| permits.next()) else { return false };
+        permit.send((key, event));
+        true
     }
 }
 
@@ -375,6 +385,20 @@ mod tests {
             assert_eq!(nonce, expected);
         }
         drop(writing.await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn inbox_holds_few_large_messages() {
+        for (bytes, expected) in [(0, 1_024), (4 << 10, 1_024), (64 << 10, 64), (10 << 20, 1)] {
+            let (sender, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
+            let inbox = Inbox::from(sender);
+            let is_queued =
+                async || timeout(LINGER, inbox.send((), ConnectionEvent::Drained, bytes)).await == Ok(true);
+            while is_queued().await {}
+            assert_eq!(events.len(), expected);
+            events.recv().await.unwrap();
+            assert!(is_queued().await);
+        }
     }
 
     #[tokio::test]
