@@ -196,7 +196,8 @@ impl Marks {
     /// Counts `times` hits of `mark`.
     pub fn add(&mut self, mark: &str, times: u64) {
         match self.0.get_mut(mark) {
-            Some(count) => *count += times,
+            // A corrupt neighbour can make a peer count any number of missed broadcasts.
+            Some(count) => *count = count.saturating_add(times),
             None => drop(self.0.insert(mark.to_owned(), times)),
         }
     }

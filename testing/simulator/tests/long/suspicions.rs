@@ -175,8 +175,9 @@ fn removed_under_flood(runs: u64, version: Version) -> u64 {
 /// In 30 runs, 8 of 1,200 peers were so starved that they were removed and rejoined.
 #[test]
 fn slow_reader_is_disconnected_but_rarely_removed() {
-    let removed = removed_under_flood(2 * RUNS, Version::FIRST);
-    assert!(removed <= 2, "{removed} of 240 were removed");
+    let removed = removed_under_flood(30, Version::FIRST);
+    println!("{removed} of 1,200 were removed");
+    assert!(removed <= 10, "{removed} of 1,200 were removed");
 }
 
 /// Stating its versions costs a peer one more frame on each new link. In these runs, 11 of 1,200 peers were removed.
