@@ -123,4 +123,7 @@ pub trait CandidateApi: fmt::Debug + Send + Sync {
 
     /// Returns the number of candidates.
     fn count(&self) -> usize;
+
+    /// Returns whether the candidate `id` exists. It takes the lock that renewals need, so call it at normal priority.
+    fn contains(&self, id: &str) -> bool;
 }

@@ -75,6 +75,11 @@ impl Dispatcher {
         Dispatcher { background: Some(background), ..self.clone() }
     }
 
+    /// Returns whether the node runs the candidate `id`.
+    pub(crate) fn has_candidate(&self, id: &str) -> bool {
+        matches!(&*self.phase.borrow(), Phase::Running(state) if state.node.candidates().is_some_and(|it| it.contains(id)))
+    }
+
     /// Returns the number of candidates that the node runs for HTTP clients.
     pub(crate) fn candidate_count(&self) -> usize {
         match &*self.phase.borrow() {

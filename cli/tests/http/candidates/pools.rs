@@ -85,10 +85,10 @@ fn slow_requests_leave_connections_for_probes_and_renewals() {
 }
 
 #[test]
-fn request_head_is_limited_to_64_kib() {
+fn request_head_is_limited_to_408_kib() {
     let (_cluster, [peer]) = form(&[], &[]);
     let start = "GET /health HTTP/1.1\r\nCookie: ";
-    let padding = "a".repeat((64 << 10) - start.len() - 4);
+    let padding = "a".repeat((408 << 10) - start.len() - 4);
     for (end, status) in [("\r\n\r\n", "HTTP/1.1 200"), ("aaaa", "HTTP/1.1 431")] {
         let head = read_response(&begin(peer, &format!("{start}{padding}{end}")));
         assert!(head.starts_with(status), "{head}");

@@ -65,8 +65,8 @@ const API_GRACE: Duration = Duration::from_secs(1);
 const EVICTION_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The size at which a connection's buffers stop growing, and thus the limit of a request's head. An idle connection
-/// keeps its read buffer.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// keeps its read buffer. Released nodes accept heads of this size.
+const BUFFER_BYTES_MAX: usize = 408 << 10;
 
 /// The timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -150,7 +150,8 @@ struct RunningServer {
 impl RunningServer {
     fn table(&self) -> MutexGuard<'_, ConnectionTable> {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        table.limit_reservations(self.server.candidate_count());
+        table
+            .limit_reservations(self.server.candidate_count(), |id| self.server.dispatcher.has_candidate(id));
         table
     }
 

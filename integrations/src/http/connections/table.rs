@@ -1,6 +1,6 @@
 //! The open connections of one port, and the choice of the one to evict.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ const IDLE_GRACE: Duration = Duration::from_millis(100);
 pub(super) struct ConnectionTable {
     /// The connections with their tasks, oldest first. Some of the tasks may have ended.
     open: Vec<(Arc<Activity>, AbortHandle)>,
-    /// The ID of each candidate with the connection of its last renewal, most recent first.
-    renewals: VecDeque<(String, Arc<Activity>)>,
+    /// The ID of each candidate with the connection of its last renewal.
+    renewals: BTreeMap<String, Arc<Activity>>,
 }
 
 impl ConnectionTable {
@@ -41,17 +41,18 @@ impl ConnectionTable {
 
     /// Reserves `connection` for the renewals of `candidate`, in place of any other.
     pub(super) fn reserve(&mut self, candidate: String, connection: &Arc<Activity>) {
-        self.renewals.retain(|(id, _)| *id != candidate);
-        self.renewals.push_front((candidate, Arc::clone(connection)));
+        self.renewals.insert(candidate, Arc::clone(connection));
     }
 
-    /// Keeps only the `count` most recent reservations. That drops those of ended candidates, which do not renew.
-    pub(super) fn limit_reservations(&mut self, count: usize) {
-        self.renewals.truncate(count);
+    /// Drops the reservations of ended candidates, if there are more than the `count` of current candidates.
+    pub(super) fn limit_reservations(&mut self, count: usize, exists: impl Fn(&str) -> bool) {
+        if self.renewals.len() > count {
+            self.renewals.retain(|id, _| exists(id));
+        }
     }
 
     pub(super) fn is_reserved(&self, connection: &Arc<Activity>) -> bool {
-        self.renewals.iter().any(|(_, reserved)| Arc::ptr_eq(reserved, connection))
+        self.renewals.values().any(|reserved| Arc::ptr_eq(reserved, connection))
     }
 
     /// Closes the connection whose head is most overdue, or else the one that has been idle longest. Returns `false` if
@@ -101,8 +102,10 @@ mod tests {
             assert!(table.evict(later, grace));
             assert!(!table.open.iter().any(|(activity, _)| Arc::ptr_eq(activity, evicted)));
         }
+        table.reserve("ended".to_owned(), &busy);
+        table.limit_reservations(1, |id| id == "a");
         assert!(!table.evict(later, grace));
-        table.limit_reservations(0);
+        table.limit_reservations(0, |_| false);
         assert!(table.evict(later, grace));
     }
 }

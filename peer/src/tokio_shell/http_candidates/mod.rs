@@ -153,6 +153,10 @@ impl CandidateApi for HttpCandidates {
         self.ask(id, Request::Withdraw)
     }
 
+    fn contains(&self, id: &str) -> bool {
+        self.table.lock().contains_key(id)
+    }
+
     fn count(&self) -> usize {
         self.table.count.load(Ordering::Relaxed)
     }
