@@ -36,6 +36,14 @@ pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
         .unwrap_or_else(|error| panic!("cannot serialize a value: {error}"))
 }
 
+/// Returns the length of [`to_bytes`] without copying the value.
+pub fn encoded_size<T: Serialize>(value: &T) -> usize {
+    let mut size = bincode::enc::write::SizeWriter::default();
+    let result = bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard());
+    assert!(result.is_ok(), "cannot serialize a value: {result:?}");
+    size.bytes_written
+}
+
 /// Appends the binary form of a message to `out`.
 pub(crate) fn append<T: Serialize>(message: &T, out: &mut BytesMut) {
     let result = bincode::serde::encode_into_std_write(message, &mut out.writer(), CONFIG);

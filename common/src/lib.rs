@@ -95,9 +95,10 @@ pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use scope::{Amounts, Pattern, Quota, Scope};
 pub use service::{
-    Advertisement, Availability, Catalog, CatalogUpdate, Endpoint, Health, Instance, InvalidServiceName,
-    MemberInstances, PendingCatalog, Service, ServiceError, ServiceInstance, ServiceUpdate, check_instances,
-    check_service_name,
+    Advertisement, Availability, Catalog, CatalogUpdate, Endpoint, Health, Instance, InstanceChanges,
+    InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog, Service, ServiceError,
+    ServiceInstance, ServiceUpdate, check_instance_totals, check_instances, check_service_name,
+    differing_ids, differing_instances, find_instance,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Restriction, Rights, Token, TokenId, TokenSummary};

@@ -17,7 +17,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::shard_group::{self, Candidacy, ShardChanges, ShardTable};
-use crate::{Epoch, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances};
+use crate::{
+    Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances,
+};
 
 /// A kind of record. A member has at most one record of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,7 +59,7 @@ impl RecordKind {
     }
 }
 
-/// The complete state that a member wants the seeds to hold for it. It consists of numbered items.
+/// The state that a member wants the seeds to hold for it. It consists of numbered items.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Record {
@@ -65,6 +67,9 @@ pub enum Record {
     ShardGroups(Vec<Candidacy>),
     /// The member's instances, in ascending order of their IDs. The number of an item is its position, from 0.
     Instances(Vec<ServiceInstance>),
+    /// The member's instances, as changes of those that the seeds have accepted. The number of an item is its position
+    /// among the changed ones. The seeds reject it as superseded unless its base is their last record.
+    InstanceChanges(InstanceChanges),
 }
 
 impl Record {
@@ -72,17 +77,26 @@ impl Record {
     pub fn kind(&self) -> RecordKind {
         match self {
             Record::ShardGroups(_) => RecordKind::ShardGroups,
-            Record::Instances(_) => RecordKind::Instances,
+            Record::Instances(_) | Record::InstanceChanges(_) => RecordKind::Instances,
+        }
+    }
+
+    /// Returns the first cluster version that has this form of a record.
+    pub fn version(&self) -> Version {
+        match self {
+            Record::ShardGroups(_) | Record::Instances(_) => self.kind().version(),
+            Record::InstanceChanges(_) => Version::SIXTH,
         }
     }
 
     /// Checks the rules that need no knowledge of the cluster. A correct member sends no record that breaks them.
     pub fn check(&self) -> Result<(), Rejection> {
-        match self {
-            Record::ShardGroups(candidacies) => shard_group::check_candidacies(candidacies),
-            Record::Instances(instances) => check_instances(instances)
-                .map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string())),
-        }
+        let result = match self {
+            Record::ShardGroups(candidacies) => return shard_group::check_candidacies(candidacies),
+            Record::Instances(instances) => check_instances(instances),
+            Record::InstanceChanges(changes) => changes.check(),
+        };
+        result.map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()))
     }
 }
 

@@ -4,6 +4,7 @@
 //! the view's epoch, so the [`Catalog`] is a function of the view: all nodes with the same view have the same catalog.
 
 mod catalog;
+mod changes;
 mod instance;
 mod member_map;
 mod pending;
@@ -18,8 +19,13 @@ use crate::limits::{SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
 pub use catalog::{Availability, Catalog, Instance};
+pub use changes::{
+    InstanceChanges, MemberInstanceChanges, differing_ids, differing_instances, find_instance,
+};
 pub(crate) use instance::is_host;
-pub use instance::{Endpoint, Health, MemberInstances, ServiceInstance, check_instances};
+pub use instance::{
+    Endpoint, Health, MemberInstances, ServiceInstance, check_instance_totals, check_instances,
+};
 pub use pending::PendingCatalog;
 
 /// One service of one member.

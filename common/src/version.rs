@@ -41,7 +41,8 @@ impl Version {
     /// Adds shard groups, instances, restricted tokens, allowances of tags, large views, compact pushes, and the entry
     /// that ends the campaigns of a member without a lease.
     pub const FIFTH: Version = Version(5);
-    /// Gives each leader of an election a higher token than the last, whatever the members send.
+    /// Gives each leader of an election a higher token than the last, whatever the members send. Adds the repair of
+    /// broadcasts, and changes of single instances.
     pub const SIXTH: Version = Version(6);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::SIXTH;

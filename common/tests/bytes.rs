@@ -27,10 +27,10 @@ use coterie_common::shard_group::{
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
-    Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, Leaders, Member,
-    MemberId, MemberInstances, Message, Past, RejectReason, Rejection, Restriction, Rights, RunId, Scope,
-    SecretKey, SeedKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Token, TokenSummary, Version,
-    VersionRange, Wire,
+    Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, InstanceChanges,
+    Leaders, Member, MemberId, MemberInstanceChanges, MemberInstances, Message, Past, RejectReason,
+    Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service, ServiceInstance,
+    ServiceUpdate, Timestamp, Token, TokenSummary, Version, VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -675,7 +675,21 @@ fn sixth_version() -> Vec<Message> {
         SyncMessage::Confirmed(5),
     ];
     let relays = relays.map(SessionMessage::Relay).map(Message::Session);
-    relays.into_iter().chain(syncs.map(LinkMessage::Sync).map(Message::Link)).collect()
+    let changed = vec![Arc::new(ServiceInstance::new("web", 80))];
+    let changes = InstanceChanges { base: 4, changed, removed: vec!["db".to_owned()] };
+    let update =
+        RecordUpdate { member: origin, sequence: 5, record: Record::InstanceChanges(changes.clone()) };
+    let instances = [
+        SessionMessage::Own(OwnRequest::new(&SecretKey::from_bytes([7; 32]), OwnAction::Record(update))),
+        SessionMessage::InstanceChanges(
+            [MemberInstanceChanges { member: origin, sequence: 5, changes }].into(),
+        ),
+    ];
+    relays
+        .into_iter()
+        .chain(syncs.map(LinkMessage::Sync).map(Message::Link))
+        .chain(instances.map(Message::Session))
+        .collect()
 }
 
 /// Version 6 is not released, so its file may still change.

@@ -1,5 +1,7 @@
 //! This member's registered instances: services with an ID, an address, tags, metadata and a weight.
 
+use std::sync::Arc;
+
 use coterie_common::{Health, ServiceInstance};
 
 use crate::error::Error;
@@ -40,10 +42,11 @@ impl LocalMember {
     ///
     /// After its first poll, the change continues even if the future is dropped.
     pub async fn register(&self, instance: ServiceInstance) -> Result<(), Error> {
+        let instance = Arc::new(instance);
         let id = &instance.id;
         let mut before = None;
         self.services()
-            .update_instances(|own| before = own.insert(id.clone(), instance.clone()))
+            .update_instances(|own| before = own.insert(id.clone(), Arc::clone(&instance)))
             .map_err(to_error)?;
         let result = self.wait_for_instance(id).await;
         if matches!(result, Err(Error::Limit(_) | Error::NotAllowed(_))) {
@@ -101,8 +104,9 @@ impl LocalMember {
         change: impl FnOnce(&mut ServiceInstance),
     ) -> Result<(), Error> {
         let mut is_registered = false;
-        let updated =
-            self.services().update_instances(|own| is_registered = own.get_mut(id).map(change).is_some());
+        let updated = self
+            .services()
+            .update_instances(|own| is_registered = own.get_mut(id).map(Arc::make_mut).map(change).is_some());
         updated.map_err(to_error)?;
         if !is_registered {
             return Err(Error::Usage(format!("this member has no instance {id:?}; register it first")));

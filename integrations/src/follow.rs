@@ -81,6 +81,7 @@ async fn follow_session(
     let mut handle_message = |session: &Observer, message| match message {
         SessionMessage::Cluster(id) => cluster = id,
         SessionMessage::Instances(instances) => services.handle_instances(instances),
+        SessionMessage::InstanceChanges(changes) => services.handle_changes(changes),
         SessionMessage::Catalog(update) => services.handle_catalog(update),
         SessionMessage::Whole { roster, .. } => {
             let view = roster.view().with_cluster(cluster);
@@ -92,8 +93,10 @@ async fn follow_session(
         }
         SessionMessage::Changes { previous, epoch, changes } => {
             let known_epoch = known.borrow().view().epoch;
+            let continues =
+                epoch <= known_epoch || services.expand(&catalog.borrow().clone().unwrap_or_default());
             let services = services.take().filter(|_| epoch > known_epoch);
-            if previous > known_epoch {
+            if previous > known_epoch || !continues {
                 session.send(SessionMessage::ChangesSince(known_epoch));
             } else {
                 if let Some(update) = services {

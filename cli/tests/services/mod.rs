@@ -5,6 +5,7 @@ mod changes;
 mod checks;
 #[cfg(feature = "dns")]
 mod dns_limits;
+mod instance_changes;
 mod instances;
 mod outages;
 pub(crate) mod wrapped;

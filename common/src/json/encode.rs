@@ -151,6 +151,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::CampaignsUpdated { .. }
         | SessionMessage::Catalog(_)
         | SessionMessage::Instances(_)
+        | SessionMessage::InstanceChanges(_)
         | SessionMessage::ServicesRejected { .. }
         | SessionMessage::ClusterVersion(_)
         | SessionMessage::Upgrade(_)

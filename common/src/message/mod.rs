@@ -139,10 +139,12 @@ impl Message {
 
     /// Returns the maximum size of this message in binary form. Only a seed's views and catalogs may be large.
     pub fn bytes_max(&self) -> usize {
-        use SessionMessage::{Catalog, Instances, List, Registered, Whole};
+        use SessionMessage::{Catalog, InstanceChanges, Instances, List, Registered, Whole};
         let may_be_large = matches!(
             self,
-            Message::Session(Registered(_) | List(_) | Whole { .. } | Catalog(_) | Instances(_))
+            Message::Session(
+                Registered(_) | List(_) | Whole { .. } | Catalog(_) | Instances(_) | InstanceChanges(_)
+            )
         );
         if may_be_large { LARGE_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX }
     }

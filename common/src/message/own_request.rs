@@ -81,7 +81,7 @@ impl OwnRequest {
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
             OwnAction::Services(_) => Version::FOURTH,
-            OwnAction::Record(update) => update.record.kind().version(),
+            OwnAction::Record(update) => update.record.version(),
         }
     }
 

@@ -36,7 +36,8 @@ use crate::rejoin::REJOIN_WARNING;
 use crate::shard_group::GroupSummary;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId,
-    MemberInstances, Past, PublicKey, Rejection, RunId, Scope, Tags, Timestamp, Token, TokenSummary, Version,
+    MemberInstanceChanges, MemberInstances, Past, PublicKey, Rejection, RunId, Scope, Tags, Timestamp, Token,
+    TokenSummary, Version,
 };
 
 /// A message of a session. The documentation of each variant begins with its sender.
@@ -313,6 +314,8 @@ pub enum SessionMessage {
     // ---- version 6 ----
     /// Both ends: passes an observer's broadcast to a peer, which acknowledges it.
     Relay(Relay),
+    /// Seed: replaces entries of `Instances` before a push of view changes.
+    InstanceChanges(Arc<[MemberInstanceChanges]>),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -392,7 +395,7 @@ impl SessionMessage {
             | SessionMessage::CapacityRequest
             | SessionMessage::Capacity(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
-            SessionMessage::Relay(_) => Version::SIXTH,
+            SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) => Version::SIXTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

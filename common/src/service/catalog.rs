@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use super::changes::{differing_instances, find_instance};
 use super::member_map::MemberMap;
-use super::{Advertisement, CatalogUpdate, Endpoint, ServiceInstance};
+use super::{Advertisement, CatalogUpdate, Endpoint, Service, ServiceInstance};
 use crate::{Change, Epoch, Event, MemberId, View};
 
 /// One member's instance of a service.
@@ -58,22 +59,35 @@ pub struct Catalog {
     /// Each member has an instance or is draining.
     members: MemberMap<Arc<MemberServices>>,
     /// Each service has an endpoint. Copies of a catalog share the services that have not changed.
-    services: BTreeMap<String, Arc<ServiceIndex>>,
+    services: BTreeMap<Arc<str>, Arc<ServiceIndex>>,
 }
 
 /// The two records of one member, and what follows from them.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, Eq)]
 struct MemberServices {
     advertised: Advertisement,
     registered: Vec<Arc<ServiceInstance>>,
-    /// `advertised` with the registered instances that it can express. `None` if there are no registered instances.
-    combined: Option<Advertisement>,
+    /// The sequence number of `registered`, or 0 if it did not come from a seed.
+    sequence: u64,
+    /// `advertised` with the registered instances that it can express. Few nodes read it, so the first read builds it.
+    combined: OnceLock<Advertisement>,
     /// Ordered by ID. A registered instance hides an advertised service whose name is its ID.
     endpoints: Vec<Endpoint>,
 }
 
+impl PartialEq for MemberServices {
+    fn eq(&self, other: &Self) -> bool {
+        self.advertised == other.advertised && self.registered == other.registered
+    }
+}
+
 impl MemberServices {
-    fn new(member: MemberId, advertised: Advertisement, registered: Vec<Arc<ServiceInstance>>) -> Self {
+    fn new(
+        member: MemberId,
+        advertised: Advertisement,
+        registered: Vec<Arc<ServiceInstance>>,
+        sequence: u64,
+    ) -> Self {
         let plain =
             advertised.services.iter().filter(|(name, _)| registered.iter().all(|it| it.id != **name));
         let plain = plain.map(|(name, it)| {
@@ -84,13 +98,25 @@ impl MemberServices {
             .map(|instance| Endpoint { member, instance, is_member_draining: advertised.is_draining })
             .collect();
         endpoints.sort_by(|a, b| a.instance.id.cmp(&b.instance.id));
-        let combined =
-            (!registered.is_empty()).then(|| advertised.clone().with_instances(member, &registered));
-        MemberServices { advertised, registered, combined, endpoints }
+        MemberServices { advertised, registered, sequence, combined: OnceLock::new(), endpoints }
     }
 
-    fn advertisement(&self) -> &Advertisement {
-        self.combined.as_ref().unwrap_or(&self.advertised)
+    fn advertisement(&self, member: MemberId) -> &Advertisement {
+        if self.registered.is_empty() {
+            return &self.advertised;
+        }
+        self.combined.get_or_init(|| self.advertised.clone().with_instances(member, &self.registered))
+    }
+
+    /// Returns the services whose entries may differ from those in `other`.
+    fn differing_services<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
+        if self.advertised == other.advertised {
+            // An instance hides the advertised service whose name is its ID.
+            let names = |it: &'a ServiceInstance| [it.service.as_str(), it.id.as_str()];
+            differing_instances(&self.registered, &other.registered).flat_map(names).collect()
+        } else {
+            self.endpoints.iter().chain(&other.endpoints).map(|it| it.instance.service.as_str()).collect()
+        }
     }
 
     fn endpoints<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
@@ -98,14 +124,9 @@ impl MemberServices {
     }
 
     fn instance(&self, member: MemberId, service: &str) -> Option<Instance> {
-        let Advertisement { services, is_draining } = self.advertisement();
-        let service = services.get(service)?;
-        Some(Instance {
-            member,
-            port: service.port,
-            is_healthy: service.is_healthy,
-            is_draining: *is_draining,
-        })
+        let Service { port, is_healthy } =
+            self.advertised.shown_service(member, &self.registered, service)?;
+        Some(Instance { member, port, is_healthy, is_draining: self.advertised.is_draining })
     }
 }
 
@@ -181,7 +202,7 @@ impl Catalog {
 
     /// Returns the names of the services that have an endpoint, in alphabetical order.
     pub fn endpoint_names(&self) -> impl Iterator<Item = &str> {
-        self.services.keys().map(String::as_str)
+        self.services.keys().map(Arc::as_ref)
     }
 
     /// Returns all endpoints of `service`, whatever their health, ordered by member and then by ID.
@@ -238,7 +259,7 @@ impl Catalog {
             available: self.available_endpoints(service).len(),
             total: self.endpoints(service).len(),
         });
-        let lost = lost.iter().filter(|service| !self.services.contains_key(*service));
+        let lost = lost.iter().filter(|service| !self.services.contains_key(service.as_str()));
         let lost = lost.map(|service| Availability { service, available: 0, total: 0 });
         let mut counts: Vec<Availability<'_>> = lost.chain(counts).collect();
         counts.sort_by_key(|it| (it.available > 0, it.available == it.total));
@@ -250,7 +271,7 @@ impl Catalog {
     /// **Superseded** by [`endpoints_of`](Self::endpoints_of), which also lists the member's further instances and
     /// those at other addresses.
     pub fn of(&self, member: MemberId) -> Option<&Advertisement> {
-        self.members.get(member).map(|services| services.advertisement()).filter(|it| !it.is_empty())
+        self.members.get(member).map(|services| services.advertisement(member)).filter(|it| !it.is_empty())
     }
 
     /// Returns the advertisement that `member` has sent, without its registered instances, unless it is empty.
@@ -265,9 +286,14 @@ impl Catalog {
         self.members.get(member).map_or(&[], |services| &services.registered)
     }
 
+    /// Returns the sequence number of the instances of `member`, or 0 if it is unknown.
+    pub(super) fn sequence_of(&self, member: MemberId) -> u64 {
+        self.members.get(member).map_or(0, |services| services.sequence)
+    }
+
     /// Replaces or removes all services of `member` in this copy. It does not change the epoch.
     pub fn set(&mut self, member: MemberId, advertisement: Option<Advertisement>) {
-        self.replace(member, advertisement.unwrap_or_default(), Vec::new());
+        self.replace(member, advertisement.unwrap_or_default(), Vec::new(), 0);
     }
 
     /// Replaces the registered instances of `member` in this copy. It does not change the epoch.
@@ -275,33 +301,33 @@ impl Catalog {
     pub fn set_instances(&mut self, member: MemberId, mut instances: Vec<ServiceInstance>) {
         instances.sort();
         let advertised = self.advertised_by(member).cloned().unwrap_or_default();
-        self.replace(member, advertised, instances.into_iter().map(Arc::new).collect());
-    }
-
-    /// Replaces the services of `member` in this copy with those in `other`, and shares its instances.
-    #[doc(hidden)]
-    pub fn copy_member(&mut self, other: &Catalog, member: MemberId) {
-        let advertised = other.advertised_by(member).cloned().unwrap_or_default();
-        self.replace(member, advertised, other.registered_by(member).to_vec());
+        self.replace(member, advertised, instances.into_iter().map(Arc::new).collect(), 0);
     }
 
     fn replace(
         &mut self,
         member: MemberId,
         advertised: Advertisement,
-        registered: Vec<Arc<ServiceInstance>>,
+        mut registered: Vec<Arc<ServiceInstance>>,
+        sequence: u64,
     ) {
         let old = self.members.remove(member).unwrap_or_default();
-        let new = MemberServices::new(member, advertised, registered);
-        let names: BTreeSet<&str> =
-            old.endpoints.iter().chain(&new.endpoints).map(|it| it.instance.service.as_str()).collect();
-        for name in names {
+        // Successive catalogs share the instances that a whole record repeats.
+        for (position, instance) in registered.iter_mut().enumerate() {
+            let at_position = old.registered.get(position).filter(|it| it.id == instance.id);
+            let earlier = at_position.or_else(|| find_instance(&old.registered, &instance.id));
+            if let Some(same) = earlier.filter(|it| *it == instance) {
+                *instance = Arc::clone(same);
+            }
+        }
+        let new = MemberServices::new(member, advertised, registered, sequence);
+        for name in old.differing_services(&new) {
             if old.endpoints(name).eq(new.endpoints(name))
                 && old.instance(member, name) == new.instance(member, name)
             {
                 continue;
             }
-            let index = Arc::make_mut(self.services.entry(name.to_owned()).or_default());
+            let index = Arc::make_mut(self.services.entry(name.into()).or_default());
             if new.endpoints(name).next().is_some() {
                 index.members.insert(member, ());
             } else {
@@ -350,11 +376,16 @@ impl Catalog {
         self.epoch = update.epoch;
         for update in update.members.iter().filter(|update| is_member(update.member)) {
             let registered = self.registered_by(update.member).to_vec();
-            self.replace(update.member, update.advertisement.clone(), registered);
+            self.replace(
+                update.member,
+                update.advertisement.clone(),
+                registered,
+                self.sequence_of(update.member),
+            );
         }
         for update in update.instances.iter().filter(|update| is_member(update.member)) {
             let advertised = self.advertised_by(update.member).cloned().unwrap_or_default();
-            self.replace(update.member, advertised, update.instances.clone());
+            self.replace(update.member, advertised, update.instances.clone(), update.sequence);
         }
     }
 }
@@ -362,7 +393,7 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Address, Incarnation, Service};
+    use crate::{Address, Incarnation};
 
     fn member(port: u16) -> MemberId {
         MemberId { address: Address::new([127, 0, 0, 1].into(), port), incarnation: Incarnation(1) }
@@ -397,6 +428,17 @@ mod tests {
         assert_eq!(catalog, Catalog::default());
     }
 
+    #[test]
+    fn whole_record_shares_its_unchanged_instances_with_the_earlier_catalog() {
+        let record = |port| vec![ServiceInstance::new("api", 80), ServiceInstance::new("web", port)];
+        let mut catalog = Catalog::default();
+        catalog.set_instances(member(1), record(81));
+        let earlier = catalog.clone();
+        catalog.set_instances(member(1), record(82));
+        assert!(Arc::ptr_eq(&earlier.registered_by(member(1))[0], &catalog.registered_by(member(1))[0]));
+        assert_eq!(catalog.endpoints("web")[0].instance.port, 82);
+    }
+
     proptest::proptest! {
         #[test]
         fn lists_do_not_depend_on_when_they_are_first_read(
@@ -414,7 +456,7 @@ mod tests {
                 // The ID `web` hides the advertised service.
                 let registered = bit(3).then(|| ServiceInstance::new("api", 81).with_id(if bit(4) { "web" } else { "a" }));
                 for catalog in [&mut early, &mut late] {
-                    catalog.replace(member, advertised.clone(), registered.clone().map(Arc::new).into_iter().collect());
+                    catalog.replace(member, advertised.clone(), registered.clone().map(Arc::new).into_iter().collect(), 0);
                 }
                 copies.push((lists(&early), late.clone()));
             }

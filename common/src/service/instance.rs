@@ -1,6 +1,6 @@
 //! Instances with an ID, an address, tags, metadata and a weight. They need cluster version 5.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Advertisement, Service, ServiceError, check_service_name};
-use crate::binary::to_bytes;
+use crate::binary::encoded_size;
 use crate::limits::{
     INSTANCE_BYTES_MAX, INSTANCE_BYTES_PER_MEMBER_MAX, INSTANCE_ID_BYTES_MAX, INSTANCES_PER_MEMBER_MAX,
 };
@@ -136,7 +136,7 @@ impl ServiceInstance {
 
     /// Returns the size that counts against the limits, in bytes. It does not depend on health or maintenance mode.
     pub fn size(&self) -> usize {
-        to_bytes(self).len()
+        encoded_size(self)
     }
 
     /// Checks each field, and the size.
@@ -198,9 +198,17 @@ pub(crate) fn is_host(text: &str) -> bool {
 pub fn check_instances<'a>(
     instances: impl IntoIterator<Item = &'a ServiceInstance>,
 ) -> Result<(), ServiceError> {
+    let instances: Vec<_> = instances.into_iter().collect();
+    instances.iter().try_for_each(|instance| instance.check())?;
+    check_instance_totals(instances)
+}
+
+/// Does the work of [`check_instances`] for instances that are each valid: checks their order, number and size.
+pub fn check_instance_totals<'a>(
+    instances: impl IntoIterator<Item = &'a ServiceInstance>,
+) -> Result<(), ServiceError> {
     let (mut count, mut bytes, mut last) = (0, 0, None);
     for instance in instances {
-        instance.check()?;
         if last.replace(&instance.id) >= Some(&instance.id) {
             return Err(ServiceError::Invalid(format!(
                 "the ID {:?} is repeated or out of order",
@@ -253,15 +261,25 @@ impl Advertisement {
     #[doc(hidden)]
     #[must_use]
     pub fn with_instances(mut self, member: MemberId, instances: &[Arc<ServiceInstance>]) -> Self {
-        self.services.retain(|name, _| instances.iter().all(|instance| instance.id != *name));
-        for instance in instances {
-            let Some(service) = instance.as_service(member) else { continue };
-            let shown = self.services.entry(instance.service.clone()).or_insert(service);
-            if service.is_healthy && !shown.is_healthy {
-                *shown = service;
-            }
-        }
+        let names: BTreeSet<&String> =
+            self.services.keys().chain(instances.iter().map(|it| &it.service)).collect();
+        let shown = |name: &String| Some((name.clone(), self.shown_service(member, instances, name)?));
+        self.services = names.into_iter().filter_map(shown).collect();
         self
+    }
+
+    /// Returns the service `name` of [`with_instances`](Self::with_instances).
+    pub(super) fn shown_service(
+        &self,
+        member: MemberId,
+        instances: &[Arc<ServiceInstance>],
+        name: &str,
+    ) -> Option<Service> {
+        let advertised = self.services.get(name).filter(|_| instances.iter().all(|it| it.id != name));
+        let registered =
+            instances.iter().filter(|it| it.service == name).filter_map(|it| it.as_service(member));
+        let mut all = advertised.copied().into_iter().chain(registered);
+        all.clone().find(|it| it.is_healthy).or_else(|| all.next())
     }
 }
 

@@ -277,7 +277,7 @@ pub enum Input {
     /// States whether the application reads the catalog, which the peer assumes until then.
     ReadsServices(bool),
     /// The application replaces this peer's registered instances. They must pass [`coterie_common::check_instances`].
-    SetInstances(Vec<coterie_common::ServiceInstance>),
+    SetInstances(Vec<Arc<coterie_common::ServiceInstance>>),
     /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.

@@ -2,12 +2,17 @@
 //!
 //! An update is complete when a seed has answered it and the catalog shows it. The answer carries the refusals. The
 //! catalog lets the application read its own change, and reveals when the seeds have lost it.
+//!
+//! At cluster version 6, an update that follows a complete one has only its difference from the catalog. If the seeds
+//! cannot apply that, the peer sends the whole record under a new sequence number.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use coterie_common::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
-    CatalogUpdate, Epoch, Instant, MemberId, RejectReason, Rejection, ServiceError, ServiceInstance,
+    CatalogUpdate, Epoch, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
+    ServiceInstance, differing_ids,
 };
 
 use crate::core::context::Context;
@@ -24,7 +29,7 @@ const OPEN_UPDATES_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Instances {
     /// Ordered by ID.
-    desired: Vec<ServiceInstance>,
+    desired: Vec<Arc<ServiceInstance>>,
     /// The number of times that the application has set `desired`.
     revision: u64,
     /// The sequence number and the revision of each update that is not complete, oldest first.
@@ -36,6 +41,10 @@ pub(crate) struct Instances {
     sent_as: Option<MemberId>,
     /// The sequence number that the catalog shows for `sent_as`.
     shown: u64,
+    /// The instances that the catalog shows with that number.
+    shown_instances: Vec<Arc<ServiceInstance>>,
+    /// The items of the last update, if it has only changes. Its refusals are positions in them.
+    sent_changes: Option<Vec<Arc<ServiceInstance>>>,
     /// The highest sequence number that a seed has answered as committed, with its refusals.
     answer: Option<(u64, Refusals)>,
     /// The result of `desired` under `sent_as`, once it is known.
@@ -48,7 +57,7 @@ pub(crate) struct Instances {
 
 impl Instances {
     /// Replaces the desired instances. The shell has checked them.
-    pub(crate) fn set(&mut self, instances: Vec<ServiceInstance>) {
+    pub(crate) fn set(&mut self, instances: Vec<Arc<ServiceInstance>>) {
         self.revision += 1;
         if instances != self.desired {
             self.desired = instances;
@@ -93,8 +102,11 @@ impl Instances {
     /// this peer.
     pub(crate) fn handle_catalog(&mut self, cx: &mut Context, update: &CatalogUpdate, epoch: Epoch) -> bool {
         let own = update.instances.iter().find(|it| Some(it.member) == self.sent_as);
-        let Some(own) = own.filter(|own| own.sequence != self.shown) else { return false };
-        self.shown = own.sequence;
+        let Some(own) = own else { return false };
+        self.shown_instances.clone_from(&own.instances);
+        if std::mem::replace(&mut self.shown, own.sequence) == own.sequence {
+            return false;
+        }
         cx.log(own.line(epoch));
         self.complete(cx.now);
         true
@@ -130,6 +142,11 @@ impl Instances {
                     self.complete(now);
                 }
             }
+            Err(Rejection { reason: RejectReason::Superseded | RejectReason::BadRequest, .. })
+                if self.sent_changes.is_some() && sequence == self.sender.next_sequence() - 1 =>
+            {
+                self.send_whole();
+            }
             Err(rejection)
                 if self.sender.is_current(sequence) && rejection.reason == RejectReason::BadRequest =>
             {
@@ -137,6 +154,12 @@ impl Instances {
             }
             Err(_) => {}
         }
+    }
+
+    /// Replaces the changes in flight with a new update. That is whole, because the catalog does not show them.
+    fn send_whole(&mut self) {
+        self.sender.mark_changed();
+        self.sender.expedite();
     }
 
     /// Completes the answered update, if the catalog shows it.
@@ -152,8 +175,9 @@ impl Instances {
             }
         }
         if self.sender.is_current(*sequence) {
+            let items = self.sent_changes.as_ref().unwrap_or(&self.desired);
             let errors = refused.iter().filter_map(|(position, rejection)| {
-                let instance = self.desired.get(usize::try_from(*position).ok()?)?;
+                let instance = items.get(usize::try_from(*position).ok()?)?;
                 Some((instance.id.clone(), rejection.into()))
             });
             self.set_outcome(now, errors.collect());
@@ -205,20 +229,37 @@ impl Instances {
     }
 
     /// Returns the attempt number and the update of `me`. Call it when the deadline has passed.
-    pub(crate) fn next_update(&mut self, now: Instant, me: MemberId) -> (usize, RecordUpdate) {
+    /// `allows_changes` is whether the seeds that get the update accept changes of single instances.
+    pub(crate) fn next_update(
+        &mut self,
+        now: Instant,
+        me: MemberId,
+        allows_changes: bool,
+    ) -> (usize, RecordUpdate) {
         if self.sent_as.replace(me) != Some(me) {
             self.shown = 0;
             self.restart();
         } else if self.retry_at.take_if(|at| now >= *at).is_some() {
             self.sender.mark_changed();
         }
+        if self.sent_changes.is_some() && !allows_changes {
+            self.send_whole();
+        }
         let sequence = self.sender.next_sequence();
+        // The seeds may or may not commit an update that the catalog does not show yet.
+        let base = Some(self.shown).filter(|shown| allows_changes && *shown > 0 && *shown == sequence - 1);
         self.sender.next_update(now, me, || {
             if self.open.len() == OPEN_UPDATES_MAX {
                 self.open.pop_front();
             }
             self.open.push_back((sequence, self.revision));
-            Record::Instances(self.desired.clone())
+            let changes = base.and_then(|base| {
+                InstanceChanges::of(base, differing_ids(&self.shown_instances, &self.desired), &self.desired)
+            });
+            self.sent_changes = changes.as_ref().map(|it| it.changed.clone());
+            let whole =
+                || Record::Instances(self.desired.iter().map(|it| ServiceInstance::clone(it)).collect());
+            changes.map_or_else(whole, Record::InstanceChanges)
         })
     }
 
@@ -228,3 +269,6 @@ impl Instances {
         self.shown = 0;
     }
 }
+
+#[cfg(test)]
+mod tests;

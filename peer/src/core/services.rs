@@ -59,6 +59,11 @@ impl Services {
         self.pending.entry(seed).or_default()
     }
 
+    /// Prepares the services from `seed` for its view changes. Returns `false` if they do not continue the catalog.
+    pub(crate) fn expand_pending(&mut self, seed: SeedSlot) -> bool {
+        self.pending.get_mut(&seed).is_none_or(|pending| pending.expand(&self.catalog))
+    }
+
     /// Removes and returns the services that `seed` has sent since its last view message.
     pub(crate) fn take_pending(&mut self, seed: SeedSlot) -> Option<Arc<CatalogUpdate>> {
         self.pending.remove(&seed)?.take()
@@ -69,7 +74,7 @@ impl Services {
     pub(crate) fn implied_update(&self, epoch: Epoch, changes: &[Change]) -> Option<Arc<CatalogUpdate>> {
         let removes_services = |change: &Change| match &change.event {
             Event::Left(id) | Event::Died(id, _) | Event::Replaced { old: id, .. } => {
-                self.catalog.of(*id).is_some() || !self.catalog.endpoints_of(*id).is_empty()
+                self.catalog.advertised_by(*id).is_some() || !self.catalog.endpoints_of(*id).is_empty()
             }
             Event::Joined(_) | Event::Updated(_) => false,
         };

@@ -1,6 +1,7 @@
 //! The metrics that a peer exports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::{Advertisement, Build, Health, Histogram, ServiceInstance, Version};
@@ -42,7 +43,7 @@ fn held_shards_gauge(groups: &BTreeMap<String, usize>) -> Metric {
 /// Returns the gauges for this peer's own services and instances. The limits of a member bound the series.
 pub(super) fn service_metrics(
     own: &Advertisement,
-    instances: &BTreeMap<String, ServiceInstance>,
+    instances: &BTreeMap<String, Arc<ServiceInstance>>,
 ) -> [Metric; 4] {
     let plain = own.services.iter().map(|(name, it)| (name, name, it.is_healthy, false));
     let detailed =

@@ -44,12 +44,17 @@ impl InstanceHost for PeerHost {
     fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError> {
         self.0.services().update_instances(|own| {
             own.remove(id);
-            own.extend(instance.map(|instance| (id.to_owned(), instance)));
+            own.extend(instance.map(|instance| (id.to_owned(), instance.into())));
         })
     }
 
     fn instances(&self) -> BTreeMap<String, ServiceInstance> {
-        self.0.services().desired_instances()
+        self.0
+            .services()
+            .desired_instances()
+            .into_iter()
+            .map(|(id, it)| (id, ServiceInstance::clone(&it)))
+            .collect()
     }
 
     fn advertisement(&self) -> Advertisement {

@@ -68,11 +68,22 @@ impl Backlog {
         self.catalogs_bytes = 0;
         let newest_first = self.events.iter_mut().rev();
         for event in newest_first.take_while(|it| !matches!(it, PeerEvent::Reset | PeerEvent::Complete)) {
-            if let PeerEvent::Changed { catalog: Some(catalog), .. } = event {
+            if let PeerEvent::Changed { catalog: Some(catalog), changes, .. } = event
+                && !changes
+                    .iter()
+                    .any(|change| has_services(catalog, change) && !has_services(newest, change))
+            {
                 *catalog = Arc::clone(newest);
             }
         }
     }
+}
+
+/// Returns whether `catalog` lists the member that `change` updates. The change keeps its catalog if the member has left
+/// since then, because its drain would otherwise not show.
+fn has_services(catalog: &Catalog, change: &Change) -> bool {
+    let Event::Updated(member) = &change.event else { return false };
+    catalog.advertised_by(member.id).is_some() || !catalog.registered_by(member.id).is_empty()
 }
 
 fn change_memory(change: &Change) -> usize {
@@ -109,14 +120,20 @@ pub(super) async fn forward_view_events(
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Epoch, Incarnation, Member, MemberId, RunId, Wire};
+    use coterie_common::{Address, Advertisement, Epoch, Incarnation, Member, MemberId, RunId, Wire};
 
     use super::*;
 
     /// Appends a change of a member with a tag of `tag_bytes`, and returns its catalog.
     fn push_change(backlog: &mut Backlog, tag_bytes: usize) -> Arc<Catalog> {
+        push_update(backlog, tag_bytes, false)
+    }
+
+    fn push_update(backlog: &mut Backlog, tag_bytes: usize, is_draining: bool) -> Arc<Catalog> {
         let id = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
-        let (epoch, catalog) = (Epoch(2), Arc::new(Catalog::default()));
+        let mut catalog = Catalog::default();
+        catalog.set(id, Some(Advertisement { is_draining, ..Advertisement::default() }));
+        let (epoch, catalog) = (Epoch(2), Arc::new(catalog));
         let tags = [("tag".to_owned(), "a".repeat(tag_bytes))].into();
         let member = Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: epoch });
         let changes = [Change { epoch, event: Event::Updated(member) }].into();
@@ -133,6 +150,14 @@ mod tests {
         let kept = catalogs.iter().filter(|it| Arc::strong_count(it) > 1).count();
         assert!(kept <= CATALOGS_BYTES_MAX / INSTANCE_BYTES_PER_MEMBER_MAX, "{kept}");
         assert_eq!((backlog.events.len(), Arc::strong_count(&before_reset)), (1_002, 2));
+    }
+
+    #[test]
+    fn drain_keeps_its_catalog_if_the_newest_lacks_the_member() {
+        let mut backlog = Backlog::default();
+        let drained = push_update(&mut backlog, 1, true);
+        (0..100).for_each(|_| drop(push_change(&mut backlog, 1)));
+        assert_eq!(Arc::strong_count(&drained), 2);
     }
 
     #[test]

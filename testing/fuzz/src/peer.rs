@@ -138,7 +138,11 @@ fn inputs(
         // The shell passes only valid advertisements.
         17 if stream.below(4) == 0 => Input::PauseCampaigns,
         17 if stream.below(3) == 0 => Input::SetInstances(
-            Some(services::instances(stream)).filter(|it| coterie_common::check_instances(it).is_ok())?,
+            Some(services::instances(stream))
+                .filter(|it| coterie_common::check_instances(it).is_ok())?
+                .into_iter()
+                .map(Into::into)
+                .collect(),
         ),
         17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
         18 => Input::Session { seed, message: Message::Session(scopes::message(stream)) },

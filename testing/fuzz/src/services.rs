@@ -5,8 +5,9 @@ use std::sync::Arc;
 use coterie_common::message::{CompactChange, SessionMessage};
 use coterie_common::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
 use coterie_common::{
-    Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, Member, MemberId,
-    MemberInstances, RejectReason, Service, ServiceInstance, ServiceUpdate, View,
+    Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, InstanceChanges,
+    Member, MemberId, MemberInstanceChanges, MemberInstances, RejectReason, Service, ServiceInstance,
+    ServiceUpdate, View,
 };
 
 use crate::elections;
@@ -42,7 +43,21 @@ pub(crate) fn instances(stream: &mut Stream<'_>) -> Vec<ServiceInstance> {
 }
 
 pub(crate) fn record(stream: &mut Stream<'_>, member: MemberId) -> RecordUpdate {
-    RecordUpdate { member, sequence: stream.below(8), record: Record::Instances(instances(stream)) }
+    let sequence = stream.below(16);
+    let record = if sequence < 8 {
+        Record::Instances(instances(stream))
+    } else {
+        Record::InstanceChanges(instance_changes(stream))
+    };
+    RecordUpdate { member, sequence: sequence % 8, record }
+}
+
+fn instance_changes(stream: &mut Stream<'_>) -> InstanceChanges {
+    InstanceChanges {
+        base: stream.below(8),
+        changed: instances(stream).into_iter().map(Arc::new).collect(),
+        removed: (0..stream.below(3)).map(|_| elections::name(stream)).collect(),
+    }
 }
 
 /// Generates what a seed sends to a peer that has `view`: a rejection, or a catalog and a change of the view. The
@@ -71,6 +86,14 @@ pub(crate) fn messages(stream: &mut Stream<'_>, view: &View, other: MemberId) ->
         7 => {
             let changes = vec![CompactChange::SameTags { epoch, member: other }];
             vec![catalog, SessionMessage::CompactChanges { previous: view.epoch, epoch, changes }]
+        }
+        6 => {
+            let own = MemberInstanceChanges {
+                member: other,
+                sequence: stream.below(8),
+                changes: instance_changes(stream),
+            };
+            vec![SessionMessage::InstanceChanges([own].into()), catalog, changes]
         }
         2 | 3 => {
             let (sequence, instances) =

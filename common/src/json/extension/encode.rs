@@ -72,6 +72,15 @@ fn encode_lists(message: &SessionMessage) -> Option<Vec<Vec<u8>>> {
                 }),
             )],
         ),
+        SessionMessage::InstanceChanges(members) => split(
+            &json!({"type": "COTERIE_INSTANCE_CHANGES"}),
+            [List::new(
+                "members",
+                members
+                    .iter()
+                    .map(|it| with_id(json!({"sequence": it.sequence, "changes": it.changes}), it.member)),
+            )],
+        ),
         SessionMessage::Topic(update) => topic(update),
         _ => return None,
     })

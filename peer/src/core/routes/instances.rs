@@ -2,7 +2,7 @@
 
 use coterie_common::message::OwnAction;
 use coterie_common::record::RecordKind;
-use coterie_common::{Instant, MemberId};
+use coterie_common::{Instant, MemberId, Version};
 
 use crate::core::Peer;
 
@@ -15,7 +15,8 @@ impl Peer {
         {
             let seeds = self.seeds.supporting(KIND.version());
             if !seeds.is_empty() {
-                let (attempt, update) = self.instances.next_update(self.cx.now, me);
+                let allows_changes = seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH));
+                let (attempt, update) = self.instances.next_update(self.cx.now, me, allows_changes);
                 self.send_own_request(&seeds, attempt, OwnAction::Record(update));
             } else if let Some(rejection) = self.unsupported(KIND) {
                 self.instances.handle_unsupported(self.cx.now, me, &rejection);

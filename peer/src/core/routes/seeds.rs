@@ -149,6 +149,7 @@ impl Peer {
                 }
             }
             SessionMessage::Instances(instances) => self.services.pending(seed).handle_instances(instances),
+            SessionMessage::InstanceChanges(changes) => self.services.pending(seed).handle_changes(changes),
             SessionMessage::Catalog(update) => self.services.pending(seed).handle_catalog(update),
             SessionMessage::ServicesRejected { sequence, rejection } => {
                 self.services.handle_rejected(self.cx.now, sequence, rejection);
@@ -228,11 +229,11 @@ impl Peer {
     /// Applies changes that continue the view. If there is a gap, requests the missing changes instead.
     fn handle_changes(&mut self, seed: SeedSlot, previous: Epoch, epoch: Epoch, changes: Vec<Change>) {
         let known = self.membership.view().epoch;
-        let services = self.services.take_pending(seed).filter(|_| epoch > known);
-        if previous > known {
+        if previous > known || (epoch > known && !self.services.expand_pending(seed)) {
             // Applying them out of order could keep a member that ended in the gap.
             return self.request_missed_changes(seed);
         }
+        let services = self.services.take_pending(seed).filter(|_| epoch > known);
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
         if let Some(update) = services {

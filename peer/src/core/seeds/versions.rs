@@ -21,6 +21,12 @@ impl SeedSessions {
         self.slots.get(seed).version
     }
 
+    /// Returns whether both the session with `seed` and its cluster have reached `version`.
+    pub(crate) fn has_reached(&self, seed: SeedSlot, version: Version) -> bool {
+        let slot = self.slots.get(seed);
+        slot.version.min(slot.cluster_version) >= version
+    }
+
     /// Returns whether some seed has completed the handshake, and none of those supports `version`.
     pub(crate) fn are_all_older_than(&self, version: Version) -> bool {
         self.identified()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instances};
+use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
 use crate::core::{Input, InstanceErrors, Peer};
@@ -14,7 +14,7 @@ struct Desired {
     revisions: Revisions,
     advertisement: Advertisement,
     /// The registered instances, by ID.
-    instances: BTreeMap<String, ServiceInstance>,
+    instances: BTreeMap<String, Arc<ServiceInstance>>,
     /// Whether the application has started to read the catalog.
     reads_catalog: bool,
 }
@@ -87,7 +87,7 @@ impl Services {
     }
 
     /// Returns the desired registered instances by ID, which may not be committed yet.
-    pub fn desired_instances(&self) -> BTreeMap<String, ServiceInstance> {
+    pub fn desired_instances(&self) -> BTreeMap<String, Arc<ServiceInstance>> {
         self.desired.borrow().instances.clone()
     }
 
@@ -99,12 +99,14 @@ impl Services {
     /// If the result is invalid or the peer has stopped, returns the reason and changes nothing.
     pub fn update_instances(
         &self,
-        change: impl FnOnce(&mut BTreeMap<String, ServiceInstance>),
+        change: impl FnOnce(&mut BTreeMap<String, Arc<ServiceInstance>>),
     ) -> Result<(), ServiceError> {
         self.modify(|desired| {
             let mut instances = desired.instances.clone();
             change(&mut instances);
-            check_instances(instances.values())?;
+            let mut changed = instances.values().filter(|it| desired.instances.get(&it.id) != Some(it));
+            changed.try_for_each(|instance| instance.check())?;
+            check_instance_totals(instances.values().map(Arc::as_ref))?;
             check_ids(&desired.advertisement, &instances)?;
             desired.revisions.instances += u64::from(instances != desired.instances);
             desired.instances = instances;
@@ -182,7 +184,7 @@ impl Services {
 /// Checks that no instance has the ID of an advertised service, which is its name.
 fn check_ids(
     advertisement: &Advertisement,
-    instances: &BTreeMap<String, ServiceInstance>,
+    instances: &BTreeMap<String, Arc<ServiceInstance>>,
 ) -> Result<(), ServiceError> {
     match advertisement.services.keys().find(|name| instances.contains_key(*name)) {
         Some(name) => Err(ServiceError::Invalid(format!(

@@ -66,7 +66,9 @@ impl ServicePlan {
         });
         let services = handle.services();
         let updated = services.update(|own| own.services = plain.collect());
-        let updated = updated.and_then(|()| services.update_instances(|own| own.extend(detailed)));
+        let updated = updated.and_then(|()| {
+            services.update_instances(|own| own.extend(detailed.map(|(id, it)| (id, it.into()))))
+        });
         updated.map_err(|error| Failure::usage(format!("--service: {error}")))?;
         let mut thread = None;
         for PlannedService { instance, is_plain, check } in self.services.into_values() {

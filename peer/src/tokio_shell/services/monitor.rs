@@ -1,6 +1,7 @@
 //! Repeats the health check of one service, and publishes and logs the changes of its health.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
@@ -78,7 +79,7 @@ impl Monitor {
         } else {
             services.update_instances(|own| {
                 if let Some(instance) = own.get_mut(id) {
-                    instance.health = is_healthy.into();
+                    Arc::make_mut(instance).health = is_healthy.into();
                 }
             })
         };

@@ -6,6 +6,7 @@
 //! | exits with status 0 | leaves |
 //! | is stopped, after a signal to the peer | drains first, and leaves afterwards |
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Health;
@@ -134,7 +135,9 @@ fn mark_unhealthy(peer: &Handle) -> bool {
     has_instances(peer)
         && services.update(|state| state.services.values_mut().for_each(|it| it.is_healthy = false)).is_ok()
         && services
-            .update_instances(|own| own.values_mut().for_each(|it| it.health = Health::Unhealthy))
+            .update_instances(|own| {
+                own.values_mut().for_each(|it| Arc::make_mut(it).health = Health::Unhealthy)
+            })
             .is_ok()
 }
 

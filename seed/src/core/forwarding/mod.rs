@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::codec::encoded_size;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOTS_MAX, FORWARDED_MAX, REGISTRATION_TIME_MAX};
 use coterie_common::message::{Answer, ForwardedRequest};
@@ -23,9 +24,24 @@ use crate::core::request::RequestId;
 /// value is not tuned, because resending is harmless.
 const RESEND_EVERY: Knob<Duration> = Knob::new("RESEND_EVERY", Duration::from_secs(1));
 
-/// The maximum number of requests resent in one batch. With the largest tags they fill half of the connection's send
-/// queue, which the Raft log shares.
+/// The maximum number of requests resent in one batch. They share the connection's send queue with the Raft log.
 const RESEND_BATCH_MAX: usize = 1_024;
+
+/// The size of the waiting requests at which a seed refuses large ones.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+
+/// The share of one session, so that one member cannot keep out the large requests of the others.
+const SESSION_BYTES_MAX: usize = 512 << 10;
+
+/// The size up to which only the number of requests is limited. Large records therefore never keep out a leave or a
+/// death report.
+const SMALL_REQUEST_BYTES: usize = 1 << 10;
+
+/// Returns whether `request` may wait beside requests of these `sizes`.
+fn fits(request: &ForwardedRequest, sizes: impl Iterator<Item = usize>, bytes_max: usize) -> bool {
+    let size = encoded_size(request);
+    size <= SMALL_REQUEST_BYTES || size + sizes.sum::<usize>() <= bytes_max
+}
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +59,14 @@ pub(crate) struct PendingRequest {
     pub(crate) forwarded: ForwardedRequest,
     /// The recipient of the answer.
     pub(crate) caller: Caller,
+    /// The encoded size of the request.
+    size: usize,
+}
+
+impl PendingRequest {
+    pub(crate) fn new(forwarded: ForwardedRequest, caller: Caller) -> Self {
+        PendingRequest { size: encoded_size(&forwarded), forwarded, caller }
+    }
 }
 
 /// Requests that have timed out.
@@ -68,8 +92,8 @@ pub(crate) struct Forwarding {
     expiry: VecDeque<(Instant, u64)>,
     /// Answers that wait for their entry to be applied here, by log index and request number.
     answered: BTreeMap<(u64, u64), (PendingRequest, Answer)>,
-    /// Requests from seeds that learned of this seed's leadership before it did.
-    early: Vec<(Instant, RequestId, ForwardedRequest)>,
+    /// Requests from seeds that learned of this seed's leadership before it did, with their sizes.
+    early: Vec<(Instant, RequestId, usize, ForwardedRequest)>,
     /// When each request is resent. An answered request stays here until its time comes.
     resends: VecDeque<(Instant, u64)>,
 }
@@ -80,16 +104,19 @@ impl Forwarding {
         Forwarding { last, ..Forwarding::default() }
     }
 
-    /// Returns whether the limit on unanswered requests is reached. Check this before calling `add`.
-    pub(crate) fn is_full(&self) -> bool {
-        self.pending.len() >= FORWARDED_MAX.get()
+    /// Returns whether `request` is within the limits on unanswered requests. Check this before calling `add`.
+    pub(crate) fn has_room_for(&self, request: &ForwardedRequest, caller: Caller) -> bool {
+        let waiting = self.pending.values().chain(self.answered.values().map(|(request, _)| request));
+        self.pending.len() < FORWARDED_MAX.get()
+            && fits(request, waiting.clone().map(|it| it.size), WAITING_BYTES_MAX)
+            && fits(request, waiting.filter(|it| it.caller == caller).map(|it| it.size), SESSION_BYTES_MAX)
     }
 
     /// Adds a request and returns its number. The caller sends it.
     pub(crate) fn add(&mut self, now: Instant, forwarded: ForwardedRequest, caller: Caller) -> u64 {
-        assert!(!self.is_full(), "more than {FORWARDED_MAX} forwarded requests");
+        assert!(self.pending.len() < FORWARDED_MAX.get(), "more than {FORWARDED_MAX} forwarded requests");
         self.last += 1;
-        self.pending.insert(self.last, PendingRequest { forwarded, caller });
+        self.pending.insert(self.last, PendingRequest::new(forwarded, caller));
         self.expiry.push_back((now + REGISTRATION_TIME_MAX.get(), self.last));
         self.resends.push_back((now + RESEND_EVERY.get(), self.last));
         self.last
@@ -159,8 +186,10 @@ impl Forwarding {
     /// Buffers a request that arrived before this seed knew that it leads.
     pub(crate) fn buffer_early(&mut self, now: Instant, request: RequestId, forwarded: ForwardedRequest) {
         // Dropping a request is safe, because its seed resends it within a second.
-        if self.early.len() < BALLOTS_MAX.get() {
-            self.early.push((now, request, forwarded));
+        if self.early.len() < BALLOTS_MAX.get()
+            && fits(&forwarded, self.early.iter().map(|(_, _, size, _)| *size), WAITING_BYTES_MAX)
+        {
+            self.early.push((now, request, encoded_size(&forwarded), forwarded));
         }
     }
 
@@ -168,7 +197,7 @@ impl Forwarding {
     pub(crate) fn take_early(&mut self) -> Vec<(RequestId, ForwardedRequest)> {
         std::mem::take(&mut self.early)
             .into_iter()
-            .map(|(_, request, forwarded)| (request, forwarded))
+            .map(|(_, request, _, forwarded)| (request, forwarded))
             .collect()
     }
 
@@ -203,11 +232,11 @@ impl Forwarding {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{OwnAction, OwnRequest};
+    use coterie_common::message::{OwnAction, OwnRequest, TagUpdate};
 
     use super::*;
     use coterie_common::message::SeedId;
-    use coterie_common::{Address, Incarnation, MemberId, SecretKey};
+    use coterie_common::{Address, Epoch, Incarnation, MemberId, SecretKey};
 
     fn leave(id: MemberId) -> ForwardedRequest {
         ForwardedRequest::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), OwnAction::Leave(id)))
@@ -245,6 +274,35 @@ mod tests {
         forwarding.resend_all(again);
         assert_eq!(forwarding.poll_resends(again).len(), RESEND_BATCH_MAX);
         forwarding.verify(0);
+    }
+
+    #[test]
+    fn large_requests_are_limited_in_bytes_and_leave_room_for_small_ones() {
+        let member =
+            MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
+        let tags = [("t".to_owned(), "x".repeat(16_000))].into();
+        let action = OwnAction::Update(TagUpdate { member, after: Epoch(1), tags });
+        let large = ForwardedRequest::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), action));
+        let mut forwarding = Forwarding::default();
+        let busy = Caller::Session(SessionId(1));
+        while forwarding.has_room_for(&large, busy) {
+            forwarding.add(Instant::START, large.clone(), busy);
+        }
+        assert_eq!(forwarding.pending.len(), SESSION_BYTES_MAX / encoded_size(&large));
+        for number in 0..600 {
+            if forwarding.has_room_for(&large, Caller::Local(number)) {
+                forwarding.add(Instant::START, large.clone(), Caller::Local(number));
+            }
+            forwarding.buffer_early(Instant::START, RequestId { seed: SeedId(1), number }, large.clone());
+        }
+        assert_eq!(
+            [forwarding.pending.len(), forwarding.early.len()],
+            [WAITING_BYTES_MAX / encoded_size(&large); 2]
+        );
+        for number in 0..600 {
+            assert!(forwarding.has_room_for(&leave(member), busy));
+            forwarding.add(Instant::START, leave(member), Caller::Local(number));
+        }
     }
 
     #[test]

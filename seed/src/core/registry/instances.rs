@@ -1,12 +1,16 @@
 //! The instances that members register. Together with the advertisements, they form the catalog.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
 use coterie_common::record::Refusals;
-use coterie_common::{Epoch, Health, MemberId, MemberInstances, Quota, Rejection, Scope, ServiceInstance};
+use coterie_common::{
+    Epoch, Health, InstanceChanges, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope,
+    ServiceInstance, check_instance_totals, find_instance,
+};
 use serde::{Deserialize, Serialize};
 
 use super::known_tokens::Bounds;
@@ -106,10 +110,15 @@ impl Usage {
 }
 
 impl Instances {
+    /// Checks that valid `changes` build on the last record of `member`, and that the result is within a member's limits.
+    pub(super) fn check_changes(&self, member: MemberId, changes: &InstanceChanges) -> Result<(), Rejection> {
+        let (_, base) =
+            self.of(member).filter(|(_, it)| it.sequence == changes.base).ok_or(RejectReason::Superseded)?;
+        check_instance_totals(changes.apply(&base.instances).iter().map(Arc::as_ref))
+            .map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()))
+    }
+
     /// Replaces the instances of `member` with `wanted`, which is valid.
-    ///
-    /// An instance that exceeds `bounds` or a limit of the cluster is refused alone. If it has an earlier definition, that
-    /// stays and takes the new health. A full cluster therefore never keeps a failed instance available.
     pub(super) fn update(
         &mut self,
         index: u64,
@@ -119,21 +128,42 @@ impl Instances {
         budget: Usage,
         bounds: Option<Bounds<'_>>,
     ) {
+        let (base, before) = self.of(member).map_or((0, &[][..]), |(_, it)| (it.sequence, &it.instances));
+        let share = |new: &ServiceInstance| {
+            find_instance(before, &new.id)
+                .filter(|old| ***old == *new)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(new.clone()))
+        };
+        let changed: Vec<_> = wanted.iter().map(share).collect();
+        let removed = before.iter().filter(|old| find_instance(&changed, &old.id).is_none());
+        let removed = removed.map(|old| old.id.clone()).collect();
+        self.apply(index, member, sequence, &InstanceChanges { base, changed, removed }, budget, bounds);
+    }
+
+    /// Applies checked `changes` to the instances of `member`.
+    ///
+    /// An instance that exceeds `bounds` or a limit of the cluster is refused alone. If it has an earlier definition, that
+    /// stays and takes the new health. A full cluster therefore never keeps a failed instance available.
+    pub(super) fn apply(
+        &mut self,
+        index: u64,
+        member: MemberId,
+        sequence: u64,
+        changes: &InstanceChanges,
+        budget: Usage,
+        bounds: Option<Bounds<'_>>,
+    ) {
         let (start, (_, bytes_before)) = (self.usage, self.usage_of(member));
-        let before = self.of(member).map_or_else(Vec::new, |(_, before)| before.instances.clone());
-        let mut kept = BTreeMap::new();
-        for old in &before {
-            if wanted.binary_search_by(|new| new.id.cmp(&old.id)).is_ok() {
-                kept.insert(old.id.as_str(), old);
-            } else {
-                self.usage.remove(old);
-            }
+        let mut instances = self.of(member).map_or_else(Vec::new, |(_, before)| before.instances.clone());
+        for old in instances.extract_if(.., |old| changes.removed.contains(&old.id)) {
+            self.usage.remove(&old);
         }
-        let (mut instances, mut refused) = (Vec::new(), BTreeMap::<Refusal, u128>::new());
-        for (position, new) in wanted.iter().enumerate() {
-            let old = kept.get(new.id.as_str()).copied();
-            if let Some(same) = old.filter(|old| ***old == *new) {
-                instances.push(Arc::clone(same));
+        let mut refused = BTreeMap::<Refusal, u128>::new();
+        for (position, new) in changes.changed.iter().enumerate() {
+            let place = instances.binary_search_by(|old| old.id.cmp(&new.id));
+            let old = place.ok().map(|place| &instances[place]);
+            if old == Some(new) {
                 continue;
             }
             let mut usage = self.usage;
@@ -146,11 +176,16 @@ impl Instances {
             match within_bounds.and_then(|()| usage.check(budget)) {
                 Ok(()) => {
                     self.usage = usage;
-                    instances.push(Arc::new(new.clone()));
+                    match place {
+                        Ok(place) => instances[place] = Arc::clone(new),
+                        Err(place) => instances.insert(place, Arc::clone(new)),
+                    }
                 }
                 Err(refusal) => {
                     *refused.entry(refusal).or_default() |= 1 << position;
-                    instances.extend(old.map(|old| with_health_of(old, new)));
+                    if let Ok(place) = place {
+                        instances[place] = with_health_of(&instances[place], new);
+                    }
                 }
             }
         }
@@ -159,11 +194,11 @@ impl Instances {
         self.records.insert(member, Stored { epoch: Epoch(index), accepted, bytes, refused });
     }
 
-    /// Returns the refused items of the record of `member`, which is `wanted`.
+    /// Returns the refused items of the record of `member`, whose items are `wanted`.
     pub(super) fn refusals(
         &self,
         member: MemberId,
-        wanted: &[ServiceInstance],
+        wanted: &[impl Borrow<ServiceInstance>],
         scope: Option<&Scope>,
         limits: Limits,
     ) -> Refusals {
@@ -172,10 +207,15 @@ impl Instances {
             let refused =
                 (0..u64::from(u128::BITS)).zip(wanted).filter(|(position, _)| positions >> position & 1 == 1);
             refusals.extend(refused.filter_map(|(position, it)| {
-                Some((position, refusal.rejection(member, it, scope, limits)?))
+                Some((position, refusal.rejection(member, it.borrow(), scope, limits)?))
             }));
         }
         refusals
+    }
+
+    /// Returns whether a record of `member` after `sequence` has refused items.
+    pub(super) fn has_later_refusals(&self, member: MemberId, sequence: u64) -> bool {
+        self.records.get(&member).is_some_and(|it| it.accepted.sequence > sequence && !it.refused.is_empty())
     }
 
     /// Returns the number and the size of the instances of `member`.

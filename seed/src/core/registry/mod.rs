@@ -291,7 +291,9 @@ impl Registry {
             OwnAction::Services(update) => return self.update_services(index, member, update, changes),
             OwnAction::Campaigns(update) => self.update_campaigns(index, update),
             OwnAction::Record(update) => match update.record {
-                Record::Instances(_) => self.update_instances(index, member, update, changes),
+                Record::Instances(_) | Record::InstanceChanges(_) => {
+                    self.update_instances(index, member, update, changes)
+                }
                 Record::ShardGroups(_) => self.update_record(index, member, update),
             },
         };

@@ -61,8 +61,6 @@ impl Records {
     ) -> Result<(), Rejection> {
         update.record.check()?;
         if !self.has_applied(update) {
-            let kind = update.record.kind();
-            self.sequences.insert((member.id, kind), update.sequence);
             match &update.record {
                 Record::ShardGroups(candidacies) => {
                     self.shard_groups.update(index, member, candidacies, bounds);
@@ -70,7 +68,12 @@ impl Records {
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, budget, bounds);
                 }
+                Record::InstanceChanges(changes) => {
+                    self.instances.check_changes(member.id, changes)?;
+                    self.instances.apply(index, member.id, update.sequence, changes, budget, bounds);
+                }
             }
+            self.sequences.insert((member.id, update.record.kind()), update.sequence);
         }
         Ok(())
     }
@@ -106,6 +109,12 @@ impl Records {
     /// Returns whether `update`, or a later one, is applied.
     pub(crate) fn has_applied(&self, update: &RecordUpdate) -> bool {
         self.sequences.get(&(update.member, update.record.kind())) >= Some(&update.sequence)
+    }
+
+    /// Returns whether the refusals of an applied `update` are unknown, because they are positions in a later update.
+    pub(crate) fn has_later_refusals(&self, update: &RecordUpdate) -> bool {
+        update.record.kind() == RecordKind::Instances
+            && self.instances.has_later_refusals(update.member, update.sequence)
     }
 
     /// Returns the members that would lose something if the seeds found them without a lease.

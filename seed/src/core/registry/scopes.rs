@@ -257,6 +257,9 @@ impl Registry {
                 refused.retain(|(number, _)| candidacies.iter().any(|it| it.number == *number));
                 refused
             }
+            Record::InstanceChanges(changes) => {
+                self.records.instances().refusals(update.member, &changes.changed, scope, self.limits())
+            }
             Record::Instances(instances) => {
                 self.records.instances().refusals(update.member, instances, scope, self.limits())
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use coterie_common::record::RecordUpdate;
 use coterie_common::{
     CatalogUpdate, Change, Epoch, Event, Member, MemberId, MemberInstances, RejectReason, Rejection,
-    ServiceInstance, ServiceUpdate,
+    ServiceInstance, ServiceUpdate, differing_instances,
 };
 use serde::{Deserialize, Serialize};
 
@@ -126,7 +126,7 @@ impl Registry {
         let after = self.registered_by(member.id);
         let stays =
             |old: &ServiceInstance| after.iter().any(|new| new.is_available() && is_same_target(old, new));
-        if before.iter().any(|old| old.is_available() && !stays(old)) {
+        if differing_instances(&before, after).any(|it| it.is_available() && !stays(it)) {
             self.services.withdrawn = Epoch(index);
         }
         self.services.epoch = Epoch(index);

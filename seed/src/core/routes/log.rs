@@ -49,7 +49,15 @@ impl Seed {
         let version_before = self.registry.version();
         let had_large_views = self.registry.has_large_views();
         self.record_lost_instances(index, &entry.body);
+        let author = if let Body::Own(request) = &entry.body { Some(request.member()) } else { None };
+        let instances_before =
+            author.and_then(|member| self.registry.instances_of(member)).map(|(_, it)| it).cloned();
         let outcome = self.registry.apply(index, entry);
+        if let Some((epoch, instances)) = author.and_then(|member| self.registry.instances_of(member))
+            && epoch.0 == index
+        {
+            self.sessions.record_instances(epoch, instances_before.as_deref(), instances);
+        }
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);
         self.leader.pending_removals.resolve(&entry.body);

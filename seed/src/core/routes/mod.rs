@@ -85,7 +85,7 @@ impl Seed {
 
     /// Sends a request to the leader, or keeps it until there is one.
     fn forward(&mut self, forwarded: ForwardedRequest, caller: Caller) {
-        if self.forwarding.is_full() {
+        if !self.forwarding.has_room_for(&forwarded, caller) {
             return match forwarded {
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
@@ -95,9 +95,11 @@ impl Seed {
                     let max = coterie_common::limits::FORWARDED_MAX.get();
                     let rejection = Rejection::new(
                         RejectReason::Limit,
-                        format!("too many requests in progress (limit {max}); retry later"),
+                        format!(
+                            "too many requests in progress (limit {max}, fewer if they are large); retry later"
+                        ),
                     );
-                    self.answer(PendingRequest { forwarded, caller }, Answer::Rejected(rejection));
+                    self.answer(PendingRequest::new(forwarded, caller), Answer::Rejected(rejection));
                 }
                 // The peer would mistake a rejection for a decision. It retries by itself.
                 ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {

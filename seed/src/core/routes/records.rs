@@ -3,9 +3,9 @@
 use coterie_common::election::check_name;
 use coterie_common::limits::{SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage};
-use coterie_common::record::{RecordAnswer, Topic, cluster_too_old};
+use coterie_common::record::{Record, RecordAnswer, Topic, cluster_too_old};
 use coterie_common::shard_group::GroupSummary;
-use coterie_common::{Epoch, tag_bytes};
+use coterie_common::{Epoch, RejectReason, Rejection, tag_bytes};
 
 use crate::core::effect::SessionId;
 use crate::core::forwarding::Caller;
@@ -68,8 +68,23 @@ impl Seed {
                 let result = result.and_then(|()| self.report_refused_campaigns(id, &update));
                 SessionMessage::CampaignsUpdated { sequence: update.sequence, result }
             }
-            // The member was removed first.
-            (OwnAction::Record(update), Ok(())) if !self.registry.records().has_applied(&update) => return,
+            (OwnAction::Record(update), Ok(())) if !self.registry.records().has_applied(&update) => {
+                // A whole record fails only if the member was removed first.
+                let Record::InstanceChanges(_) = update.record else { return };
+                let result = Err(Rejection::new(
+                    RejectReason::Superseded,
+                    "the changes do not apply; send the whole record",
+                ));
+                SessionMessage::RecordUpdated(RecordAnswer {
+                    kind: update.record.kind(),
+                    sequence: update.sequence,
+                    result,
+                })
+            }
+            // The member waits for the answer to the later update.
+            (OwnAction::Record(update), Ok(())) if self.registry.records().has_later_refusals(&update) => {
+                return;
+            }
             (OwnAction::Record(update), result) => {
                 let kind = update.record.kind();
                 if kind.has_topics() {

@@ -198,6 +198,7 @@ impl Seed {
             | SessionMessage::CampaignsUpdated { .. }
             | SessionMessage::Catalog(_)
             | SessionMessage::Instances(_)
+            | SessionMessage::InstanceChanges(_)
             | SessionMessage::ServicesRejected { .. }
             | SessionMessage::ClusterVersion(_)
             | SessionMessage::Upgraded(_)
@@ -244,7 +245,9 @@ impl Seed {
         let caller = Caller::Session(id);
         match checked {
             Ok(()) => self.forward(forwarded, caller),
-            Err(rejection) => self.answer(PendingRequest { forwarded, caller }, Answer::Rejected(rejection)),
+            Err(rejection) => {
+                self.answer(PendingRequest::new(forwarded, caller), Answer::Rejected(rejection))
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Change, Epoch, Version};
+use coterie_common::{CatalogUpdate, Epoch, MemberInstances, Version};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -14,27 +14,28 @@ use crate::core::registry::Registry;
 impl Sessions {
     /// Sends the services that belong to a whole view.
     pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, to: &[SessionId]) {
-        self.send_catalog(cx, registry, to, registry.whole_catalog());
+        self.send_catalog(cx, registry, to, registry.whole_catalog(), None);
     }
 
-    /// Sends the services that belong to `changes`, which lead from `previous` to the current view.
-    pub(super) fn send_catalog_since(
-        &self,
-        cx: &mut Context,
-        registry: &Registry,
-        to: &[SessionId],
-        previous: Epoch,
-        changes: &[Change],
+    /// Records that the entry at `epoch` has replaced a member's instances. Call it before pushing that change.
+    pub(crate) fn record_instances(
+        &mut self,
+        epoch: Epoch,
+        before: Option<&MemberInstances>,
+        after: &MemberInstances,
     ) {
-        self.send_catalog(cx, registry, to, registry.catalog_since(previous, changes));
+        self.recent_instances.record(epoch, before, after);
     }
 
-    fn send_catalog(
+    /// Sends `update` in the form that each session supports. If the sessions have the catalog at `previous`, those of
+    /// version 6 get only the instances that have changed since then.
+    pub(super) fn send_catalog(
         &self,
         cx: &mut Context,
         registry: &Registry,
         to: &[SessionId],
         update: Option<CatalogUpdate>,
+        previous: Option<Epoch>,
     ) {
         let Some(mut update) = update else { return };
         let at = |versions: RangeInclusive<Version>| {
@@ -45,11 +46,21 @@ impl Sessions {
             let update = Arc::new(registry.catalog_for_older_clients(&update));
             Self::send_shared(cx, older, SessionMessage::Catalog(update));
         }
-        let current: Vec<SessionId> = at(Version::FIFTH..=Version(u8::MAX)).collect();
-        if !update.instances.is_empty() {
-            let instances = std::mem::take(&mut update.instances).into();
-            Self::send_shared(cx, current.clone(), SessionMessage::Instances(instances));
+        let mut records = std::mem::take(&mut update.instances);
+        if !records.is_empty() {
+            let to = at(Version::FIFTH..=Version::FIFTH).collect();
+            Self::send_shared(cx, to, SessionMessage::Instances(records.as_slice().into()));
+            let to: Vec<SessionId> = at(Version::SIXTH..=Version(u8::MAX)).collect();
+            let changes =
+                previous.map_or_else(Vec::new, |it| self.recent_instances.extract_changes(it, &mut records));
+            if !records.is_empty() {
+                Self::send_shared(cx, to.clone(), SessionMessage::Instances(records.into()));
+            }
+            if !changes.is_empty() {
+                Self::send_shared(cx, to, SessionMessage::InstanceChanges(changes.into()));
+            }
         }
-        Self::send_shared(cx, current, SessionMessage::Catalog(Arc::new(update)));
+        let to = at(Version::FIFTH..=Version(u8::MAX)).collect();
+        Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(update)));
     }
 }

@@ -17,6 +17,7 @@ mod push;
 mod rate;
 mod reads;
 mod recent_changes;
+mod recent_instances;
 mod relays;
 mod rosters;
 mod schedule;
@@ -38,6 +39,7 @@ use rate::RateLimiter;
 pub(crate) use reads::Query;
 use reads::Reads;
 use recent_changes::RecentChanges;
+use recent_instances::RecentInstances;
 use rosters::RosterCache;
 use schedule::Schedule;
 pub(crate) use session::JSON_EXTENSION;
@@ -77,6 +79,7 @@ pub(crate) struct Sessions {
     all: BTreeMap<SessionId, Session>,
     by_member: MemberIndex,
     recent: RecentChanges,
+    recent_instances: RecentInstances,
     schedule: Schedule,
     admissions: admissions::Admissions,
     reads: Reads,
@@ -98,6 +101,7 @@ impl Sessions {
             all: BTreeMap::new(),
             by_member: MemberIndex::default(),
             recent: RecentChanges::from_registry(registry),
+            recent_instances: RecentInstances::new(registry.epoch()),
             schedule: Schedule::default(),
             admissions: admissions::Admissions::default(),
             reads: Reads::default(),

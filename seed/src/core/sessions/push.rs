@@ -10,6 +10,7 @@ use coterie_common::message::{CloseReason, MemberProgress, SessionMessage};
 use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Version, Wire};
 
 use super::recent_changes::RecentChanges;
+use super::recent_instances::RecentInstances;
 use super::schedule::Lane;
 use super::{Session, Sessions, pings};
 use crate::core::Counter;
@@ -33,6 +34,7 @@ impl Sessions {
     /// registry retains gets the whole view, except a basic JSON session (see `send_json_difference`).
     pub(crate) fn reset_changes(&mut self, registry: &Registry) {
         self.recent = RecentChanges::from_registry(registry);
+        self.recent_instances = RecentInstances::new(registry.epoch());
     }
 
     /// Returns the function that finds a session's lane. A session that is up to date or has a push in flight has none.
@@ -135,7 +137,7 @@ impl Sessions {
                 self.send_whole_to(cx, registry, presence, &to);
                 continue;
             };
-            self.send_catalog_since(cx, registry, &to, previous, &changes);
+            self.send_catalog(cx, registry, &to, registry.catalog_since(previous, &changes), Some(previous));
             let compact = self.recent.compact(&changes);
             let (mut to_compact, mut to_full) = (Vec::new(), Vec::new());
             for id in to {
@@ -205,7 +207,8 @@ impl Sessions {
                 let to = registry.epoch();
                 // Subscribe the session to pushes, even if its peer has not been readmitted yet.
                 self.session(id).sent_epoch.get_or_insert(to);
-                self.send_catalog_since(cx, registry, &[id], epoch, &changes);
+                // The client may have failed to apply changes of single instances, so it gets whole records.
+                self.send_catalog(cx, registry, &[id], registry.catalog_since(epoch, &changes), None);
                 self.send(cx, id, SessionMessage::Changes { previous: epoch, epoch: to, changes });
             }
             None => self.send_whole(cx, registry, presence, id),

@@ -211,7 +211,7 @@ impl Access<'_> {
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)
-            | SessionMessage::Instances(_)
+            | SessionMessage::Instances(_) | SessionMessage::InstanceChanges(_)
             | SessionMessage::Scope(_)
             | SessionMessage::CampaignsRefused { .. }
             | SessionMessage::ServicesRefused { .. }

@@ -109,12 +109,21 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
                 released,
             });
         }
-        OwnAction::Record(RecordUpdate { record: Record::Instances(instances), .. }) => instances.extend([
-            ServiceInstance::new("web", 83).with_id("y").with_address(name),
-            ServiceInstance::new(FORBIDDEN, 83).with_id("z"),
-        ]),
+        OwnAction::Record(RecordUpdate { record: Record::Instances(instances), .. }) => {
+            instances.extend(forbidden_instances())
+        }
+        OwnAction::Record(RecordUpdate { record: Record::InstanceChanges(changes), .. }) => {
+            changes.changed.extend(forbidden_instances().map(Into::into));
+        }
     }
     action
+}
+
+fn forbidden_instances() -> [ServiceInstance; 2] {
+    [
+        ServiceInstance::new("web", 83).with_id("y").with_address(FORBIDDEN),
+        ServiceInstance::new(FORBIDDEN, 83).with_id("z"),
+    ]
 }
 
 /// Removes the refusals of the added items from a seed's message. Returns `None` if nothing remains of the message.

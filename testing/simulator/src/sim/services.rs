@@ -27,7 +27,11 @@ impl Simulation {
             let elsewhere = bit(7).then(|| web.with_id("b").with_address("192.0.2.1").with_weight(5));
             let instances: Vec<ServiceInstance> = here.into_iter().chain(elsewhere).collect();
             self.observe(&Observed::InstancesSet { peer: host.address(), instances: &instances });
-            self.step_peer(index, self.peers[index].start, Input::SetInstances(instances));
+            self.step_peer(
+                index,
+                self.peers[index].start,
+                Input::SetInstances(instances.into_iter().map(Into::into).collect()),
+            );
         }
     }
 }

@@ -71,6 +71,55 @@ fn instances_need_the_fifth_version_and_a_valid_newer_record() {
     assert_eq!(registry.lapse_sequence(member), None, "changes of health must not delay a lapse");
 }
 
+fn change(
+    registry: &mut Registry,
+    member: MemberId,
+    base: u64,
+    changed: &[ServiceInstance],
+    removed: &[&str],
+) -> Option<RejectReason> {
+    let changed = changed.iter().cloned().map(Arc::new).collect();
+    let removed = removed.iter().map(ToString::to_string).collect();
+    let record = Record::InstanceChanges(InstanceChanges { base, changed, removed });
+    let applied = apply(registry, OwnAction::Record(RecordUpdate { member, sequence: 100, record }));
+    if let Applied::Rejected(rejection) = applied { Some(rejection.reason) } else { None }
+}
+
+#[test]
+fn changes_need_the_sixth_version_and_the_last_record_as_their_base() {
+    let (mut registry, member) = with_member(Version::FIFTH);
+    let base = registry.applied();
+    register(&mut registry, member, &[web("a", 80), web("b", 81), web("d", 82)]);
+    let before = registry.registered_by(member).to_vec();
+    let changed = [web("b", 81).with_health(Health::Unhealthy), web("c", 83)];
+    assert!(change(&mut registry, member, base, &changed, &["a"]).is_some());
+    registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::SIXTH)));
+    for wrong in [0, base - 1, base + 1] {
+        assert_eq!(change(&mut registry, member, wrong, &changed, &["a"]), Some(RejectReason::Superseded));
+    }
+    assert_eq!(registry.registered_by(member), before);
+    assert_eq!(change(&mut registry, member, base, &changed, &["a"]), None);
+    let after = registry.registered_by(member);
+    assert_eq!(after[..2], changed.map(Arc::new));
+    assert!(Arc::ptr_eq(&after[2], &before[2]));
+    assert_eq!(registry.last_withdrawal(), registry.epoch());
+}
+
+#[test]
+fn changes_cannot_exceed_the_limits_of_a_member() {
+    for (count, tag_bytes) in [(128, 1), (8, 8_000)] {
+        let (mut registry, member) = with_member(Version::SIXTH);
+        let instance = |n: usize| web(&format!("{n:03}"), 80).with_tag("x".repeat(tag_bytes));
+        let base = registry.applied();
+        register(&mut registry, member, &(0..count).map(instance).collect::<Vec<_>>());
+        assert_eq!(
+            change(&mut registry, member, base, &[instance(count)], &[]),
+            Some(RejectReason::BadRequest)
+        );
+        assert_eq!(change(&mut registry, member, base, &[instance(count)], &["000"]), None);
+    }
+}
+
 #[test]
 fn only_the_loss_of_an_available_target_is_urgent() {
     let (mut registry, member) = with_member(Version::FIFTH);
