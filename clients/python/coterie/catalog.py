@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 from operator import attrgetter
 
 from . import wire
+from .instance_changes import MemberChanges
 from .instances import Endpoint, Health, Registration, ServiceInstance, parse_ip
 from .steps import Steps
 from .view import MemberId, View
@@ -170,10 +171,22 @@ class Catalog:
 
 @dataclass(frozen=True)
 class CatalogUpdate:
-    """The entries of the `CATALOG` and `INSTANCES` messages that belong to one view message."""
+    """The entries of the `CATALOG`, `INSTANCES` and `INSTANCE_CHANGES` messages that belong to one view message."""
 
     advertisements: Mapping[MemberId, Advertisement] = field(default_factory=dict)
     registrations: Mapping[MemberId, Registration] = field(default_factory=dict)
+    changes: Sequence[MemberChanges] = ()
+    """They take effect only through `expand`."""
+
+    def expand(self, catalog: Catalog) -> Steps[CatalogUpdate | None]:
+        """Turns the changes into whole records. Returns None if one does not apply to its record in `catalog`."""
+        registrations = dict(self.registrations)
+        for entry in self.changes:
+            yield
+            if (record := entry.expand(records_of(catalog, entry.member).registered)) is None:
+                return None
+            registrations[entry.member] = record
+        return CatalogUpdate(self.advertisements, registrations)
 
     def apply(self, catalog: Catalog) -> Steps[Catalog]:
         """Returns `catalog` with these entries. A whole view starts from the empty catalog."""

@@ -19,6 +19,7 @@ from .elections import Elections
 from .errors import RejectedError, UnsupportedError
 from .leaders import Leader, Leaders
 from .options import Options, check_tags
+from .own_instances import CHANGES as INSTANCE_CHANGES
 from .own_instances import KIND as INSTANCES
 from .own_instances import OwnInstances
 from .own_state import OwnServices, OwnTags
@@ -292,9 +293,11 @@ class Extension:
         """Returns whether the session's grants extend a running lease, so that they may overtake its backlog.
 
         The seeds take nothing from a member during its lease, so a renewal depends on no earlier push. A grant that
-        starts a lease keeps its place, because the pushes before it say what the member has lost.
+        starts a lease keeps its place, because the pushes before it say what the member has lost. So does the
+        grant of a seed whose leaders or topics are not compared yet, because they may prove a rollback.
         """
-        return isinstance(session, PushSession) and session.trusted_at is not None and self.lease.remaining() > 0
+        is_checked = isinstance(session, PushSession) and session.trusted_at is not None and not session.uncompared
+        return is_checked and self.lease.remaining() > 0
 
     def renew_early(self, session: Session, payload: bytes) -> bool:
         """Handles a frame if it is a grant, and returns whether it was one."""
@@ -333,7 +336,7 @@ class Extension:
         elif (whole := session.assemble(message, frame_bytes)) is not None:
             yield from self._on_whole_message(session, whole)
         # These take effect only with the view or the changes that follow.
-        if kind not in ("COTERIE_INSTANCES", "COTERIE_CATALOG"):
+        if kind not in ("COTERIE_INSTANCES", "COTERIE_INSTANCE_CHANGES", "COTERIE_CATALOG"):
             self.poll()
 
     def _on_whole_message(self, session: PushSession, message: wire.Json) -> Steps[None]:
@@ -385,9 +388,8 @@ class Extension:
     def _on_instances_answer(self, message: wire.Json) -> None:
         if (error := _error(message)) is None:
             self.instances.on_committed(message["sequence"], _refusals(message, "number"))
-        # The other reasons are temporary, and the update is repeated anyway.
-        elif message["reason"] == "bad_request":
-            self.instances.on_rejected(message["sequence"], error)
+        else:
+            self.instances.on_rejected(message["sequence"], message["reason"], error)
 
     def _on_candidacies_answer(self, message: wire.Json) -> None:
         if error := _error(message):
@@ -506,7 +508,10 @@ class Extension:
         sessions = [session for session in self.sync.trusted() if session.version >= INSTANCES.version]
         if not sessions or self.is_leaving or self.awaits_drain():
             return math.inf
-        return self.instances.poll_update(own, lambda request, attempt: self._send(request, attempt, sessions))
+        allows_changes = all(min(it.version, it.cluster_version) >= INSTANCE_CHANGES.version for it in sessions)
+        return self.instances.poll_update(
+            own, allows_changes, lambda request, attempt: self._send(request, attempt, sessions)
+        )
 
     def _poll_requests(self, own: MemberId) -> float:
         """Sends the requests that are due, and returns when the next one is. Without a session they wait for one."""

@@ -2,6 +2,9 @@
 
 An update is complete when a seed has answered it and the catalog shows it. The answer carries the refusals. The catalog
 lets the program read its own change, and reveals when the seeds have lost it.
+
+At cluster version 6, an update has only its difference from the catalog, if the catalog shows the update before it.
+If the seeds cannot apply the difference, the member sends the whole record under a new sequence number.
 """
 
 from __future__ import annotations
@@ -12,12 +15,16 @@ import time
 from collections.abc import Callable, Collection, Mapping
 
 from . import signing
+from .instance_changes import InstanceChanges, difference
 from .instances import Registration, ServiceInstance, to_json
 from .own_state import REJECTED_RETRY
 from .records import Record, RecordKind, RecordSender
 from .view import MemberId
 
 KIND = RecordKind("instances", variant=1, version=5)
+
+CHANGES = RecordKind("instance_changes", variant=2, version=6)
+"""The short form of a record of `KIND`. The seeds answer it under the name of `KIND`."""
 
 _log = logging.getLogger("coterie")
 
@@ -26,6 +33,12 @@ def record(instances: Mapping[str, ServiceInstance]) -> Record:
     # Python orders strings by code point, which is also the order of their UTF-8 bytes.
     ordered = [instances[key] for key in sorted(instances)]
     return Record(KIND, [to_json(instance) for instance in ordered], signing.instances(ordered))
+
+
+def _changes_record(changes: InstanceChanges) -> Record:
+    changed = [to_json(instance) for instance in changes.changed.values()]
+    fields = {"base": changes.base, "changed": changed, "removed": changes.removed}
+    return Record(CHANGES, fields, signing.instance_changes(changes))
 
 
 class OwnInstances:
@@ -42,6 +55,8 @@ class OwnInstances:
         self._sender = RecordSender()
         self._has_sent = False
         """Whether the present incarnation has sent an update. Until then the seeds have no instance of it."""
+        self._sent_changes: InstanceChanges | None = None
+        """The last update, if it has only changes. Its refusals are positions in them."""
         self._answer: tuple[int, Mapping[int, Exception]] = (0, {})
         """The highest sequence number that a seed has answered as committed, with the refusals by position."""
         self._retry_at = math.inf
@@ -89,7 +104,7 @@ class OwnInstances:
 
     def on_removed(self) -> None:
         """Starts again, because a new incarnation has no instances."""
-        self._has_sent, self.shown = False, Registration()
+        self._has_sent, self._sent_changes, self.shown = False, None, Registration()
         self._sender.cancel()
         self._restart()
 
@@ -111,12 +126,23 @@ class OwnInstances:
         if sequence <= self.shown.sequence:
             self._sender.confirm(sequence)
             if self._sender.is_current(sequence):
-                self._decide({key: refused[at] for at, key in enumerate(sorted(self.desired)) if at in refused})
+                sent = self.desired if self._sent_changes is None else self._sent_changes.changed
+                self._decide({key: refused[at] for at, key in enumerate(sorted(sent)) if at in refused})
 
-    def on_rejected(self, sequence: int, error: Exception) -> None:
-        """Handles the answer of a cluster below version 5. That to an earlier update may precede an upgrade."""
-        if self._sender.is_current(sequence) and self._answer[0] < sequence:
+    def on_rejected(self, sequence: int, reason: str, error: Exception) -> None:
+        """Handles the rejection of an update. A temporary failure is left to the next resend."""
+        # The rejection of an earlier update may precede an upgrade.
+        if sequence <= self._answer[0] or sequence != self._sender.next_sequence - 1:
+            return
+        if self._sent_changes is not None and reason in ("superseded", "bad_request"):
+            self._replace_changes()
+        elif reason == "bad_request" and self._sender.is_current(sequence):
             self.on_unsupported(error)
+
+    def _replace_changes(self) -> None:
+        """Makes a new update due. After a rejection it is whole, because the catalog does not show the changes."""
+        self._sender.mark_changed()
+        self._sender.expedite()
 
     def on_unsupported(self, error: Exception) -> None:
         self._sender.cancel()
@@ -136,12 +162,20 @@ class OwnInstances:
 
     # ---- time ----
 
-    def poll_update(self, own: MemberId, send: Callable[[signing.Request, int], None]) -> float:
+    def poll_update(self, own: MemberId, allows_changes: bool, send: Callable[[signing.Request, int], None]) -> float:
         """Sends the update if it is due, with its attempt number. Returns when the next one is."""
         if time.monotonic() >= self._retry_at:
             self._restart()
         if time.monotonic() >= self._sender.due_at():
-            attempt, sequence, current = self._sender.take(lambda: record(self.desired))
+            if self._sent_changes is not None and not allows_changes:
+                self._replace_changes()
+            attempt, sequence, current = self._sender.take(lambda: self._next_record(allows_changes))
             self._has_sent = True
             send(signing.set_record(own, sequence, current), attempt)
         return min(self._sender.due_at(), self._retry_at)
+
+    def _next_record(self, allows_changes: bool) -> Record:
+        # An update that the catalog does not show may still be committed, so the seeds' record is unknown.
+        has_base = allows_changes and self.shown.sequence == self._sender.next_sequence - 1
+        self._sent_changes = difference(self.shown, self.desired) if has_base else None
+        return record(self.desired) if self._sent_changes is None else _changes_record(self._sent_changes)

@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 from . import wire
 from .catalog import parse_advertisement
+from .instance_changes import parse_changes
 from .instances import Registration, parse_registration
 from .pushes import parse_member
 from .signing import parse_id
@@ -49,6 +50,7 @@ class PushParser:
             "COTERIE_VIEW": parse_member,
             "COTERIE_CATALOG": parse_advertisement,
             "COTERIE_INSTANCES": self._parse_registration,
+            "COTERIE_INSTANCE_CHANGES": parse_changes,
         }
 
     def parse(self, payload: bytes) -> Steps[wire.Json]:

@@ -14,7 +14,7 @@ from .history import Roster
 from .leaders import Leaders
 from .rollback import Part, Replicated
 
-VERSION = 5
+VERSION = 6
 """The protocol version that the client announces."""
 
 EXTENSION_VERSION = 4

@@ -35,10 +35,10 @@ class RecordKind:
 
 @dataclass(frozen=True)
 class Record:
-    """The complete state that a member wants the seeds to hold for it."""
+    """The complete state that a member wants the seeds to hold for it, or its difference from an earlier one."""
 
     kind: RecordKind
-    items: list[wire.Json]
+    items: list[wire.Json] | wire.Json
     signed: bytes
     """The items as the member signs them."""
 

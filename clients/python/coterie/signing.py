@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from . import wire
 from .catalog import Service
+from .instance_changes import InstanceChanges
 from .instances import HEALTH_VALUES, ServiceInstance
 from .records import Record
 from .view import MemberId
@@ -79,6 +80,12 @@ def candidacies(items: Sequence[wire.Json]) -> bytes:
 def instances(items: Sequence[ServiceInstance]) -> bytes:
     """Returns the signed bytes of a record of instances."""
     return _list([instance(item) for item in items])
+
+
+def instance_changes(changes: InstanceChanges) -> bytes:
+    """Returns the signed bytes of changes of single instances."""
+    removed = _list([_text(key) for key in changes.removed])
+    return _number(changes.base) + instances(list(changes.changed.values())) + removed
 
 
 def instance(item: ServiceInstance) -> bytes:

@@ -140,6 +140,8 @@ class ViewSync:
     def _dispatch(self, kind: str, session: PushSession, message: wire.Json) -> Steps[None]:
         if kind == "COTERIE_INSTANCES":
             session.services = replace(session.services, registrations={it.member: it for it in message["members"]})
+        elif kind == "COTERIE_INSTANCE_CHANGES":
+            session.services = replace(session.services, changes=message["members"])
         elif kind == "COTERIE_CATALOG":
             session.services = replace(session.services, advertisements=dict(message["members"]))
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
@@ -414,7 +416,8 @@ class ViewSync:
         host, check = self._host, session.check
         if session.trusted_at is None and (check is None or check.awaits != "changes"):
             return
-        if message["previous"] > host._view.epoch:
+        # A check needs whole records, because the member's own copies may belong to another history.
+        if message["previous"] > host._view.epoch or (check is not None and session.services.changes):
             return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
         if check is not None:
             yield from self._check_changes(session, check, message)
@@ -425,7 +428,10 @@ class ViewSync:
         if host._view.members[host.address] not in batch.view:
             # The view always contains this member, so it stays as it is until the next admission.
             return host._on_removed()
-        self._next_catalog = yield from session.services.apply(self.catalog)
+        services = yield from session.services.expand(self.catalog)
+        if services is None:
+            return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
+        self._next_catalog = yield from services.apply(self.catalog)
         # A shard may have had another owner within the batch.
         host._replay_shards(batch.deltas)
         host._history.roster = batch.roster

@@ -238,6 +238,7 @@ def frame_inputs() -> list[bytes]:
     owned = [{**OWN_ID, "number": 1, "grants": [[1, 7, False], [3, 7, True]]}]
     leaders = {"jobs": {**OWN_ID, "number": 1, "token": 6}}
     services = {**OWN_ID, "sequence": 1, "draining": False, "services": {"db": {"port": 80, "healthy": True}}}
+    removal = {"base": 0, "changed": [], "removed": ["web"]}
     pushes += [
         frame("s", "COTERIE_TOPIC", **topic, epoch=6, owned=[], unowned=[])
         + frame("s", "COTERIE_RECORD_UPDATED", kind="shard_groups", sequence=1, refused=[])
@@ -247,6 +248,8 @@ def frame_inputs() -> list[bytes]:
         frame("s", "COTERIE_LEADERS", epoch=6, needs_lease=False, elections=leaders),
         frame("s", "COTERIE_LEASE", granted=5, ms=2000, nonce=1_000_000_000, seed=0, voters=[[0]]),
         frame("s", "COTERIE_CATALOG", members=[services]),
+        frame("s", "COTERIE_INSTANCE_CHANGES", members=[{**OWN_ID, "sequence": 1, "changes": removal}])
+        + frame("s", "COTERIE_CHANGES", previous=5, epoch=6, changes=[]),
         frame("s", "COTERIE_REJOINING"),
         b"s\nw\n" + admission() + frame("s", "COTERIE_CONFIRMED", epoch=5, is_member=True),
     ]

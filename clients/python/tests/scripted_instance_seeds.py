@@ -40,7 +40,6 @@ class InstanceSession(Session):
             self.send([("EXTENDED", {"version": seeds.version})])
         elif kind == "SET_RECORD":
             assert seeds.version >= 5, "the seed would close the session"
-            seeds.updates.append((request["sequence"], [it["id"] for it in request["record"]["instances"]]))
             self.on_record(request)
         elif kind == "SET_SERVICES":
             self.on_services(request)
@@ -63,16 +62,25 @@ class InstanceSession(Session):
             self.seeds.push()
 
     def on_record(self, request):
-        seeds, items = self.seeds, request["record"]["instances"]
+        seeds, changes = self.seeds, request["record"].get("instance_changes")
+        assert not changes or seeds.version >= 6, "the seed would close the session"
+        items = changes["changed"] if changes else request["record"]["instances"]
+        seeds.updates.append((request["sequence"], [it["id"] for it in items]))
         answer = {"kind": "instances", "sequence": request["sequence"], "refused": []}
         if seeds.cluster_version < 5:
             answer.update(reason="bad_request", detail="run `coterie upgrade`")
         elif seeds.failure:
             answer.update(reason=seeds.failure)
+        elif changes and seeds.changes_failure:
+            answer.update(reason=seeds.changes_failure)
         elif self.seed.log.has(request):
             refused = [number for number, it in enumerate(items) if it["id"] in seeds.refused]
             answer["refused"] = [{"number": it, "reason": "limit", "detail": "cluster is full"} for it in refused]
             accepted = [it for it in items if it["id"] not in seeds.refused]
+            if changes:
+                replaced = changes["removed"] + [it["id"] for it in accepted]
+                kept = [it for it in self.seed.log.instances[request["port"]]["instances"] if it["id"] not in replaced]
+                accepted = sorted(kept + accepted, key=lambda it: it["id"])
             self.seed.log.set_instances(request["port"], request["sequence"], accepted)
             if seeds.pushes:
                 seeds.push()
@@ -85,7 +93,7 @@ class InstanceSeeds(Seeds):
         super().__init__()
         self.version = self.cluster_version = 5
         self.answers = self.pushes = self.commits_services = True
-        self.failure = self.services_rejection = None
+        self.failure = self.changes_failure = self.services_rejection = None
         self.refused, self.updates = set(), []
         self.logs["a"] = InstanceLog("a", ["1"], False)
 

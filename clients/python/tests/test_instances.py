@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import tempfile
 from dataclasses import replace
+from unittest import mock
 
 from support import ClusterTest, FaultTest, until, wait_until
 from test_member import DEADLINE, ROOT, first
@@ -18,7 +19,7 @@ import print_catalog
 
 import coterie
 import coterie.aio
-from coterie import Endpoint, ServiceInstance, signing
+from coterie import Endpoint, ServiceInstance, push_parser, signing
 
 CANARY = ServiceInstance(
     "web", 8001, id="web/é 2", tags=["v2", "canary", ""], metadata={"é": "a\nb", "a": ""}, weight=300, health="degraded"
@@ -253,11 +254,31 @@ class SeedFaultTest(FaultTest):
             await member.register(CANARY, DEADLINE)
         self.kill(seed)
         self.restart(nodes, [argument for argument in seed.args if argument not in ("--max-cluster-version", "4")])
-        await until(lambda: [it for it in member._extension.sync.trusted() if it.version == 5], "a new session")
+        await until(lambda: [it for it in member._extension.sync.trusted() if it.version == 6], "a new session")
         with self.assertRaisesRegex(coterie.UnsupportedError, "rejected the request: .*coterie upgrade"):
             await member.register(CANARY, DEADLINE)
         await self.ask(nodes, "upgrade")
         await until(lambda: member.catalog().endpoints("web") == [Endpoint(member.id(), CANARY)], "the instance")
+
+    async def change_single_instances(self, *seed_options):
+        """Returns the kinds of the records after the first, and whether the seed has pushed single instances."""
+        nodes = self.nodes(1, seed_options=seed_options)
+        with mock.patch.object(push_parser, "parse_changes", wraps=push_parser.parse_changes) as parsed:
+            member, reader = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        await asyncio.gather(*(member.register(web(name), DEADLINE) for name in "xyé"))
+        with mock.patch.object(signing, "set_record", wraps=signing.set_record) as sent:
+            await member.register(CANARY, DEADLINE)
+            await member.set_instance_health("y", "unhealthy", DEADLINE)
+            await member.deregister("é", DEADLINE)
+        expected = [Endpoint(member.id(), it) for it in (CANARY, web("x"), web("y", health="unhealthy"))]
+        await until(lambda: reader.catalog().endpoints("web") == expected, "the changes")
+        return {call.args[2].kind.name for call in sent.call_args_list}, parsed.called
+
+    async def test_single_instances_travel_alone(self):
+        self.assertEqual(await self.change_single_instances(), ({"instance_changes"}, True))
+
+    async def test_version_5_has_only_whole_records(self):
+        self.assertEqual(await self.change_single_instances("--max-cluster-version", "5"), ({"instances"}, False))
 
     async def test_recovery_and_restore_take_no_instance_out_of_the_catalog(self):
         self.set("clusters.FOLLOW_AFTER", 0.5)

@@ -112,6 +112,37 @@ class LargePushTest(unittest.TestCase):
             self.assertEqual([(await anext(events)).shard for _ in range(100)], list(range(100)))
 
     @simulated
+    async def test_grant_that_starts_a_lease_waits_for_earlier_pushes(self):
+        async with await self.start() as member:
+            self.charge(pushes, "_details", 0.04)
+            self.add_members(60)
+            self.seeds.push()
+            await asyncio.sleep(0.1)
+            member._extension.lease.clear()
+            self.assertTrue(await member._extension.signal.wait_for(member.is_active, 20))
+            self.assertEqual(len(member.view()), 61)
+
+    @simulated
+    async def test_grant_does_not_overtake_a_table_that_proves_a_rollback(self):
+        async with await self.start() as member:
+            member._extension.topics.watch(table.group_topic(GROUP))
+            await asyncio.sleep(1)
+            ((kind, push),) = self.log.group.push(needs_lease=True)
+            for session in self.seeds.sessions:
+                session.send([(kind, {**push, "epoch": 9})])
+            await asyncio.sleep(1)
+            # The restored seeds have an older table, which takes 6 s to read.
+            self.charge(table, "Grant", 0.02)
+            owner = {**id_of(self.log.members[6001]), "number": 1, "grants": [[it, 1, False] for it in range(300)]}
+            self.patch(
+                self.log.group, "push", lambda _: [(kind, {**push, "epoch": 1, "shards": 300, "owned": [owner]})]
+            )
+            for session in list(self.seeds.sessions):
+                session.close()
+            self.assertTrue(await member.inactive(3))
+            self.patch(self.log.group, "push", lambda _: [])
+
+    @simulated
     async def test_older_grant_does_not_shorten_a_renewed_lease(self):
         async with await self.start() as member:
             for session in member._sessions.values():
