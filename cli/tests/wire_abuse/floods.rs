@@ -1,12 +1,14 @@
 //! Floods of requests and of partial frames.
 
 use std::io::{self, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use coterie_local_cluster::LogEvent;
+use socket2::{Domain, Socket, Type};
 
 use super::shared::{
     GROWTH_MAX, assert_detects_death, assert_memory_bounded, assert_no_panics, assert_serves, counter,
@@ -15,6 +17,17 @@ use super::shared::{
 use super::sockets::{connect, json_frame, ping, read_message, wait_for_close};
 use crate::common::ClusterLogs;
 use crate::common::wait_until;
+
+/// Opens a connection on which the kernel buffers few answers. By default it takes about 50,000 before the node's own
+/// queue starts to fill. The node's send buffer follows the segment size.
+fn connect_with_small_buffers(to: SocketAddr) -> TcpStream {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None).unwrap();
+    socket.set_tcp_mss(536).unwrap();
+    socket.set_recv_buffer_size(4_096).unwrap();
+    socket.set_tcp_nodelay(true).unwrap();
+    socket.connect(&to.into()).unwrap();
+    socket.into()
+}
 
 #[test]
 fn client_that_never_reads_is_disconnected() {
@@ -26,7 +39,7 @@ fn client_that_never_reads_is_disconnected() {
         .map(|node| {
             let address = cluster.socket(node);
             std::thread::spawn(move || {
-                let mut stream = connect(address);
+                let mut stream = connect_with_small_buffers(address);
                 stream
                     .set_write_timeout(Some(Duration::from_millis(100)))
                     .expect("the socket option is supported");
