@@ -135,7 +135,7 @@ impl ServiceNames {
             match update {
                 Update::View(..) => self.services.clear(),
                 Update::Step(step) => {
-                    step.members_with_new_tags_or_ids().for_each(|id| self.discard_services_of(id))
+                    step.members_with_new_tags_or_ids().for_each(|id| self.discard_services_of(id));
                 }
             }
             self.cursor = Some(cursor);
