@@ -136,7 +136,7 @@ fn mark_unhealthy(peer: &Handle) -> bool {
         && services.update(|state| state.services.values_mut().for_each(|it| it.is_healthy = false)).is_ok()
         && services
             .update_instances(|own| {
-                own.values_mut().for_each(|it| Arc::make_mut(it).health = Health::Unhealthy)
+                own.values_mut().for_each(|it| Arc::make_mut(it).health = Health::Unhealthy);
             })
             .is_ok()
 }

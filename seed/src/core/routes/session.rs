@@ -246,7 +246,7 @@ impl Seed {
         match checked {
             Ok(()) => self.forward(forwarded, caller),
             Err(rejection) => {
-                self.answer(PendingRequest::new(forwarded, caller), Answer::Rejected(rejection))
+                self.answer(PendingRequest::new(forwarded, caller), Answer::Rejected(rejection));
             }
         }
     }

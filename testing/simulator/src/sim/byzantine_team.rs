@@ -110,7 +110,7 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
             });
         }
         OwnAction::Record(RecordUpdate { record: Record::Instances(instances), .. }) => {
-            instances.extend(forbidden_instances())
+            instances.extend(forbidden_instances());
         }
         OwnAction::Record(RecordUpdate { record: Record::InstanceChanges(changes), .. }) => {
             changes.changed.extend(forbidden_instances().map(Into::into));
