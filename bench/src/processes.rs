@@ -58,6 +58,13 @@ fn scheduled_time(process: u32) -> Option<Duration> {
     (!times.is_empty()).then(|| times.into_iter().sum())
 }
 
+/// Returns how long a process's main thread has waited for a free core, or zero if that is unavailable.
+#[cfg(feature = "dns")]
+pub(super) fn run_queue_time(process: u32) -> Duration {
+    let text = std::fs::read_to_string(format!("/proc/{process}/schedstat")).unwrap_or_default();
+    Duration::from_nanos(text.split_whitespace().nth(1).and_then(|it| it.parse().ok()).unwrap_or_default())
+}
+
 /// Returns the sampled CPU time: the total, and the part in the kernel.
 fn sampled_time(process: u32) -> (Duration, Duration) {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();

@@ -140,6 +140,10 @@ impl Host {
         Ok(Host { process, answers: BufReader::new(answers) })
     }
 
+    pub(super) fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
     pub(super) fn send(&mut self, order: &Order) -> Result<(), Failure> {
         self.process.write_line(&serde_json::json!(order).to_string()).map_err(|_| exited())
     }

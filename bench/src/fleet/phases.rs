@@ -250,7 +250,19 @@ impl Run<'_> {
                 ("sent_bytes", sent),
             ],
         );
+        self.report_contention(name, &usage);
         Ok(usage)
+    }
+
+    /// Reports how the seeds and the load shared the machine's cores.
+    fn report_contention(&mut self, name: &str, usage: &Usage) {
+        let (seeds, load) = (usage.cores.iter().sum::<f64>(), usage.load_cores);
+        let waiting = highest(&usage.waiting) * 1e2;
+        self.results.add(
+            &format!("{} {name} cores", self.size),
+            format_args!("  cores: {seeds:.2} for all seeds, {load:.2} for the load; a seed waits for one {waiting:.0} % of the time"),
+            &[("seeds", seeds), ("load", load), ("waiting_percent", waiting)],
+        );
     }
 
     fn report_delays(&mut self, name: &str, description: &str, delays: &Series) {

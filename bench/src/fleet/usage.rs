@@ -8,18 +8,23 @@ use coterie_common::net::Failure;
 use coterie_common::{Role, Timestamp};
 use coterie_seed::core::Counter;
 
+use super::host::Host;
 use super::nodes::Fleet;
-use crate::processes::{CpuTracker, private_memory};
+use crate::processes::{CpuTracker, private_memory, run_queue_time};
 
 /// The counters that rise when one of a seed's queues is full.
 const OVERFLOWS: [Counter; 2] = [Counter::ConnectionsCutOff, Counter::RequestsDropped];
 
 /// What the seeds used. Each list has one value per running seed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) time: Duration,
     /// The mean share of a core.
     pub(super) cores: Vec<f64>,
+    /// The share of the time in which the main thread waited for a free core.
+    pub(super) waiting: Vec<f64>,
+    /// The cores that the benchmark, the complete peers and the light members used together.
+    pub(super) load_cores: f64,
     /// The private memory at the end, in MiB.
     pub(super) memory: Vec<f64>,
     /// The bytes sent on sessions.
@@ -45,28 +50,31 @@ pub(super) fn highest(values: &[f64]) -> f64 {
 
 /// A running measurement.
 pub(super) struct Meter {
-    /// The index, the process ID and the first status of each seed.
-    seeds: Vec<(usize, u32, SeedStatus)>,
+    /// The index, the process ID, the first status and the first run queue time of each seed.
+    seeds: Vec<(usize, u32, SeedStatus, Duration)>,
     cpu: CpuTracker,
+    load_cpu: CpuTracker,
     began: Timestamp,
 }
 
 impl Meter {
     pub(super) fn start(fleet: &Fleet<'_>) -> Result<Self, Failure> {
-        let read = |seed: usize| {
-            Ok((seed, fleet.cluster.nodes[seed].record.pid.unwrap_or_default(), fleet.status(seed)?))
-        };
+        let process = |node: usize| fleet.cluster.nodes[node].record.pid.unwrap_or_default();
+        let read = |seed| Ok((seed, process(seed), fleet.status(seed)?, run_queue_time(process(seed))));
         let seeds: Vec<_> =
             fleet.running(Role::Seed).into_iter().map(read).collect::<Result<_, Failure>>()?;
-        Ok(Meter { cpu: CpuTracker::new(seeds.iter().map(|(_, process, _)| *process)), seeds, began: wall() })
+        let peers = fleet.running(Role::Peer).into_iter().map(process);
+        let load = peers.chain(fleet.hosts.values().map(Host::process_id)).chain([std::process::id()]);
+        let cpu = CpuTracker::new(seeds.iter().map(|(_, process, ..)| *process));
+        Ok(Meter { seeds, cpu, load_cpu: CpuTracker::new(load), began: wall() })
     }
 
     /// Returns the usage of the seeds that still run. Fails if a queue of one has overflowed.
     pub(super) fn finish(mut self, fleet: &Fleet<'_>) -> Result<Usage, Failure> {
         let time = wall().since(self.began);
-        let mut usage =
-            Usage { time, cores: Vec::new(), memory: Vec::new(), sent: Vec::new(), entries: 0, terms: 0 };
-        for ((seed, process, before), cpu) in self.seeds.iter().zip(self.cpu.sample()) {
+        let load_cores = self.load_cpu.sample().iter().map(|cpu| cpu.total.div_duration_f64(time)).sum();
+        let mut usage = Usage { time, load_cores, ..Usage::default() };
+        for ((seed, process, before, waited), cpu) in self.seeds.iter().zip(self.cpu.sample()) {
             if !fleet.running(Role::Seed).contains(seed) {
                 continue;
             }
@@ -80,6 +88,7 @@ impl Meter {
                 )));
             }
             usage.cores.push(cpu.total.div_duration_f64(time));
+            usage.waiting.push(run_queue_time(*process).saturating_sub(*waited).div_duration_f64(time));
             usage.memory.push(private_memory(*process) as f64 / f64::from(1 << 20));
             usage.sent.push(rise(Counter::SessionBytesSent) as f64);
             (usage.entries, usage.terms) = (after.applied - before.applied, after.term - before.term);

@@ -218,6 +218,10 @@ fn fleet_runs_every_phase() {
         number(results, "20 deployment", "entries") >= 20.0,
         "five members drain, leave, join and advertise"
     );
+    if cfg!(target_os = "linux") {
+        let is_measured = |key| number(results, "20 deployment cores", key) > 0.0;
+        assert!(is_measured("seeds") && is_measured("load"), "{results:?}");
+    }
     assert!(number(results, "20 loss of the leader", "terms") >= 1.0, "{results:?}");
 }
 
