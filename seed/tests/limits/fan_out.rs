@@ -22,6 +22,8 @@ struct Fleet {
     seed: Seed,
     /// Each message that the seed has encoded since the last `take`, with its recipients.
     sent: Vec<(Vec<SessionId>, SessionMessage)>,
+    /// The sessions that never finish a write.
+    stalled: BTreeSet<SessionId>,
 }
 
 impl Fleet {
@@ -29,7 +31,7 @@ impl Fleet {
     fn new(members: usize, readers: usize) -> Self {
         let mut registry = registry(members, 20);
         registry.apply(registry.applied() + 1, &Entry::new(Body::Upgrade(Version::FIFTH)));
-        let mut fleet = Fleet { seed: leader(registry), sent: Vec::new() };
+        let mut fleet = Fleet { seed: leader(registry), sent: Vec::new(), stalled: BTreeSet::new() };
         fleet.set_health(true);
         fleet.advance(1_000 * MS);
         for number in 0..members {
@@ -61,8 +63,9 @@ impl Fleet {
                 Effect::SendShared { to, message: Message::Session(message) } => {
                     self.sent.push((to, message));
                 }
-                Effect::Push { to, message: Message::Session(message) } => {
+                Effect::Push { mut to, message: Message::Session(message) } => {
                     self.sent.push((to.clone(), message));
+                    to.retain(|id| !self.stalled.contains(id));
                     to.into_iter().for_each(|id| self.step(now, Input::SessionDrained(id)));
                 }
                 _ => {}
@@ -118,11 +121,46 @@ impl Fleet {
 }
 
 #[test]
-fn death_is_encoded_once_per_lane_and_reaches_readers_first() {
+fn death_is_encoded_once_per_slice_and_reaches_readers_first() {
     let mut fleet = Fleet::new(2_000, 20);
     fleet.commit(Body::Own(leave(member(0))));
     let recipients: Vec<usize> = fleet.take().iter().map(|(to, _)| to.len()).collect();
-    assert_eq!(recipients, [20, 20, 1_980, 1_980], "a catalog and the changes for each lane");
+    assert_eq!(
+        recipients,
+        [&[20; 2][..], &[100; 38], &[80; 2]].concat(),
+        "each gets a catalog and the changes"
+    );
+}
+
+#[test]
+fn withdrawal_overtakes_a_removal_for_many_sessions() {
+    let mut fleet = Fleet::new(2_000, 20);
+    fleet.stalled.insert(SessionId(150));
+    fleet.commit(Body::Own(leave(member(1))));
+    assert_eq!(fleet.take_pushes(), [20, 100, 100], "the third slice waits for the second");
+    fleet.set_health(false);
+    assert_eq!(fleet.take()[0].0, (0..20).map(SessionId).collect::<Vec<_>>());
+    fleet.step(fleet.seed.now(), Input::SessionClosed(SessionId(1_999)));
+    fleet.advance(21 * MS);
+    assert_eq!(
+        fleet.take_pushes(),
+        [&[100; 17][..], &[79]].concat(),
+        "a stalled session delays the rest briefly"
+    );
+}
+
+#[test]
+fn steady_removals_reach_the_last_slice() {
+    let mut fleet = Fleet::new(2_000, 0);
+    let mut served = BTreeSet::new();
+    fleet.stalled = (0..2_000).step_by(10).map(SessionId).collect();
+    for number in 0..20 {
+        fleet.commit(Body::Own(leave(member(number))));
+        fleet.advance(20 * MS);
+        let pushes = fleet.take().into_iter().filter(|(_, it)| matches!(it, SessionMessage::Changes { .. }));
+        served.extend(pushes.flat_map(|(to, _)| to));
+    }
+    assert_eq!(served.len(), 2_000);
 }
 
 #[test]

@@ -307,6 +307,8 @@ async fn write_all<K: Copy>(
             let _ = inbox.send((key, ConnectionEvent::Drained)).await;
         }
         match end {
+            // The kernel may accept megabytes without blocking. Other connections must not wait for a whole view.
+            None if matches!(lanes.others.front(), Some(Out::Fragment(_))) => tokio::task::yield_now().await,
             None => {}
             Some(Finish::Close) => break,
             Some(Finish::GiveBack(to)) => {

@@ -23,6 +23,7 @@ mod rosters;
 mod schedule;
 mod session;
 mod silence;
+mod slices;
 mod topics;
 mod versions;
 
@@ -45,6 +46,7 @@ use schedule::Schedule;
 pub(crate) use session::JSON_EXTENSION;
 use session::Session;
 use silence::{Silence, silence_max};
+use slices::Slices;
 
 use crate::core::Counter;
 use crate::core::context::Context;
@@ -81,6 +83,8 @@ pub(crate) struct Sessions {
     recent: RecentChanges,
     recent_instances: RecentInstances,
     schedule: Schedule,
+    /// The push of a removal to the sessions that read no services.
+    slices: Slices,
     admissions: admissions::Admissions,
     reads: Reads,
     rosters: RosterCache,
@@ -103,6 +107,7 @@ impl Sessions {
             recent: RecentChanges::from_registry(registry),
             recent_instances: RecentInstances::new(registry.epoch()),
             schedule: Schedule::default(),
+            slices: Slices::default(),
             admissions: admissions::Admissions::default(),
             reads: Reads::default(),
             rosters: RosterCache::default(),

@@ -69,9 +69,22 @@ impl Sessions {
         }
         let round = pings::interval(self.by_member.len());
         for (lane, waiting) in lanes {
-            let due = self.schedule.take_due(cx.now, lane, waiting, self.all.len(), round);
-            self.push_to(cx, registry, presence, &due);
+            let mut due = self.schedule.take_due(cx.now, lane, waiting, self.all.len(), round);
+            if matches!(lane, Lane::Urgent) && self.is_large() && !due.is_empty() {
+                // Sessions at the same epoch share an encoding, and those that the last push has not reached come first.
+                due.sort_by_cached_key(|id| self.all[id].sent_epoch);
+                self.slices.start(due);
+                self.push_slice(cx, registry, presence);
+            } else {
+                self.push_to(cx, registry, presence, &due);
+            }
         }
+    }
+
+    fn push_slice(&mut self, cx: &mut Context, registry: &Registry, presence: &Presence) {
+        let lane_of = self.lanes(registry);
+        let slice = self.slices.take_due(cx.now, |id| self.all.get(id).and_then(&lane_of).is_some());
+        self.push_to(cx, registry, presence, &slice);
     }
 
     /// Pushes the scheduled changes if they are due. Called in every step.
@@ -79,11 +92,14 @@ impl Sessions {
         if cx.now >= self.schedule.deadline() {
             self.push(cx, registry, presence);
         }
+        if cx.now >= self.slices.deadline() {
+            self.push_slice(cx, registry, presence);
+        }
     }
 
     /// Returns the time at which the next scheduled push or admission is due.
     pub(crate) fn push_deadline(&self) -> Instant {
-        self.schedule.deadline().min(self.admissions.coalescer.deadline())
+        self.schedule.deadline().min(self.slices.deadline()).min(self.admissions.coalescer.deadline())
     }
 
     /// Records whether a session reads the catalog. One that starts to gets its pending changes at once.
@@ -166,6 +182,7 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
+        self.slices.handle_drained(cx.now, id);
         let lane_of = self.lanes(registry);
         // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };
