@@ -134,13 +134,15 @@ fn death_is_encoded_once_per_slice_and_reaches_readers_first() {
 
 #[test]
 fn withdrawal_overtakes_a_removal_for_many_sessions() {
-    let mut fleet = Fleet::new(2_000, 20);
-    fleet.stalled.insert(SessionId(150));
+    let mut fleet = Fleet::new(2_100, 20);
+    fleet.stalled = [150, 250].map(SessionId).into();
     fleet.commit(Body::Own(leave(member(1))));
     assert_eq!(fleet.take_pushes(), [20, 100, 100], "the third slice waits for the second");
     fleet.set_health(false);
     assert_eq!(fleet.take()[0].0, (0..20).map(SessionId).collect::<Vec<_>>());
     fleet.step(fleet.seed.now(), Input::SessionClosed(SessionId(1_999)));
+    fleet.step(fleet.seed.now(), Input::SessionClosed(SessionId(150)));
+    assert_eq!(fleet.take_pushes(), [100], "a closed session delays nothing");
     fleet.advance(21 * MS);
     assert_eq!(
         fleet.take_pushes(),

@@ -495,6 +495,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn another_connection_writes_between_fragments() {
+        let ((_joiner, long), (_reader, short)) = (pair().await, pair().await);
+        let (inbox, mut events) = mpsc::channel(4);
+        let long = spawn("long", &Authenticator::default(), long, inbox.clone());
+        let short = spawn("short", &Authenticator::default(), short, inbox);
+        long.yield_between_fragments();
+        let send = |outbox: &Outbox, bytes| {
+            let message = Message::Close(CloseReason::Protocol("x".repeat(bytes)));
+            outbox.send(codec::encode(&message, Wire::Native, ME.parse().unwrap()), false).unwrap();
+            outbox.mark();
+        };
+        // After one write, neither task waits for its socket.
+        for outbox in [&long, &short] {
+            send(outbox, 1);
+            events.recv().await.unwrap();
+        }
+        send(&long, 2 * WRITE_BYTES);
+        send(&short, 1);
+        assert!(matches!(events.recv().await, Some(("short", ConnectionEvent::Drained))));
+    }
+
+    #[tokio::test]
     async fn urgent_frame_overtakes_large_backlog() {
         let (mut remote, own) = pair().await;
         let outbox = spawn((), &Authenticator::default(), own, mpsc::channel(1).0);

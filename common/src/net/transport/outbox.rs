@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncWriteExt;
@@ -66,6 +66,7 @@ struct Unwritten {
     frames: AtomicUsize,
     /// The bytes that may be queued beyond `OUTBOX_BYTES_MAX`.
     extra_bytes: AtomicUsize,
+    yields_between_fragments: AtomicBool,
 }
 
 impl Unwritten {
@@ -193,6 +194,13 @@ impl Outbox {
         self.unwritten.extra_bytes.store(BACKUP_BYTES_MAX, Ordering::Relaxed);
     }
 
+    /// Lets the thread's other tasks run between two fragments. The kernel may accept megabytes without blocking.
+    ///
+    /// Use it only where long messages are rare, because the sender could otherwise outrun the writer.
+    pub fn yield_between_fragments(&self) {
+        self.unwritten.yields_between_fragments.store(true, Ordering::Relaxed);
+    }
+
     /// Closes the connection at once, and discards the queued frames.
     pub fn abort(&self) {
         self.abort.notify_one();
@@ -234,6 +242,11 @@ impl Lanes {
             }
             out => Some(out),
         }
+    }
+
+    fn should_yield(&self) -> bool {
+        matches!(self.others.front(), Some(Out::Fragment(_)))
+            && self.unwritten.yields_between_fragments.load(Ordering::Relaxed)
     }
 
     /// Returns the next item that is already queued.
@@ -307,8 +320,7 @@ async fn write_all<K: Copy>(
             let _ = inbox.send((key, ConnectionEvent::Drained)).await;
         }
         match end {
-            // The kernel may accept megabytes without blocking. Other connections must not wait for a whole view.
-            None if matches!(lanes.others.front(), Some(Out::Fragment(_))) => tokio::task::yield_now().await,
+            None if lanes.should_yield() => tokio::task::yield_now().await,
             None => {}
             Some(Finish::Close) => break,
             Some(Finish::GiveBack(to)) => {

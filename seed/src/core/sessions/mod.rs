@@ -372,6 +372,7 @@ impl Sessions {
     /// Removes a session that has ended. Does nothing if the core has already closed it.
     pub(crate) fn forget(&mut self, id: SessionId) {
         self.release(id);
+        self.slices.finish(id);
         for topic in self.all.remove(&id).into_iter().flat_map(|session| session.topics) {
             self.subscriptions.remove(id, &topic);
         }

@@ -182,7 +182,7 @@ impl Sessions {
         presence: &Presence,
         id: SessionId,
     ) {
-        self.slices.handle_drained(cx.now, id);
+        self.slices.finish(id);
         let lane_of = self.lanes(registry);
         // The session may have closed during the write.
         let Some(session) = self.all.get_mut(&id) else { return };

@@ -1,7 +1,7 @@
 //! Divides a push to thousands of sessions into slices.
 //!
 //! A seed performs its writes in the order in which it queues them. If it queued all at once, a withdrawal or a vote would
-//! wait for the last of them. A slice follows as soon as the previous one is written, so the push takes no longer.
+//! wait for the last of them. A slice follows as soon as the previous one is written.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::core::effect::SessionId;
 /// The number of sessions in a slice. Writing to them takes a few milliseconds.
 const SLICE_SESSIONS: usize = 100;
 
-/// The longest wait for a slice. One of its sessions may have closed or stopped reading.
+/// The longest wait for a slice. One of its sessions may have stopped reading.
 const SLICE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The progress of one push.
@@ -52,10 +52,10 @@ impl Slices {
         slice
     }
 
-    /// Records that a session's push is written.
-    pub(super) fn handle_drained(&mut self, now: Instant, id: SessionId) {
+    /// Records that a session's push is written, or that the session has ended.
+    pub(super) fn finish(&mut self, id: SessionId) {
         if self.writing.remove(&id) && self.writing.is_empty() {
-            self.next = now;
+            self.next = Instant::START;
         }
     }
 

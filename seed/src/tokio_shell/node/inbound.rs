@@ -233,6 +233,10 @@ impl Node {
     /// Passes a session's message to the core if the access rules allow it.
     fn handle_session_message(&mut self, id: u64, wire: Wire, message: Message) {
         self.connections.set_kind(id, ConnectionKind::Session(wire));
+        if let Some(connection) = self.connections.get(id) {
+            // A withdrawal must not wait until a joiner's whole view is written.
+            connection.outbox.yield_between_fragments();
+        }
         if let Some(build) = self.connections.get_mut(id).and_then(|connection| connection.build.take()) {
             self.step(Input::Session { session: SessionId(id), wire, message: Message::Versions(build) });
         }
