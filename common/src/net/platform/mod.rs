@@ -5,6 +5,8 @@
 
 mod access;
 mod alarm;
+#[cfg(feature = "cli")]
+mod allocator;
 mod file_lock;
 #[cfg(target_os = "linux")]
 mod linux;
@@ -19,6 +21,8 @@ mod windows;
 pub use access::Readers;
 pub(super) use access::exposed_mode;
 pub use alarm::{Alarm, TaskAlarm};
+#[cfg(feature = "cli")]
+pub(super) use allocator::spawn_heap_trimming;
 pub use file_lock::FileLock;
 pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
 pub use crate::net::Failure;
-use crate::net::platform::descriptor_limit;
+use crate::net::platform::{descriptor_limit, spawn_heap_trimming};
 pub use crate::net::platform::{raise_descriptor_limit, survive_file_size_limit};
 
 /// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
@@ -54,6 +54,7 @@ pub fn prepare() -> Result<(), Failure> {
 pub fn block_on(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     prepare()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    spawn_heap_trimming(&runtime);
     let result = runtime.block_on(work);
     // Dropping the runtime would wait for DNS lookups, and an unanswered one takes ten seconds.
     runtime.shutdown_background();
