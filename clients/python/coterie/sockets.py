@@ -80,12 +80,16 @@ def listen(family: int, address: tuple[Any, ...]) -> ListeningSocket:
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a socket that is connected to the first address of `host` that accepts."""
     failure = OSError(f"{host} has no address")
-    for family, _, _, _, address in await resolver.resolve(host, port):
-        try:
-            return await _connect_to(family, address)
-        except OSError as error:
-            failure = error
-    raise failure
+    try:
+        for family, _, _, _, address in await resolver.resolve(host, port):
+            try:
+                return await _connect_to(family, address)
+            except OSError as error:
+                failure = error
+        raise failure
+    finally:
+        # The error's traceback refers to this frame. That cycle would keep the callers' frames too.
+        del failure
 
 
 async def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:

@@ -135,6 +135,11 @@ def check_forwardable(message: Json) -> None:
     raise ValueError(f"the message has more than {NESTING_MAX} levels of nesting")
 
 
+def _drop_traceback(error: BaseException) -> None:
+    """Breaks the cycle between a stream and its stored error, which would keep an ended connection's buffers."""
+    error.__traceback__ = None
+
+
 class Connection:
     """One connection with a node."""
 
@@ -200,7 +205,8 @@ class Connection:
         """Waits while the other end has much to read. Returns False after a timeout or an error."""
         try:
             await asyncio.wait_for(self._writer.drain(), DRAIN_TIME_MAX)
-        except (OSError, asyncio.TimeoutError):
+        except (OSError, asyncio.TimeoutError) as error:
+            _drop_traceback(error)
             return False
         return True
 
@@ -222,7 +228,8 @@ class Connection:
                 return None
             payload = await self._reader.readexactly(self.frame_bytes)
             self._is_within_frame = False
-        except (OSError, EOFError, ValueError):
+        except (OSError, EOFError, ValueError) as error:
+            _drop_traceback(error)
             return None
         self.heard_at = time.monotonic()
         return None if self.is_closed else payload
@@ -243,5 +250,6 @@ class Connection:
         """Waits until it is closed. Whoever speaks TLS says goodbye, and not everybody answers."""
         try:
             await asyncio.wait_for(self._writer.wait_closed(), CLOSE_TIMEOUT)
-        except (OSError, asyncio.TimeoutError):
+        except (OSError, asyncio.TimeoutError) as error:
+            _drop_traceback(error)
             self._abort()
