@@ -172,7 +172,7 @@ fn removed_under_flood(runs: u64, version: Version) -> u64 {
     marks.get("rejoins")
 }
 
-/// In 30 runs, 8 of 1,200 peers were so starved that they were removed and rejoined.
+/// In 30 runs, 6 of 1,200 peers were so starved that they were removed and rejoined.
 #[test]
 fn slow_reader_is_disconnected_but_rarely_removed() {
     let removed = removed_under_flood(30, Version::FIRST);
