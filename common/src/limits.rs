@@ -127,6 +127,12 @@ pub const BROADCAST_BACKLOG_MAX: usize = 2 << 20;
 /// The maximum number of frames queued on one connection (an estimate).
 pub const OUTBOX_FRAMES_MAX: usize = 16_384;
 
+/// The number of a peer's unanswered requests for broadcasts to one neighbour, each for another origin.
+pub const GOSSIP_REQUESTS_MAX: usize = 16;
+
+// A congested link skips neither these requests nor the ends of their answers, so they must be far from filling it.
+const _: () = assert!(2 * GOSSIP_REQUESTS_MAX < OUTBOX_FRAMES_MAX / 100);
+
 /// The maximum number of inbound frames queued for the core, over all connections. TCP applies backpressure beyond it.
 pub const INBOX_FRAMES_MAX: usize = 1_024;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use coterie_common::limits::ORIGINS_MAX;
+use coterie_common::limits::{GOSSIP_REQUESTS_MAX, ORIGINS_MAX};
 use coterie_common::message::Span;
 use coterie_common::{Instant, MemberId};
 
@@ -19,9 +19,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After an answer, other neighbours are preferred for this multiple of its duration.
 const SLOW_ANSWER_FACTOR: u32 = 8;
-
-/// The number of unanswered requests to one neighbour, each for another origin.
-const REQUESTS_MAX: usize = 16;
 
 /// The number of spans in one request.
 pub(super) const SPANS_MAX: usize = RANGES_MAX + 1;
@@ -174,7 +171,7 @@ impl Supplier {
         let later =
             previous.and_then(|previous| self.offers.range(previous..).find(|(id, _)| **id != previous));
         let (origin, offer) = later.or(self.offers.first_key_value())?;
-        (self.requests.len() < REQUESTS_MAX).then_some((*origin, *offer))
+        (self.requests.len() < GOSSIP_REQUESTS_MAX).then_some((*origin, *offer))
     }
 }
 

@@ -102,6 +102,12 @@ impl TcpConnection {
         self.stalled[side].len() + self.unread[1 - side].len()
     }
 
+    /// Returns how many of those packets are messages that satisfy `filter`.
+    pub(crate) fn count_queued(&self, side: usize, filter: impl Fn(&Message) -> bool) -> usize {
+        let queued = self.stalled[side].iter().chain(&self.unread[1 - side]);
+        queued.filter(|packet| matches!(packet, Packet::Message(message) if filter(message))).count()
+    }
+
     pub(crate) fn awaits(&mut self, side: usize) -> &mut Awaited {
         &mut self.awaits[side]
     }

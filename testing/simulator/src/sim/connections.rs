@@ -8,7 +8,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::message::{MeshMessage, SeedId};
+use coterie_common::limits::GOSSIP_REQUESTS_MAX;
+use coterie_common::message::{LinkMessage, MeshMessage, SeedId, SyncMessage};
 use coterie_common::{Address, Instant, Message, Version, Wire};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
@@ -17,7 +18,7 @@ use super::Simulation;
 use super::queue::SimEvent;
 use crate::check::observed::{Observed, is_suspicion_traffic};
 use crate::model::host::Host;
-use crate::model::tcp::{Packet, Purpose, TcpEnd, UNACKNOWLEDGED_MAX};
+use crate::model::tcp::{Packet, Purpose, TcpConnection, TcpEnd, UNACKNOWLEDGED_MAX};
 
 /// How long a shell waits for a connection to be opened.
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
@@ -462,7 +463,10 @@ impl Simulation {
             self.tally.marks.hit("gossip_left_out");
             return true;
         }
-        if queued < limit || !connection.is_open(side) {
+        if queued < limit
+            || !connection.is_open(side)
+            || queued < limit + exempt_frames(connection, side, limit)
+        {
             return false;
         }
         let end = connection.ends[side];
@@ -523,4 +527,18 @@ impl Simulation {
             Host::Seed(_) | Host::Peer(_) => {}
         }
     }
+}
+
+/// Returns the number of queued frames that do not count toward the `limit` of a simulated outbox.
+fn exempt_frames(connection: &TcpConnection, side: usize, limit: usize) -> usize {
+    // A real outbox counts a rumor when it is sent, so rumors never exceed their share. This one counts it on arrival.
+    let rumors = connection.count_queued(side, |message| message.rumor().is_some());
+    // This outbox is up to 1,024 times smaller than a real one, but the window of requests has its real size.
+    let repairs = connection.count_queued(side, |message| {
+        matches!(
+            message,
+            Message::Link(LinkMessage::Sync(SyncMessage::Request { .. } | SyncMessage::Served { .. }))
+        )
+    });
+    rumors.saturating_sub(limit / GOSSIP_DIVISORS.0) + repairs.min(2 * GOSSIP_REQUESTS_MAX)
 }

@@ -1,15 +1,19 @@
 //! Runs that once failed. Their plans are in `testing/simulator/tests/plans`, so the generator does not affect them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use coterie_common::limits::ADDRESS_BAR_TIME;
 use coterie_simulator::check::report::RunReport;
 use coterie_simulator::plan::file;
 use coterie_simulator::run::run;
 
+fn plan_path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/plans/{name}.json"))
+}
+
 /// Runs the plan with this name under all invariants.
 fn run_pinned(name: &str) -> RunReport {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/plans/{name}.json"));
+    let path = plan_path(name);
     run(&file::read(&path).unwrap(), None)
         .unwrap_or_else(|violation| panic!("{violation}; to reproduce: cargo sim --plan {}", path.display()))
 }
@@ -190,4 +194,16 @@ fn abandoned_peer_cannot_leave() {
 #[test]
 fn late_history_read_keeps_shards() {
     assert!(run_pinned("late_history_read_keeps_shards").marks.get("history_checks") > 0);
+}
+
+/// Gossip and its repair must not fill an outbox, because each closed link causes a suspicion. With the plan's 16 frames,
+/// a few links still close. A real outbox has 16,384.
+#[test]
+fn gossip_flood_with_small_outboxes() {
+    run_pinned("gossip_flood_with_small_outboxes");
+    let mut plan = file::read(&plan_path("gossip_flood_with_small_outboxes")).unwrap();
+    plan.swarm.cpu_model.as_mut().unwrap().outbox = 128;
+    let marks = run(&plan, None).unwrap().marks;
+    assert!(marks.get("gossip_left_out") > 0);
+    assert_eq!(marks.get("connections_cut_off"), 0);
 }
