@@ -1,5 +1,7 @@
 //! An extractor that reads a request body with a timeout.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::{FromRequest, Request};
@@ -12,6 +14,16 @@ use crate::http::problem::Problem;
 /// The timeout for the body. A slow client occupies one of a limited number of connections.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// An extension of a request that shows whether its handler waits for the body.
+#[derive(Clone, Default)]
+pub(super) struct BodyWait(Arc<AtomicBool>);
+
+impl BodyWait {
+    pub(super) fn is_waiting(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// The complete body of a request.
 pub(crate) struct RequestBody(pub(crate) Bytes);
 
@@ -23,7 +35,10 @@ impl<S: Send + Sync> FromRequest<S> for RequestBody {
             let detail = format!("the request body did not arrive within {} s", BODY_TIMEOUT.as_secs());
             Problem(StatusCode::REQUEST_TIMEOUT, detail)
         };
-        let body = timeout(BODY_TIMEOUT, Bytes::from_request(request, state)).await.map_err(late)?;
-        body.map(RequestBody).map_err(|error| Problem(error.status(), error.body_text()))
+        let BodyWait(is_waiting) = request.extensions().get().cloned().unwrap_or_default();
+        is_waiting.store(true, Ordering::Relaxed);
+        let body = timeout(BODY_TIMEOUT, Bytes::from_request(request, state)).await;
+        is_waiting.store(false, Ordering::Relaxed);
+        body.map_err(late)?.map(RequestBody).map_err(|error| Problem(error.status(), error.body_text()))
     }
 }

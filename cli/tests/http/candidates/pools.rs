@@ -85,6 +85,16 @@ fn slow_requests_leave_connections_for_probes_and_renewals() {
 }
 
 #[test]
+fn full_port_evicts_releases_whose_bodies_stall() {
+    let (_cluster, [peer]) = form(&[], &[]);
+    let head = "POST /v1/candidates/a/release HTTP/1.1\r\nHost: peer\r\nContent-Length: 2\r\n\r\n";
+    let mut stalled: Vec<TcpStream> = (0..300).map(|_| begin(peer, head)).collect();
+    wait_until("the peer to be ready", || get(peer, "/ready").0 == 200);
+    // The timeout of the body would have sent status 408.
+    assert_eq!(stalled[0].read(&mut [0]).unwrap(), 0);
+}
+
+#[test]
 fn request_head_is_limited_to_408_kib() {
     let (_cluster, [peer]) = form(&[], &[]);
     let start = "GET /health HTTP/1.1\r\nCookie: ";

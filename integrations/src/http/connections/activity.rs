@@ -18,6 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
+use crate::http::body::BodyWait;
+
 /// The timeout for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,11 +58,13 @@ struct State {
     stage: Stage,
     /// The permit of the current request, if it needs one.
     permit: Option<OwnedSemaphorePermit>,
+    /// The start of the current request and the state of its body, if it needs no permit.
+    body: Option<(Instant, BodyWait)>,
 }
 
 impl Activity {
     pub(super) fn new(clock: Clock) -> Arc<Self> {
-        let state = State { stage: Stage::Receiving(clock.now()), permit: None };
+        let state = State { stage: Stage::Receiving(clock.now()), permit: None, body: None };
         Arc::new(Activity { clock, state: Mutex::new(state) })
     }
 
@@ -82,13 +86,23 @@ impl Activity {
     pub(super) fn start_request(self: &Arc<Self>) -> RequestGuard {
         let mut state = self.lock();
         let earlier = if let Stage::Serving(count) = state.stage { count } else { 0 };
-        *state = State { stage: Stage::Serving(earlier + 1), permit: None };
+        *state = State { stage: Stage::Serving(earlier + 1), permit: None, body: None };
         RequestGuard(Arc::clone(self))
     }
 
     /// Keeps `permit` until the response is written or the connection closes.
     pub(super) fn hold(&self, permit: OwnedSemaphorePermit) {
         self.lock().permit = Some(permit);
+    }
+
+    /// Returns the extension through which the current request reports that its body is incomplete.
+    pub(super) fn watch_body(&self) -> BodyWait {
+        self.lock().body.insert((self.clock.now(), BodyWait::default())).1.clone()
+    }
+
+    /// Returns the start of the current request, if its watched body is incomplete.
+    pub(super) fn awaits_body_since(&self) -> Option<Instant> {
+        self.lock().body.as_ref().and_then(|(since, body)| body.is_waiting().then_some(*since))
     }
 
     /// Waits until the connection has exceeded the timeout of its stage.
@@ -114,7 +128,7 @@ impl Activity {
     fn handle_flushed(&self) {
         let mut state = self.lock();
         if state.stage == Stage::Serving(0) {
-            *state = State { stage: Stage::Idle(self.clock.now()), permit: None };
+            *state = State { stage: Stage::Idle(self.clock.now()), permit: None, body: None };
         }
     }
 }

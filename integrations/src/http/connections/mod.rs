@@ -218,6 +218,8 @@ impl RunningServer {
         proxies::normalize(&mut request);
         let candidate = renewed_candidate(request.uri().path()).map(str::to_owned);
         let admitted = if is_urgent(request.uri().path()) {
+            // No permit limits these requests, so a full port may evict one whose body stalls.
+            request.extensions_mut().insert(activity.watch_body());
             Ok(())
         } else {
             self.admission.admit().await.map(|permit| activity.hold(permit))

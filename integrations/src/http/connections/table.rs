@@ -55,14 +55,14 @@ impl ConnectionTable {
         self.renewals.values().any(|reserved| Arc::ptr_eq(reserved, connection))
     }
 
-    /// Closes the connection whose head is most overdue, or else the one that has been idle longest. Returns `false` if
+    /// Closes the connection whose request is most overdue, or else the one that has been idle longest. Returns `false` if
     /// there is neither.
-    pub(super) fn evict(&mut self, now: Instant, head_grace: Duration) -> bool {
+    pub(super) fn evict(&mut self, now: Instant, request_grace: Duration) -> bool {
         let evictable = self.open.iter().enumerate().filter_map(|(index, (activity, _))| {
             let (is_idle, due) = match activity.stage() {
-                Stage::Receiving(since) => (false, since + head_grace),
+                Stage::Receiving(since) => (false, since + request_grace),
                 Stage::Idle(since) => (true, since + IDLE_GRACE),
-                Stage::Serving(_) => return None,
+                Stage::Serving(_) => (false, activity.awaits_body_since()? + request_grace),
             };
             (now >= due && !self.is_reserved(activity)).then_some((is_idle, due, index))
         });
