@@ -42,6 +42,8 @@ impl Tombstones {
         if self.entries.len() > TOMBSTONES_KEPT
             && let Some(oldest) = self.entries.pop_front()
         {
+            // A ring touches all of its capacity over time.
+            self.entries.shrink_to(TOMBSTONES_KEPT + 1);
             self.tag_bytes -= tag_bytes(&oldest.tags);
             self.without_tags = self.without_tags.saturating_sub(1);
             // A key may occur several times, because a JSON member's run ID is always 0. Remove it from the index only

@@ -22,6 +22,8 @@ pub(super) struct RecentChanges {
     changes: VecDeque<Change>,
     /// The epochs of the kept updates that changed no tags.
     same_tags: BTreeSet<Epoch>,
+    /// The copy of each member that those updates share. It belongs to one of them, and is evicted with it.
+    shared: BTreeMap<MemberId, Arc<Member>>,
     /// The epoch of the last change that removed a member.
     urgent: Epoch,
     /// The estimated encoded size of all changes, which must fit in one frame.
@@ -37,6 +39,7 @@ impl RecentChanges {
             floor: epoch,
             changes: VecDeque::new(),
             same_tags: BTreeSet::new(),
+            shared: BTreeMap::new(),
             urgent: epoch,
             bytes: 0,
             newer_half: (0, 0),
@@ -81,7 +84,10 @@ impl RecentChanges {
         assert!(is_later, "changes are older than epoch {last}: {changes:?}");
         let is_urgent = |change: &&Change| !matches!(change.event, Event::Joined(_) | Event::Updated(_));
         self.urgent = changes.iter().rev().find(is_urgent).map_or(self.urgent, |change| change.epoch);
-        self.changes.extend(changes.iter().cloned());
+        for change in changes {
+            let change = self.share_member(change);
+            self.changes.push_back(change);
+        }
         let added: usize = changes.iter().map(size).sum();
         self.bytes += added;
         let (mut count, mut bytes) = (self.newer_half.0 + changes.len(), self.newer_half.1 + added);
@@ -97,7 +103,26 @@ impl RecentChanges {
             self.bytes -= size(&oldest);
             self.same_tags.remove(&oldest.epoch);
             self.floor = oldest.epoch;
+            if let Event::Updated(member) = &oldest.event
+                && self.shared.get(&member.id).is_some_and(|shared| shared.updated <= oldest.epoch)
+            {
+                self.shared.remove(&member.id);
+            }
         }
+    }
+
+    /// Returns `change` for storage. A change of health gets no copy of the tags, which would take ten times its size.
+    fn share_member(&mut self, change: &Change) -> Change {
+        let mut change = change.clone();
+        if let Event::Updated(member) = &mut change.event
+            && self.same_tags.contains(&change.epoch)
+        {
+            match self.shared.get(&member.id).filter(|shared| shared.tags == member.tags) {
+                Some(shared) => *member = Arc::clone(shared),
+                None => drop(self.shared.insert(member.id, Arc::clone(member))),
+            }
+        }
+        change
     }
 
     /// Records that the updates among `changes` keep their members' tags. Call it before `extend`.
@@ -151,8 +176,19 @@ impl RecentChanges {
             return None;
         }
         let start = self.changes.partition_point(|change| change.epoch <= epoch);
-        Some(self.changes.range(start..).cloned().collect())
+        Some(self.changes.range(start..).map(unshare_member).collect())
     }
+}
+
+/// Restores a change that [`RecentChanges::share_member`] has stored.
+fn unshare_member(change: &Change) -> Change {
+    let mut change = change.clone();
+    if let Event::Updated(member) = &mut change.event
+        && member.updated != change.epoch
+    {
+        Arc::make_mut(member).updated = change.epoch;
+    }
+    change
 }
 
 /// Returns the first epoch after the last `--force-new-cluster`, or 0 if there was none. Changes cannot bridge that
@@ -214,6 +250,28 @@ mod tests {
         recent.extend(&many);
         assert_eq!(recent.since(Epoch(8)), None);
         assert_eq!(recent.since(Epoch(9)).map(|c| c.len()), Some(CHANGES_KEPT.get()));
+    }
+
+    #[test]
+    fn changes_of_health_share_their_tags_and_read_back_unchanged() {
+        let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
+        let update = |epoch: u64| {
+            let tags = [("zone".to_owned(), (epoch / 50).to_string())].into();
+            let member = Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(epoch) };
+            Change { epoch: Epoch(epoch), event: Event::Updated(member.into()) }
+        };
+        let changes: Vec<Change> = (2..100).map(update).collect();
+        let mut recent = RecentChanges::new(Epoch(1));
+        recent.mark_same_tags(&changes);
+        recent.extend(&changes);
+        let is_kept =
+            |it: &&Change| matches!(&it.event, Event::Updated(member) if Arc::strong_count(member) > 1);
+        assert_eq!(changes.iter().filter(is_kept).count(), 2);
+        assert_eq!(recent.since(Epoch(1)), Some(changes));
+
+        let left = |epoch| Change { epoch: Epoch(epoch), event: Event::Left(id) };
+        recent.extend(&(100..).map(left).take(CHANGES_KEPT.get()).collect::<Vec<_>>());
+        assert!(recent.shared.is_empty());
     }
 
     #[test]

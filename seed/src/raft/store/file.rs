@@ -17,7 +17,7 @@ use super::disk_error;
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The size of redb's cache, whose default is 1 GiB. A seed rarely reads its file, and the kernel caches it too.
-const CACHE_BYTES: usize = 4 << 20;
+const CACHE_BYTES: usize = 1 << 20;
 
 /// The error for a store file that fails verification. An [`io::Error`] wraps it.
 #[derive(Debug)]

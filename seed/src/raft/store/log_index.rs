@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 /// The number and the size of the written entries that stay cached, for followers that lag slightly.
-const CACHED_MAX: (usize, u64) = (4_096, 2 << 20);
+const CACHED_MAX: (usize, u64) = (4_096, 1 << 20);
 
 /// The sizes of all entries in the log, and a cache of the newest.
 #[derive(Debug, Default)]
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn cache_is_bounded_by_count_and_bytes_but_keeps_unwritten_entries() {
-        for (size, unwritten, cached) in [(100, 5_000, 4_096), (64 << 10, 5_000, 32), (64 << 10, 4_900, 100)]
+        for (size, unwritten, cached) in [(100, 5_000, 4_096), (64 << 10, 5_000, 16), (64 << 10, 4_900, 100)]
         {
             let mut log = log(5_000, size);
             log.evict(unwritten);
