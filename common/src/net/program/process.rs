@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
 pub use crate::net::Failure;
-use crate::net::platform::{descriptor_limit, spawn_heap_trimming};
+use crate::net::platform::{descriptor_limit, fix_mmap_threshold};
 pub use crate::net::platform::{raise_descriptor_limit, survive_file_size_limit};
 
 /// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
@@ -52,9 +52,9 @@ pub fn prepare() -> Result<(), Failure> {
 
 /// Prepares the process, and runs `work` on a single-threaded runtime.
 pub fn block_on(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    fix_mmap_threshold();
     prepare()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    spawn_heap_trimming(&runtime);
     let result = runtime.block_on(work);
     // Dropping the runtime would wait for DNS lookups, and an unanswered one takes ten seconds.
     runtime.shutdown_background();
