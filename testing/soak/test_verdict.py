@@ -86,7 +86,7 @@ class LimitTest(unittest.TestCase):
             ("seed", "memory", 64 * MIB + 480 * KIB + 1_000_000),
             ("seed", "store", 74 * MIB),
             ("seed", "group series", 1_280),
-            ("peer", "memory", 56 * MIB + 40 * KIB + 500_000),
+            ("peer", "memory", 44 * MIB + 40 * KIB + 500_000),
             ("peer", "event log", 130 * MIB),
         ):
             samples = steady_run()

@@ -87,7 +87,7 @@ def limits(sample: Sample, node: str) -> dict[str, float]:
         }
     if node.startswith("peer"):
         broadcasts = sample.nodes[node]["broadcast histories"] * BROADCAST_HISTORY_BYTES
-        churn = 24 * MIB
+        churn = 12 * MIB
         return {"memory": 16 * MIB + members * 4 * KIB + 10 * instances + broadcasts + churn, "event log": event_log}
     return {}
 
