@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use coterie_common::limits::ADDRESS_BAR_TIME;
 use coterie_simulator::check::report::RunReport;
-use coterie_simulator::plan::file;
+use coterie_simulator::plan::{Plan, file};
 use coterie_simulator::run::run;
 
 fn plan_path(name: &str) -> PathBuf {
@@ -201,7 +201,7 @@ fn late_history_read_keeps_shards() {
 #[test]
 fn gossip_flood_with_small_outboxes() {
     run_pinned("gossip_flood_with_small_outboxes");
-    let mut plan = file::read(&plan_path("gossip_flood_with_small_outboxes")).unwrap();
+    let mut plan: Plan = file::read(&plan_path("gossip_flood_with_small_outboxes")).unwrap();
     plan.swarm.cpu_model.as_mut().unwrap().outbox = 128;
     let marks = run(&plan, None).unwrap().marks;
     assert!(marks.get("gossip_left_out") > 0);
