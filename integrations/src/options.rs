@@ -13,7 +13,7 @@ use crate::dns::DnsArgs;
 use crate::files::managed_file::ManagedFile;
 use crate::hooks::death_command::DeathCommand;
 use crate::hooks::view_hooks::ViewHooks;
-use crate::http::access::parse_token;
+use crate::http::access::{parse_token, share_a_secret};
 use crate::http::reload::Reloading;
 use crate::http::tls::parse_config;
 use crate::listen_address::parse_listen_address;
@@ -203,7 +203,7 @@ impl IntegrationArgs {
         let token = load_token("--http-token", self.http_token.as_deref())?;
         let read_token = load_token("--http-read-token", self.http_read_token.as_deref())?;
         if let (Some(token), Some(read_token)) = (&token, &read_token)
-            && *token.subscribe().borrow() == *read_token.subscribe().borrow()
+            && share_a_secret(&token.subscribe().borrow(), &read_token.subscribe().borrow())
         {
             return Err(Failure::usage(
                 "--http-read-token and --http-token hold the same token; write another secret to one of the files",

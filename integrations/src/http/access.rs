@@ -67,7 +67,7 @@ enum Security {
     Secure,
 }
 
-/// The node's current tokens.
+/// The node's current tokens, each with one or two secrets on separate lines.
 #[derive(Clone, Copy, Default)]
 struct Tokens<'a> {
     /// The content of `--http-token`, which allows reads and writes.
@@ -89,46 +89,70 @@ pub(super) fn is_local(request: &Parts) -> bool {
         && !request.headers.keys().any(|name| is_forwarding(name.as_str()))
 }
 
-/// Returns the token in the file of `--http-token` or `--http-read-token`.
+/// Returns the secrets in the file of `--http-token` or `--http-read-token`, one per line.
 pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
-    let token = file.content.trim();
-    if token.is_empty() {
-        return Err(file.error("the file is empty; write a secret token to it"));
-    }
-    if !token.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte)) {
-        return Err(file.error("an HTTP header cannot carry this token; write one line of ASCII text"));
-    }
-    Ok(token.to_owned())
+    parse_secrets(&file.content).map_err(|reason| file.error(reason))
 }
 
-/// Whether the request carries `token`, as a bearer token or in `Coterie-Token`. The comparison takes constant time.
+fn parse_secrets(content: &str) -> Result<String, &'static str> {
+    let secrets: Vec<&str> =
+        content.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).collect();
+    let fits_header =
+        |secret: &&str| secret.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
+    match secrets[..] {
+        [] => Err("the file is empty; write a secret token to it"),
+        _ if !secrets.iter().all(fits_header) => {
+            Err("an HTTP header cannot carry this token; write one line of ASCII text")
+        }
+        [_, _, _, ..] => Err("the file has more than two lines; write one secret, or two during a rotation"),
+        // Neither a comment nor the short end of wrapped Base64 may become a secret, because a client could guess it.
+        [first, second] if first.starts_with('#') || second.starts_with('#') => {
+            Err("a line starts with #, but each line is a secret; remove the comment")
+        }
+        [first, second] if [64, 76].contains(&first.len()) && second.len() < 16 => {
+            Err("the two lines look like one wrapped secret; join them, or put the shorter secret first")
+        }
+        _ => Ok(secrets.join("\n")),
+    }
+}
+
+/// Whether two results of [`parse_token`] have a secret in common.
+pub(crate) fn share_a_secret(one: &str, other: &str) -> bool {
+    one.lines().any(|secret| other.lines().any(|it| it == secret))
+}
+
+/// Whether the request carries a secret of `token`, as a bearer token or in `Coterie-Token`. Each comparison takes
+/// constant time.
 pub(super) fn has_token(request: &Parts, token: &str) -> bool {
     let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
     let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
     let bearer =
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, sent)| sent);
     [bearer, header(TOKEN_HEADER)].into_iter().flatten().any(|sent| {
-        let difference = sent.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
-        sent.len() == token.len() && difference == 0
+        token.lines().any(|secret| {
+            let difference =
+                sent.bytes().zip(secret.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+            sent.len() == secret.len() && difference == 0
+        })
     })
 }
 
 /// Checks a write. The error says what the client must supply.
 fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
     let token = tokens.write;
-    if tokens.read.is_some_and(|read| has_token(request, read)) {
+    if let Some(read) = tokens.read.filter(|read| has_token(request, read)) {
         match token {
             None => {
                 return Err("this token allows only reads; for writes, start this node with --http-token");
             }
-            // The files can become equal while the node runs.
-            Some(_) if token == tokens.read => {
+            // A proxy may add the read token to a request that has the other one.
+            Some(token) if token.lines().any(|it| has_token(request, it) && !share_a_secret(it, read)) => {}
+            // The files can get a common secret while the node runs.
+            Some(token) if has_token(request, token) => {
                 return Err(
                     "this token allows only reads, because --http-read-token holds it too; change one of the files",
                 );
             }
-            // A proxy may add the read token to a request that has the other one.
-            Some(token) if has_token(request, token) => {}
             Some(_) => return Err("this token allows only reads; a write needs the token from --http-token"),
         }
     }
@@ -306,6 +330,37 @@ mod tests {
         assert!(allows(&[], None, "reader") && !allows(&[reader], None, "reader"));
         assert!(allows(&[reader, TOKEN], Some("secret"), "reader"), "a proxy may add the read token");
         assert!(!allows(&[TOKEN], Some("secret"), "secret"), "both files hold this token");
+    }
+
+    #[test]
+    fn both_secrets_work_during_a_rotation() {
+        let allows = |secret, read| {
+            let request = request("10.0.0.8", "/v1/members", &[("coterie-token", secret)]);
+            let tokens = Tokens { write: Some("old\nnew"), read: Some(read) };
+            (check_read(&request, tokens, Secure).is_ok(), check_write(&request, tokens, Secure).is_ok())
+        };
+        assert_eq!(["old", "new"].map(|it| allows(it, "r1\nr2")), [(true, true); 2]);
+        assert_eq!(["r1", "r2"].map(|it| allows(it, "r1\nr2")), [(true, false); 2]);
+        assert_eq!(["", "oldnew"].map(|it| allows(it, "r1\nr2")), [(false, false); 2]);
+        assert_eq!(["old", "new"].map(|it| allows(it, "r1\nold")), [(true, false), (true, true)]);
+    }
+
+    #[test]
+    fn token_file_has_one_or_two_secrets() {
+        for content in ["a\nb", "a\r\nb\r\n", "\n a \n\n\tb\n\n", "a\rb"] {
+            assert_eq!(parse_secrets(content).as_deref(), Ok("a\nb"), "{content:?}");
+        }
+        assert_eq!(parse_secrets("#a b\n").as_deref(), Ok("#a b"));
+        let wrapped = format!("{}\nQQ==", "A".repeat(64));
+        for (content, cause) in [
+            (" \n", "empty"),
+            ("a\nb\nc", "more than two"),
+            ("a\né", "ASCII"),
+            ("# team a\nb", "comment"),
+            (&wrapped, "wrapped"),
+        ] {
+            assert!(parse_secrets(content).unwrap_err().contains(cause), "{content:?}");
+        }
     }
 
     #[test]
