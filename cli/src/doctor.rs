@@ -177,8 +177,9 @@ fn check_seed_status(
     let mut results: Vec<CheckResult> = warnings.collect();
     let Some((own, cluster)) = status.cluster.zip(cluster) else {
         results.push(Err(format!(
-            "{seed} has not joined a cluster yet, so it cannot admit peers. Start every seed in its list or, if the \
-             cluster is already running, add this seed with `coterie seed-add`"
+            "{seed} has not joined a cluster yet, so it cannot admit peers. For a new cluster, start every seed in \
+             its list. If the cluster is already running, add this seed with `coterie seed-add`. If data directories \
+             were lost, read docs/operate/recovery.md first"
         )));
         return results;
     };

@@ -65,5 +65,15 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
              `coterie tokens` shows them as no-signer"
         ));
     }
-    print(&format!("{}: seed list with the public keys; copy it to every node", file.display())).map(drop)
+    // A rotation updates only one host's list, so the keys that this list already had may be outdated.
+    let advice = if rotated.is_some() {
+        "after the restart, copy only the changed line into the other nodes' lists"
+    } else if keys.is_empty() {
+        "no key was added"
+    } else if keys.len() < list.seeds.len() {
+        "copy it to each new seed, and only the changed lines into the other nodes' lists"
+    } else {
+        "copy it to every node"
+    };
+    print(&format!("{}: seed list with the public keys; {advice}", file.display())).map(drop)
 }

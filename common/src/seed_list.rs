@@ -130,8 +130,9 @@ impl SeedList {
         match self.seeds.iter().find(|seed| self.is_secure() && seed.key.is_none()) {
             None => Ok(self),
             Some(seed) => {
-                let problem =
-                    format!("{seed} has no key, but other seeds do; create it with `coterie keygen`");
+                let problem = format!(
+                    "{seed} has no key, but other seeds do; add its public key, or run `coterie keygen` for a new seed"
+                );
                 Err(SeedListError::new(file, (None, problem)))
             }
         }

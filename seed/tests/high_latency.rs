@@ -126,8 +126,8 @@ async fn late_heartbeats_raise_timeout_warning() {
                 continue;
             };
             let Ok(status) = session.status().await else { continue };
-            if status.warnings.iter().any(|(warning, _)| warning.contains("with a longer --failure-timeout"))
-            {
+            let advice = "one at a time, and then the peers, with a longer --failure-timeout";
+            if status.warnings.iter().any(|(warning, _)| warning.contains(advice)) {
                 assert_eq!(status.leader, None, "the seed must report that it is not ready");
                 return;
             }

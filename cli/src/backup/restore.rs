@@ -86,8 +86,12 @@ impl RestoreArgs {
                 )?;
             }
         }
-        print(&format!("start seed {}, then add the other seeds with `coterie seed-add`", self.address))
-            .map(drop)
+        print("first stop every seed of the former cluster and keep it stopped, or two clusters will run")?;
+        print(&format!(
+            "start seed {}, then add the other seeds with `coterie seed-add`; each needs an empty data directory",
+            self.address
+        ))
+        .map(drop)
     }
 
     /// Returns the key to record for the restored seed.

@@ -51,13 +51,13 @@ fn unscoped_warning(token: &ListedToken) -> Option<String> {
     }
     let verb = if token.has_known_rights() { "has" } else { "may have" };
     let remedy = if token.state() == State::Valid {
-        format!("Replace it with a scoped token, and run `coterie revoke --token-id {}`", token.summary.id)
+        "Move its members to a scoped token before you revoke it"
     } else {
-        "Restart its members with a scoped token".to_owned()
+        "Move its members to a scoped token"
     };
     Some(format!(
         "{} {verb} no scope, so its holders can use the services, elections and shard groups of every team ({}). \
-         {remedy}",
+         {remedy}; see \"Retire a token\" in docs/operate/teams.md",
         token.label(),
         holders(token)
     ))
@@ -73,8 +73,9 @@ fn validity_warning(token: &ListedToken) -> Option<String> {
         State::UsedUp | State::Valid => format!("expires {}", relative(until, token.now)),
     };
     Some(format!(
-        "{} is in use ({}) and {problem}. New addresses and commands need a valid token. Create one with `coterie \
-         token`, and then run `coterie revoke --token-id {}`, which removes no member",
+        "{} is in use ({}) and {problem}. New addresses and commands need a valid token. Create one with the same \
+         name and rights (`coterie token`), and give it to every holder. Only then run `coterie revoke --token-id {}`, \
+         which removes no member",
         token.label(),
         holders(token),
         token.summary.id
@@ -87,7 +88,8 @@ fn quota_warning(token: &ListedToken) -> Option<String> {
     let full: Vec<_> = full.map(|(quota, _)| token.format_quota(quota)).collect();
     (!full.is_empty()).then(|| {
         format!(
-            "{} is at or near a quota: {}. If its members need more, create a token with a higher --quota",
+            "{} is at or near a quota: {}. If its members need more, create a token with the same scope and a \
+             higher --quota",
             token.label(),
             full.join(" ")
         )

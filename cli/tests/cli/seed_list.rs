@@ -74,8 +74,8 @@ fn options_conflicting_with_seed_list_are_rejected() {
         ),
         (
             &without,
-            "seed: --bootstrap-without excludes 2 of 3 seeds, but a quorum needs 2; use a seed list with \
-             only the available seeds\n",
+            "seed: --bootstrap-without excludes 2 of 3 seeds, but a quorum needs 2; start more seeds or, if the \
+             cluster is new, shorten the seed list on every host\n",
         ),
     ] {
         let output = command().args(args).current_dir(directory.path()).output().unwrap();

@@ -123,6 +123,7 @@ fn seed_left_out_of_bootstrap_joins_later() {
         cluster.events_of(0, early[0]).iter().all(|e| e.event != "LEADER"),
         "the seeds must not bootstrap yet"
     );
+    assert!(cluster.stderr().contains("If the cluster is new and the missing seeds will never start"));
     let (without, directories) = advice.split_once(" --directories ").unwrap();
     assert_eq!(without, cluster.address(late).to_string());
     let args = |directories: &str| {
@@ -174,7 +175,7 @@ fn emptied_seed_exits_with_advice() {
     let mut process = cluster.cluster.nodes[seed].process.take().unwrap();
     assert_eq!(process.wait_or_kill(DEADLINE), Some(1));
     let printed = cluster.stderr();
-    let expected = format!("; run coterie seed-replace {own}");
+    let expected = format!("; run coterie seed-replace {own} only if that data is lost");
     assert!(
         printed.contains("seed: data directory is empty, but this seed previously held data of cluster ")
             && printed.contains(&expected),

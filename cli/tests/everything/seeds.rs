@@ -82,6 +82,7 @@ pub(super) fn rotate_key(fixture: &mut Fixture, name: &str) {
     let address = fixture.cluster.address(HELD_BACK);
     let text = fixture.stdout(&format!("{name} --exchange {address}"));
     assert!(text.contains("new private key"), "{text}");
+    assert!(text.contains("after the restart, copy only the changed line"), "{text}");
     // Starting a node writes the seed list again, from these records.
     let list = std::fs::read_to_string(fixture.cluster.path().join("config.csv")).unwrap();
     let key = list.lines().nth(HELD_BACK).unwrap().rsplit(',').next().map(str::to_owned);

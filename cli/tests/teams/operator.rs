@@ -108,6 +108,9 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
     let expiring = format!("{old_id} (team-a) is in use (1 member) and expires in 3d");
     let full = format!("{old_id} (team-a) is at or near a quota: members=1/1");
     assert_eq!(warnings(&cluster), [unscoped.clone(), expiring, full.clone()]);
+    let advice = coterie(&cluster, "doctor").1;
+    assert!(advice.contains("give it to every holder. Only then run `coterie revoke"), "{advice}");
+    assert!(advice.contains("see \"Retire a token\""), "{advice}");
     let new = join_with(&mut cluster, 2, &format!("{team} --for 90d"));
     assert_eq!(warnings(&cluster), [unscoped, full]);
 
@@ -122,6 +125,7 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
     stdout(&cluster, "backup save cluster.backup");
     let restored =
         stdout(&cluster, &format!("backup restore cluster.backup --address {first} --data-dir restored"));
+    assert!(restored.contains("stop every seed of the former cluster"), "{restored}");
     let invalid: Vec<_> = restored.lines().filter(|line| line.starts_with("token ")).collect();
     assert_eq!(
         invalid,

@@ -203,6 +203,7 @@ fn read_only_token_needs_a_new_seed_but_no_upgrade() {
     let (succeeded, printed) = run_with(&cluster, &file, "members");
     let expected = "a scoped or read-only token needs a seed that supports cluster version 5";
     assert!(!succeeded && printed.contains(expected), "{printed}");
+    assert!(!printed.contains("unrestricted"), "{printed}");
 }
 
 #[test]
@@ -211,6 +212,7 @@ fn open_admission_warns_that_scopes_do_not_isolate() {
     assert!(!cluster.stderr().contains("no isolation"));
     cluster.restart_seed(&["--admit", "open"]);
     wait_until("the warning", || cluster.stderr().contains("scoped and read-only tokens give no isolation"));
+    wait_until("the advice", || cluster.stderr().contains("give every client a token, then restart"));
     let log = cluster.whole_log(0);
     assert_eq!(log.iter().rfind(|event| event.event == "LISTENING").unwrap().get("admit"), "open");
     let read_only = write_restricted_token(&cluster, "dashboard", Rights::ReadOnly);

@@ -47,7 +47,8 @@ fn key_column_makes_cluster_secure() {
     let message = error(&format!("10.0.0.1,1,{key}\n10.0.0.2,2"));
     assert_eq!(
         message,
-        "config.csv: 10.0.0.2:2 has no key, but other seeds do; create it with `coterie keygen`"
+        "config.csv: 10.0.0.2:2 has no key, but other seeds do; add its public key, or run `coterie keygen` for a \
+         new seed"
     );
     assert_eq!(error("10.0.0.1,1,abc"), "config.csv:1: \"abc\" is not a key; expected 64 hexadecimal digits");
 }

@@ -109,7 +109,8 @@ pub struct SeedArgs {
     /// Start the epochs and incarnations of a new cluster above this number
     ///
     /// Use it after all data directories are lost, so that fencing by epoch stays correct. Give every seed the same
-    /// value. It has no effect on a data directory that holds a log. See docs/operate/recovery.md [example: 5000000]
+    /// value, above every earlier epoch: usually the present time in microseconds. It has no effect on a data directory
+    /// that holds a log. See docs/operate/recovery.md [example: 1798280000000000]
     #[arg(
         long,
         value_name = "EPOCH",
@@ -280,8 +281,8 @@ impl SeedArgs {
         let without = bootstrap_without.len();
         if all - without < majority(all) {
             return Err(Failure::usage(format!(
-                "--bootstrap-without excludes {without} of {all} seeds, but a quorum needs {}; use a seed \
-                 list with only the available seeds",
+                "--bootstrap-without excludes {without} of {all} seeds, but a quorum needs {}; start more seeds or, if \
+                 the cluster is new, shorten the seed list on every host",
                 majority(all)
             )));
         }

@@ -90,8 +90,8 @@ pub(super) async fn force(store: &Store, options: &Options) -> Result<Option<Str
     let cluster = store.force_new_cluster(&own, directory_id, now).map_err(store_failure)?;
     tracing::warn!(
         "recovered cluster {name} as cluster {cluster}, with its members and only this seed. Changes that \
-         the other seeds committed without this seed are lost. To reuse those seeds, empty their data \
-         directories and run coterie seed-add"
+         the other seeds committed without this seed are lost. To reuse those seeds, wait until this seed is \
+         ready, then empty their data directories and run coterie seed-add"
     );
     if options.auth.is_secure() && !others.is_empty() {
         tracing::warn!(

@@ -166,7 +166,7 @@ impl Observer {
                 ConnectionEvent::Ended(reason) => match self.token_version {
                     Some(version) => format!(
                         "closed the connection, because a scoped or read-only token needs a seed that supports \
-                         cluster version {version}; install a newer release on the seed, or use an unrestricted token"
+                         cluster version {version}; install a newer release on the seed"
                     ),
                     None => reason.unwrap_or_else(|| "closed the connection".to_owned()),
                 },

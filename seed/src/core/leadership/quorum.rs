@@ -74,7 +74,8 @@ impl Leadership {
         }
         if self.is_unacknowledged {
             return Some(
-                "the other seeds respond too slowly; restart all seeds with a longer --failure-timeout"
+                "the other seeds respond too slowly; restart the seeds one at a time, and then the peers, \
+                 with a longer --failure-timeout"
                     .to_owned(),
             );
         }

@@ -18,6 +18,12 @@ use super::known_tokens::Bounds;
 use super::record_store::RecordStore;
 use group::Group;
 
+/// The end of a stored refusal of a shard count. It is replicated state, so every release must store the same text.
+const STORED_COUNT_ADVICE: &str = "use another name or stop all its candidates first";
+
+/// The advice that members receive instead. A second group for the same data would give each key two owners.
+const COUNT_ADVICE: &str = "stop all its candidates first";
+
 /// The replicated state of all shard groups.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ShardGroups {
@@ -69,8 +75,8 @@ impl ShardGroups {
             Some(group) if group.shards() == *shards => {}
             Some(group) if group.candidates() > 0 => {
                 let detail = format!(
-                    "shard group {name} has {} shards, but this member expects {shards}; to change the number, use \
-                     another name or stop all its candidates first",
+                    "shard group {name} has {} shards, but this member expects {shards}; to change the number, \
+                     {STORED_COUNT_ADVICE}",
                     group.shards()
                 );
                 return Err(Rejection::new(RejectReason::Superseded, detail));
@@ -206,7 +212,13 @@ impl ShardGroups {
         };
         let refused =
             self.listed_by(member).filter_map(|(id, group)| Some((id.number, group.clone().err()?)));
-        refused.map(|(number, stored)| (number, beyond_scope(number).unwrap_or(stored))).collect()
+        let reworded = |stored: Rejection| Rejection {
+            detail: stored.detail.replace(STORED_COUNT_ADVICE, COUNT_ADVICE),
+            reason: stored.reason,
+        };
+        refused
+            .map(|(number, stored)| (number, beyond_scope(number).unwrap_or_else(|| reworded(stored))))
+            .collect()
     }
 }
 

@@ -66,8 +66,11 @@ fn check_empty(directory: &Path) -> io::Result<()> {
     for entry in entries {
         let name = entry?.file_name();
         if name != STAGING && name != "lost+found" {
-            let text =
-                format!("it already holds data ({}); stop the seed and move that away", name.display());
+            let text = format!(
+                "it already holds data ({}), which may be newer than the backup; read docs/operate/backup.md before \
+                 you move that away",
+                name.display()
+            );
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn lost_directory_failure(options: &Options, cluster: ClusterId) -> F
     let own = &options.own;
     Failure::running(format!(
         "data directory is empty, but this seed previously held data of cluster {cluster}; run coterie \
-         seed-replace {own}"
+         seed-replace {own} only if that data is lost. First check --data-dir and that its volume is mounted"
     ))
 }
 

@@ -134,7 +134,8 @@ impl Handshakes {
         directory_ids.sort_unstable();
         let directory_ids = directory_ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",");
         format!(
-            "waiting for {names}: {rule}. If the missing seeds will never start, restart the others \
+            "waiting for {names}: {rule}. If data directories were lost, read docs/operate/recovery.md. If the \
+             cluster is new and the missing seeds will never start, restart the others \
              with --bootstrap-without {} --directories {directory_ids}",
             names.replace(", ", ",")
         )

@@ -15,7 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The text of the warnings about `--admit open`.
 const OPEN_ADMISSION: &str = "this seed runs with --admit open, so any client can read and join without a token; to \
-                              separate teams, restart every seed with --admit token";
+                              separate teams, give every client a token, then restart the seeds one at a time \
+                              with --admit token";
 
 impl OpenConnection {
     /// Returns the token with which a command or a dashboard reads. A peer also reads while it joins, but it names its

@@ -219,8 +219,9 @@ fn shards_return_to_a_restarted_member() {
 fn other_count_is_refused_until_the_group_is_empty() {
     let mut log = Log::balanced(4, 1);
     log.update(2, vec![candidacy(1, "jobs", 8), candidacy(2, "mail", 2)]);
-    assert!(
-        log.refusal(2).unwrap().1.starts_with("shard group jobs has 4 shards, but this member expects 8")
+    assert_eq!(
+        log.refusal(2).unwrap().1,
+        "shard group jobs has 4 shards, but this member expects 8; to change the number, stop all its candidates first"
     );
     assert_eq!(log.store.table("mail").owners().count(), 2);
     log.kill(1);
