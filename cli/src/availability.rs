@@ -2,9 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::Outages;
+use coterie_common::message::{Outages, SeedStatus};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Address, Availability, Catalog, Leaders};
+
+use crate::seed_client::staleness_warning;
+
+/// The state of a leader or an owner while no quorum is known. Its work may have stopped or may continue, because seeds
+/// that are only cut off from each other still renew leases.
+pub(crate) const UNCONFIRMED: &str = "unconfirmed without a quorum";
 
 /// The maximum number of services, of elections and of shard groups in the text of `status` and `doctor`.
 const LISTED_MAX: usize = 20;
@@ -15,6 +21,8 @@ pub(crate) struct Workload {
     lost_services: Vec<String>,
     pub(crate) elections: Vec<ElectionState>,
     pub(crate) groups: Vec<GroupSummary>,
+    /// Whether the seed that served the leaders and the groups is in sync with a quorum.
+    pub(crate) is_confirmed: bool,
 }
 
 /// The state of one election that has a candidate.
@@ -28,6 +36,8 @@ pub(crate) struct ElectionState {
 /// One line about a service, an election or a shard group.
 pub(crate) struct Line {
     pub(crate) is_outage: bool,
+    /// Whether the line is about leaders or owners that no quorum confirms.
+    pub(crate) is_unconfirmed: bool,
     pub(crate) text: String,
 }
 
@@ -39,6 +49,7 @@ impl Workload {
         leaders: &Leaders,
         mut groups: Vec<GroupSummary>,
         reports: &[Outages],
+        is_confirmed: bool,
     ) -> Self {
         groups.sort_by_key(|group| group_outage(group).is_none());
         let states = leaders.elections.iter().map(|(election, leader)| {
@@ -49,7 +60,13 @@ impl Workload {
         let mut elections: Vec<ElectionState> = states.collect();
         elections.sort_by_key(|state| state.is_active);
         let lost: BTreeSet<&String> = reports.iter().flat_map(|it| &it.lost_services).collect();
-        Workload { catalog, lost_services: lost.into_iter().cloned().collect(), elections, groups }
+        Workload {
+            catalog,
+            lost_services: lost.into_iter().cloned().collect(),
+            elections,
+            groups,
+            is_confirmed,
+        }
     }
 
     pub(crate) fn services(&self) -> Vec<Availability<'_>> {
@@ -60,32 +77,48 @@ impl Workload {
     pub(crate) fn describe(&self, grantors: &str) -> Vec<Line> {
         let services = self.services().into_iter().map(|Availability { service, available, total }| Line {
             is_outage: available == 0,
+            is_unconfirmed: false,
             text: match total {
                 0 => format!("service {service}: its last instance has died"),
                 _ => format!("service {service}: {available} of {total} instances available"),
             },
         });
         let elections = self.elections.iter().map(|ElectionState { election, leader, is_active }| Line {
-            is_outage: !is_active,
-            text: if *is_active {
+            is_outage: self.is_confirmed && !is_active,
+            is_unconfirmed: !self.is_confirmed,
+            text: if !self.is_confirmed {
+                format!("election {election}: {leader} is {UNCONFIRMED}")
+            } else if *is_active {
                 format!("election {election}: {leader} leads")
             } else {
                 format!("election {election}: {leader} is first, but has no lease from {grantors}")
             },
         });
-        let groups = self.groups.iter().map(|group| {
-            let outage = group_outage(group);
-            let is_outage = outage.is_some();
-            Line {
-                is_outage,
-                text: format!("shard group {}: {}", group.name, outage.unwrap_or_else(|| group_state(group))),
-            }
+        let groups = self.groups.iter().map(|group| Line {
+            is_outage: group_outage(group).is_some(),
+            is_unconfirmed: !self.is_confirmed,
+            text: format!("shard group {}: {}", group.name, self.describe_group(group)),
         });
         let mut lines = limited(services.collect(), "services", "services");
         lines.extend(limited(elections.collect(), "elections", "elections"));
         lines.extend(limited(groups.collect(), "shard groups", "shards"));
         lines
     }
+
+    /// Describes the outage of `group`, or else its owners.
+    pub(crate) fn describe_group(&self, group: &GroupSummary) -> String {
+        match group_outage(group) {
+            Some(outage) if self.is_confirmed || group.unowned == group.shards => outage,
+            Some(outage) => format!("{outage}; owners are {UNCONFIRMED}"),
+            None if self.is_confirmed => group_state(group),
+            None => format!("owners are {UNCONFIRMED}"),
+        }
+    }
+}
+
+/// Returns a warning if the seed is out of sync with the cluster. `holders` is `leaders` or `owners`.
+pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<String> {
+    staleness_warning(status).map(|warning| format!("{warning}; {holders} are {UNCONFIRMED}"))
 }
 
 /// Returns `count` with `noun` in the singular or the plural.
@@ -94,7 +127,7 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
 }
 
 /// Describes the shards and the candidates of a group.
-pub(crate) fn group_state(group: &GroupSummary) -> String {
+fn group_state(group: &GroupSummary) -> String {
     let state = format!(
         "{} on {}",
         counted(group.shards as usize, "shard"),
@@ -121,8 +154,10 @@ fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
     let rest = lines.split_off(lines.len().min(LISTED_MAX));
     if !rest.is_empty() {
         let outages = rest.iter().filter(|line| line.is_outage).count();
-        let text = format!("{} more {kind}, {outages} in an outage; see `coterie {command}`", rest.len());
-        lines.push(Line { is_outage: outages > 0, text });
+        let is_unconfirmed = rest.iter().any(|line| line.is_unconfirmed);
+        let state = if is_unconfirmed { UNCONFIRMED.to_owned() } else { format!("{outages} in an outage") };
+        let text = format!("{} more {kind}, {state}; see `coterie {command}`", rest.len());
+        lines.push(Line { is_outage: outages > 0, is_unconfirmed, text });
     }
     lines
 }
@@ -147,9 +182,37 @@ mod tests {
         for (denials, seeds, expected) in [(0, 0, true), (1, 3, true), (1, 2, false), (2, 3, false)] {
             let mut reports = vec![Outages::default(); seeds];
             reports[..denials].iter_mut().for_each(|it| it.leaders_without_grant.push("jobs".to_owned()));
-            let workload = Workload::new(Catalog::default(), &leaders, Vec::new(), &reports);
+            let workload = Workload::new(Catalog::default(), &leaders, Vec::new(), &reports, true);
             assert_eq!(workload.elections[0].is_active, expected, "{denials} of {seeds}");
         }
+    }
+
+    #[test]
+    fn work_without_a_quorum_is_neither_running_nor_stopped() {
+        let campaign = |index| (format!("e{index}"), Campaign { member: member(), number: 1, token: 2 });
+        let leaders = Leaders { epoch: Epoch(2), elections: (0..LISTED_MAX + 2).map(campaign).collect() };
+        let groups = [0, 3, 4].map(|unowned| GroupSummary {
+            name: format!("g{unowned}"),
+            epoch: Epoch(9),
+            shards: 4,
+            unowned,
+            candidates: Vec::new(),
+        });
+        let report = Outages { leaders_without_grant: vec!["e0".to_owned()], lost_services: Vec::new() };
+        let lines = Workload::new(Catalog::default(), &leaders, groups.into(), &[report], false).describe("");
+        assert!(lines.iter().all(|line| line.is_unconfirmed));
+        let shown = lines[..2].iter().chain(&lines[LISTED_MAX..]);
+        assert_eq!(
+            Vec::from_iter(shown.map(|line| (line.is_outage, line.text.as_str()))),
+            [
+                (false, "election e0: 10.0.0.1:1 is unconfirmed without a quorum"),
+                (false, "election e1: 10.0.0.1:1 is unconfirmed without a quorum"),
+                (false, "2 more elections, unconfirmed without a quorum; see `coterie elections`"),
+                (true, "shard group g3: no owner for 3 of 4 shards; owners are unconfirmed without a quorum"),
+                (true, "shard group g4: no owner for 4 of 4 shards"),
+                (false, "shard group g0: owners are unconfirmed without a quorum"),
+            ]
+        );
     }
 
     #[test]
@@ -171,7 +234,7 @@ mod tests {
             }
         };
         let groups = vec![group("a", 0, 29), group("b", 0, 30), group("c", 3, 0), group("d", 3, 31)];
-        let lines = Workload::new(Catalog::default(), &Leaders::default(), groups, &[]).describe("");
+        let lines = Workload::new(Catalog::default(), &Leaders::default(), groups, &[], true).describe("");
         assert_eq!(
             Vec::from_iter(lines.iter().map(|line| (line.is_outage, line.text.as_str()))),
             [
@@ -191,7 +254,7 @@ mod tests {
         let services = (10..35).map(|port| (format!("s{port}"), Service { port, is_healthy: port != 34 }));
         let mut catalog = Catalog::default();
         catalog.set(member(), Some(Advertisement { services: services.collect(), is_draining: false }));
-        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &[]).describe("");
+        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &[], true).describe("");
         assert_eq!(lines[0].text, "service s34: 0 of 1 instances available");
         assert_eq!(lines[LISTED_MAX].text, "5 more services, 0 in an outage; see `coterie services`");
         assert_eq!(lines.iter().filter(|line| line.is_outage).count(), 1);

@@ -74,11 +74,12 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             Err(text) => format!("FAIL  {text}"),
         })?;
     }
-    if let Some((Snapshot { catalog, leaders, .. }, groups)) = snapshot {
-        for line in Workload::new(catalog, &leaders, groups, &outages)
+    if let Some((Snapshot { catalog, leaders, status, .. }, groups)) = snapshot {
+        for line in Workload::new(catalog, &leaders, groups, &outages, status.stale_for.is_none())
             .describe("a majority of the seeds that were asked")
         {
-            print(&format!("{}  {}", if line.is_outage { "WARN" } else { "ok  " }, line.text))?;
+            let mark = if line.is_outage || line.is_unconfirmed { "WARN" } else { "ok  " };
+            print(&format!("{mark}  {}", line.text))?;
         }
     }
     // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.

@@ -10,7 +10,8 @@ use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
 use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
 
-use crate::seed_client::{AnySeed, print, staleness_warning};
+use crate::availability::unconfirmed_warning;
+use crate::seed_client::{AnySeed, print};
 
 /// Command-line options of `coterie elections`.
 #[derive(Args, Debug)]
@@ -55,7 +56,7 @@ pub async fn elections(args: ElectionsArgs) -> Result<(), Failure> {
     let ElectionsArgs { name, seed, linearizable, format } = args;
     let Answer { view, leaders, status, cluster_version } =
         seed.query(async |session| fetch(session, linearizable).await).await?;
-    if let Some(warning) = staleness_warning(&status) {
+    if let Some(warning) = unconfirmed_warning(&status, "leaders") {
         diagnostics::print_line(&warning);
     }
     if let Some(reason) = elections_unsupported(cluster_version) {

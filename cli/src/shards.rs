@@ -14,8 +14,9 @@ use coterie_integrations::{
 };
 use serde::Serialize;
 
+use crate::availability::unconfirmed_warning;
 use crate::elections::format_name_tag;
-use crate::seed_client::{AnySeed, print, staleness_warning};
+use crate::seed_client::{AnySeed, print};
 use crate::snapshot::observe;
 
 /// Command-line options of `coterie shards`.
@@ -105,7 +106,7 @@ async fn fetch<T>(
         Ok((snapshot, answer))
     };
     let (snapshot, answer) = seed.query(query).await?;
-    if let Some(warning) = staleness_warning(&snapshot.status) {
+    if let Some(warning) = unconfirmed_warning(&snapshot.status, "owners") {
         diagnostics::print_line(&warning);
     }
     Ok((snapshot.roster.view(), answer?))

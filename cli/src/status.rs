@@ -49,7 +49,9 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     // A seed that serves no view still has a status.
     let snapshot = observe_with_groups(&mut session).await.ok();
     drop(session);
-    let work = snapshot.map(|(it, groups)| Workload::new(it.catalog, &it.leaders, groups, &[outages]));
+    let work = snapshot.map(|(it, groups)| {
+        Workload::new(it.catalog, &it.leaders, groups, &[outages], it.status.stale_for.is_none())
+    });
     match format {
         StatusFormat::Text => {
             // The survey waits for seeds that hang, so print the rest first.

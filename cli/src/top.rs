@@ -12,7 +12,7 @@ use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::availability::{Workload, group_outage, group_state};
+use crate::availability::{UNCONFIRMED, Workload, group_outage};
 use crate::screen::{Dashboard, Screen};
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
@@ -88,6 +88,7 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
             }
             // Keep the last known state on the screen.
             Err(failure) => {
+                before.work.is_confirmed = false;
                 latest = Dashboard { alarm: Some(format!("NO ANSWER: {failure}")), ..before.dashboard(None) };
             }
         }
@@ -95,11 +96,11 @@ async fn watch(seed: &AnySeed, clock: &Clock, screen: &mut Screen, first: Overvi
 }
 
 async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failure> {
-    let (Snapshot { roster, catalog, leaders, status, .. }, groups) =
+    let (mut snapshot, mut groups) =
         seed.query(async |mut session| observe_with_groups(&mut session).await).await?;
     // Query concurrently, so that a silent seed does not delay the others.
     let mut queries = JoinSet::new();
-    for (index, (name, _)) in status.seeds.into_iter().enumerate() {
+    for (index, (name, _)) in snapshot.status.seeds.iter().cloned().enumerate() {
         let auth = seed.auth_for(&name)?;
         queries.spawn(async move {
             let queried = async {
@@ -114,7 +115,18 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
     seeds.sort_by_key(|(index, ..)| *index);
     let reports: Vec<_> =
         seeds.iter().filter_map(|(.., answer)| Some(answer.as_ref().ok()?.1.clone())).collect();
-    let work = Workload::new(catalog, &leaders, groups, &reports);
+    // The first seed of the list may be cut off while the others have a quorum.
+    let ready = seeds.iter().find(|(.., answer)| answer.as_ref().is_ok_and(|(it, _)| it.stale_for.is_none()));
+    if snapshot.status.stale_for.is_some()
+        && seed.has_list()
+        && let Some((_, name, _)) = ready
+        && let Ok(mut session) = Observer::open(&seed.auth_for(name)?, name).await
+        && let Ok(current) = observe_with_groups(&mut session).await
+    {
+        (snapshot, groups) = current;
+    }
+    let Snapshot { roster, catalog, leaders, status, .. } = snapshot;
+    let work = Workload::new(catalog, &leaders, groups, &reports, status.stale_for.is_none());
     let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
     Ok(Overview { at: clock.now(), roster, work, seeds })
 }
@@ -187,16 +199,16 @@ impl Overview {
             (it.service, format!("{} of {}{outage}", it.available, it.total))
         });
         let elections = self.work.elections.iter().map(|it| {
-            (
-                it.election.as_str(),
-                format!("{}{}", it.leader, if it.is_active { "" } else { " has no lease, OUTAGE" }),
-            )
+            let state = match (self.work.is_confirmed, it.is_active) {
+                (false, _) => format!("{} is {UNCONFIRMED}", it.leader),
+                (true, false) => format!("{} has no lease, OUTAGE", it.leader),
+                (true, true) => it.leader.to_string(),
+            };
+            (it.election.as_str(), state)
         });
         let groups = self.work.groups.iter().map(|it| {
-            (
-                it.name.as_str(),
-                group_outage(it).map_or_else(|| group_state(it), |outage| format!("{outage}, OUTAGE")),
-            )
+            let outage = if group_outage(it).is_some() { ", OUTAGE" } else { "" };
+            (it.name.as_str(), format!("{}{outage}", self.work.describe_group(it)))
         });
         let mut lines =
             table(("service", "available instances"), "services", &services.collect::<Vec<_>>(), width);
@@ -205,8 +217,12 @@ impl Overview {
         lines
     }
 
-    /// Names the first outage, and counts the others.
+    /// Reports unconfirmed leaders and owners. Otherwise names the first outage, and counts the others.
     fn alarm(&self) -> Option<String> {
+        let has_holders = !self.work.elections.is_empty() || !self.work.groups.is_empty();
+        if has_holders && !self.work.is_confirmed {
+            return Some("NO QUORUM: leaders and owners are unconfirmed".to_owned());
+        }
         let services = self.work.services().into_iter().filter(|it| it.available == 0);
         let services = services.map(|it| format!("service {} has no available instance", it.service));
         let elections = self.work.elections.iter().filter(|it| !it.is_active);

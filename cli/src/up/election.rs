@@ -3,6 +3,8 @@
 use coterie_common::Timestamp;
 use coterie_local_cluster::LogEvent;
 
+use crate::availability::UNCONFIRMED;
+
 /// The word that names the election's leader at the prompt.
 pub(super) const LEADER: &str = "leader";
 
@@ -73,6 +75,14 @@ impl Election {
         false
     }
 
+    /// Returns the line that replaces the summary while the seeds have no quorum.
+    pub(super) fn summary_without_quorum(&self) -> String {
+        match &self.leader {
+            Some(leader) => format!("election {}: {leader} is {UNCONFIRMED}", self.name),
+            None => self.summary(),
+        }
+    }
+
     /// Returns one line that names the leader and the time of its takeover.
     pub(super) fn summary(&self) -> String {
         let Election { name, token, .. } = self;
@@ -101,6 +111,7 @@ mod tests {
         let election = &mut Election::new("jobs".to_owned());
         assert_eq!(log(election, "p1", "LEADING election=other token=3"), "election jobs: no peer leads");
         assert_eq!(log(election, "p1", "LEADING election=jobs token=4"), "election jobs: p1 leads (token 4)");
+        assert_eq!(election.summary_without_quorum(), "election jobs: p1 is unconfirmed without a quorum");
         election.handle_fault(Timestamp::from_micros(0), "p1", "pause");
         election.handle_fault(Timestamp::from_micros(1_000), "p3", "kill");
         assert_eq!(log(election, "s1", "ELECTED election=jobs token=5"), "election jobs: no peer leads");

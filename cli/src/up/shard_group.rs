@@ -6,7 +6,7 @@ use coterie_common::Timestamp;
 use coterie_local_cluster::LogEvent;
 use coterie_peer::tokio_shell::ShardGroupArg;
 
-use crate::availability::counted;
+use crate::availability::{UNCONFIRMED, counted};
 
 /// The maximum number of peers that a line names on each side of a move.
 const NAMED_MAX: usize = 3;
@@ -127,6 +127,15 @@ impl ShardGroup {
         ))
     }
 
+    /// Returns the line that replaces the summary while the seeds have no quorum.
+    pub(super) fn summary_without_quorum(&self) -> String {
+        if self.held.is_empty() {
+            self.summary()
+        } else {
+            format!("shard group {}: owners are {UNCONFIRMED}", self.group.name)
+        }
+    }
+
     /// Returns one line with the present distribution.
     pub(super) fn summary(&self) -> String {
         let ShardGroupArg { name, shards } = &self.group;
@@ -180,6 +189,10 @@ mod tests {
             "shard group jobs: 2 shards moved from p1 to p2"
         );
         assert_eq!(group.summary(), "shard group jobs: 5 shards on 2 peers, 2 to 3 each");
+        assert_eq!(
+            group.summary_without_quorum(),
+            "shard group jobs: owners are unconfirmed without a quorum"
+        );
         group.handle_fault(Timestamp::from_micros(0), "p1", "kill");
         group.handle_gone("p1");
         assert_eq!(group.summary(), "shard group jobs: no owner for 3 of 5 shards");

@@ -34,8 +34,13 @@ pub(super) fn table(
     let alarm = (!has_quorum)
         .then(|| format!("NO QUORUM: {up} of {} seeds are running; membership cannot change", seeds.len()));
     let mut head = vec![summary_line(cluster, board, has_quorum)];
-    head.extend(election.map(Election::summary));
-    head.extend(group.map(ShardGroup::summary));
+    if has_quorum {
+        head.extend(election.map(Election::summary));
+        head.extend(group.map(ShardGroup::summary));
+    } else {
+        head.extend(election.map(Election::summary_without_quorum));
+        head.extend(group.map(ShardGroup::summary_without_quorum));
+    }
     head.push(columns);
     let mut rows = Vec::new();
     for index in 0..cluster.nodes.len() {
@@ -52,7 +57,8 @@ pub(super) fn table(
         };
         let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
         let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
-        let leads = if election.and_then(Election::leader) == Some(&node.name) { ", leads" } else { "" };
+        let is_elected = election.and_then(Election::leader) == Some(&node.name);
+        let leads = if has_quorum && is_elected { ", leads" } else { "" };
         let state = format!("{}{}", state.as_str(), if removed.is_empty() { leads } else { removed });
         rows.push(format!(
             "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {count:>8}",

@@ -1,6 +1,6 @@
-//! Deaths that occur while the seeds have no quorum.
+//! Deaths, leaders and owners while the seeds have no quorum.
 
-use crate::common::{ClusterLogs, TestCluster};
+use crate::common::{ClusterLogs, TestCluster, run, wait_until};
 
 /// Kills two seeds and then a peer, restarts one seed, and checks that the peer's death is then confirmed everywhere.
 fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
@@ -57,4 +57,34 @@ fn death_reported_to_lone_leader_commits_later() {
     let leader = cluster.leader();
     let others: Vec<usize> = cluster.seeds().into_iter().filter(|seed| *seed != leader).collect();
     assert_death_waits_for_quorum(&mut cluster, [others[0], others[1]]);
+}
+
+#[test]
+fn leaders_and_owners_are_unconfirmed_without_a_quorum() {
+    let options = ["--messages", "0", "--campaign", "cron", "--shard-group", "jobs:4"];
+    let mut cluster = TestCluster::form(3, 1, &options);
+    let (seed, peer) = (cluster.address(0).to_string(), cluster.address(cluster.peers()[0]));
+    let wait_for_text = |command: &str, text: &str| {
+        wait_until(&format!("`{command}` to print {text:?}"), || {
+            let output = run(&[command, "--seed", &seed]);
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap().contains(text)
+        });
+    };
+    let confirmed = format!("ok    election cron: {peer} leads\nok    shard group jobs: 4 shards on 1 ");
+    wait_for_text("doctor", &confirmed);
+
+    cluster.kill(1);
+    cluster.kill(2);
+    let leader = format!("{peer} is unconfirmed without a quorum\n");
+    let owners = "owners are unconfirmed without a quorum\n";
+    wait_for_text("doctor", &format!("WARN  election cron: {leader}WARN  shard group jobs: {owners}"));
+    wait_for_text("status", &format!("election cron: {leader}shard group jobs: {owners}"));
+    wait_for_text("top", "NO QUORUM: leaders and owners are unconfirmed\n");
+    wait_for_text("top", &leader);
+    wait_for_text("top", owners);
+    wait_for_text("elections", "leaders are unconfirmed without a quorum\n");
+    wait_for_text("shards", owners);
+
+    cluster.start(1);
+    wait_for_text("doctor", &confirmed);
 }

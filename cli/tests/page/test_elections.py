@@ -8,7 +8,7 @@ import tempfile
 
 from browser import d3, serve, wait
 from page_checks import PageCase
-from test_degraded import P1, P2, RECORD_LABELS, STUB, view
+from test_degraded import P1, P2, RECORD_LABELS, S1, S2, S3, STUB, down, not_ready, ready, seed_list, view
 from test_page import AXE, PROGRAM
 
 
@@ -23,6 +23,7 @@ class ElectionsTest(PageCase):
     def visit(self, elections):
         """Opens the page of a stubbed node."""
         answers = {"/health": "ok", "/v1/view": view({}, {}), "/v1/orders": {"names": {}}, "/v1/elections": elections}
+        answers["/v1/seeds"] = seed_list(ready(S1), ready(S2), ready(S3))
         source = f"{d3()}\nwindow.answers = {json.dumps(answers)};{STUB}"
         self.browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
         self.browser.get(f"{self.enterContext(serve('integrations/src/ui'))}node.html")
@@ -60,6 +61,27 @@ class ElectionsTest(PageCase):
         self.assertEqual(self.browser.all("#elections img"), [])
         self.answer("/health", None)
         wait("the stale list to be hidden", lambda: not self.browser.all("#elections")[0].is_displayed())
+
+    def test_leaders_and_owners_are_unconfirmed_without_a_quorum(self):
+        self.visit(leaders(("jobs", P1, 1, 20, "p1")))
+        owner = {"address": P1, "incarnation": 1, "candidacy": 1, "name": "p1", "owned": 4, "hanging": False}
+        group = {"group": "mail", "epoch": 9, "shards": 4, "unowned": 0, "candidates": [owner]}
+        self.answer("/v1/shard-groups", {"groups": [group]})
+        self.browser.execute_script(RECORD_LABELS)
+        script = "return labels.some((label) => label.includes('leads'))"
+        # `None` stands for a peer that reaches no seed.
+        for seeds in (seed_list(not_ready(S1), down(S2), down(S3), leader=None), None):
+            self.answer("/v1/seeds", seed_list(ready(S1), ready(S2), down(S3)))
+            self.expect("#elections", "jobs: p1 leads with token 20$")
+            self.expect("#shards", "mail: 4 shards p1: 4$")
+            wait("the leader's label", lambda: self.browser.execute_script(script))
+            self.answer("/v1/seeds", seeds)
+            self.expect("#elections", "jobs: p1 is unconfirmed without a quorum$")
+            self.expect("#shards", "mail: 4 shards; owners are unconfirmed without a quorum p1: 4$")
+            wait("no leader's label", lambda: not self.browser.execute_script(script))
+        self.answer("/health", None)
+        sections = self.browser.all("#elections, #shards")
+        wait("both lists to be hidden", lambda: not any(section.is_displayed() for section in sections))
 
     def test_many_long_names_leave_room_for_the_panel(self):
         self.visit(leaders(*((f"{number:063}", P1, 1, 2**53 - 1, "n" * 200) for number in range(256))))

@@ -40,9 +40,9 @@ export class Elections {
 
   /**
    * Lists the elections, the latest change first. `blocked` has those whose leader lacks its lease. `labelOf` names a
-   * leader, and `select` receives a clicked address.
+   * leader, and `select` receives a clicked address. `isConfirmed` is false without a quorum.
    */
-  show({ isHidden, blocked, labelOf, select }) {
+  show({ isHidden, isConfirmed, blocked, labelOf, select }) {
     const section = the('elections');
     section.hidden = isHidden || this.#all.size === 0;
     const row = ([name, { leader, former, changedAt }]) => {
@@ -50,8 +50,10 @@ export class Elections {
       if (leader) {
         const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
         button.dataset.election = name;
-        state = blocked.includes(name) ? [button, make('span', { className: 'outage' }, ' is first, but has no lease')]
-          : [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
+        const warn = (text) => [button, make('span', { className: 'outage' }, text)];
+        if (!isConfirmed) state = warn(' is unconfirmed without a quorum');
+        else if (blocked.includes(name)) state = warn(' is first, but has no lease');
+        else state = [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
       }
       const change = former && (leader ? `took over from ${labelOf(former)} at` : `${labelOf(former)} led until`);
       return make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },

@@ -55,6 +55,9 @@ const isForming = () => hasSeedStatus() && countVoters().all === 0;
 /** Returns whether no seed that this node reaches is ready. One ready seed proves that a quorum exists. */
 const lacksQuorum = () => hasSeedStatus() && !isForming() && !cluster.seeds.seeds.some(isReady);
 
+/** Returns whether a quorum confirms the leaders and the owners. Otherwise their work may have stopped or may continue. */
+const isWorkConfirmed = () => hasSeedStatus() && cluster.seeds.seeds.some(isReady);
+
 /** Joins the first two items and counts the rest. */
 const firstTwo = (items) => `${items.slice(0, 2).join(', ')}${items.length > 2 ? ` and ${items.length - 2} more` : ''}`;
 
@@ -164,8 +167,9 @@ const show = () => {
   // The first label of a long DNS name is the part that differs between seeds.
   const withoutDomain = (name) => (name.length > LABEL_LENGTH_MAX ? name.replace(/^([a-z][\w-]*)\..*/i, '$1') : name);
   const doubted = new Set(past === null ? cluster.seeds?.suspected : []);
+  const isConfirmed = isWorkConfirmed();
   const leadership = (life) => {
-    const led = past === null ? cluster.elections.ledBy(life) : [];
+    const led = past === null && isConfirmed ? cluster.elections.ledBy(life) : [];
     return led.length === 0 ? '' : ` leads ${led.length === 1 ? abbreviate(led[0], LABEL_LENGTH_MAX) : `${led.length} elections`}`;
   };
   const peers = members.map((life) => ({
@@ -195,8 +199,10 @@ const show = () => {
   drawing.show(scene);
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
-  cluster.elections.show({ isHidden: past !== null, blocked: blockedElections(cluster), labelOf, select: choose });
-  showShardGroups(past === null ? cluster.shardGroups : [], labelOf);
+  // Until the first poll of the seeds ends, the page does not know whether they have a quorum.
+  const isHidden = past !== null || !(hasSeedStatus() || cluster.seedsError);
+  cluster.elections.show({ isHidden, isConfirmed, blocked: blockedElections(cluster), labelOf, select: choose });
+  showShardGroups(isHidden ? [] : cluster.shardGroups, labelOf, isConfirmed);
   showDegrees(past === null && cluster.hasLinks ? members.map(({ address }) => address) : [], links);
 
   const [state, text] = agreement();

@@ -33,8 +33,8 @@ export const describeMoves = (before, after, labelOf) => after.flatMap((group) =
   return count > 0 ? event('healthy', `${counted(count)} moved${source} to ${list(receivers)}`) : [];
 });
 
-/** Lists the groups. `labelOf` names a candidate. */
-export const showShardGroups = (groups, labelOf) => {
+/** Lists the groups. `labelOf` names a candidate. `isConfirmed` is false without a quorum. */
+export const showShardGroups = (groups, labelOf, isConfirmed) => {
   const outage = (text) => make('span', { className: 'outage' }, text);
   const row = ({ group, shards, unowned, candidates }) => {
     const shares = candidates.slice(0, CANDIDATES_MAX).map((it) => `${labelOf(it)}: ${it.owned}`);
@@ -43,6 +43,7 @@ export const showShardGroups = (groups, labelOf) => {
     return make('li', {}, make('b', {}, group), `: ${counted(shards)}`,
       unowned > 0 ? outage(`, ${unowned} without an owner`) : null,
       hanging ? outage(`, a release by ${labelOf(hanging)} hangs`) : null,
+      !isConfirmed && unowned < shards ? outage('; owners are unconfirmed without a quorum') : null,
       make('p', { className: 'quiet' }, shares.join(', ') || 'no candidate'));
   };
   the('shards').hidden = groups.length === 0;
