@@ -429,6 +429,9 @@ pub const ALL_CANDIDACIES_MAX: usize = 32_768;
 /// The maximum number of shards that one update releases. It keeps a log entry as small as one with tags.
 pub const RELEASES_PER_UPDATE_MAX: usize = 1_024;
 
+/// The maximum number of shards that one member declines, in all its groups. It suffices for the largest group.
+pub const DECLINED_SHARDS_MAX: usize = GROUP_SHARDS_MAX as usize;
+
 /// The maximum number of topics to which one session subscribes.
 pub const SUBSCRIPTIONS_MAX: usize = 256;
 

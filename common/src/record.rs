@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::shard_group::{self, Candidacy, ShardChanges, ShardTable};
+use crate::shard_group::{self, Candidacy, FailingCandidacies, ShardChanges, ShardTable};
 use crate::{
     Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances,
 };
@@ -70,14 +70,25 @@ pub enum Record {
     /// The member's instances, as changes of those that the seeds have accepted. The number of an item is its position
     /// among the changed ones. The seeds reject it as superseded unless its base is their last record.
     InstanceChanges(InstanceChanges),
+    /// The member's candidacies, if the work of one has failed.
+    FailingShardGroups(FailingCandidacies),
 }
 
 impl Record {
     /// Returns the record's kind.
     pub fn kind(&self) -> RecordKind {
         match self {
-            Record::ShardGroups(_) => RecordKind::ShardGroups,
+            Record::ShardGroups(_) | Record::FailingShardGroups(_) => RecordKind::ShardGroups,
             Record::Instances(_) | Record::InstanceChanges(_) => RecordKind::Instances,
+        }
+    }
+
+    /// Returns the candidacies that the record lists. A record of another kind has none.
+    pub fn candidacies(&self) -> &[Candidacy] {
+        match self {
+            Record::ShardGroups(candidacies) => candidacies,
+            Record::FailingShardGroups(record) => &record.candidacies,
+            Record::Instances(_) | Record::InstanceChanges(_) => &[],
         }
     }
 
@@ -85,7 +96,7 @@ impl Record {
     pub fn version(&self) -> Version {
         match self {
             Record::ShardGroups(_) | Record::Instances(_) => self.kind().version(),
-            Record::InstanceChanges(_) => Version::SIXTH,
+            Record::InstanceChanges(_) | Record::FailingShardGroups(_) => Version::SIXTH,
         }
     }
 
@@ -93,6 +104,7 @@ impl Record {
     pub fn check(&self) -> Result<(), Rejection> {
         let result = match self {
             Record::ShardGroups(candidacies) => return shard_group::check_candidacies(candidacies),
+            Record::FailingShardGroups(record) => return record.check(),
             Record::Instances(instances) => check_instances(instances),
             Record::InstanceChanges(changes) => changes.check(),
         };

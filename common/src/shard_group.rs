@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::election::check_name;
 use crate::limits::{
-    CANDIDACIES_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, GROUP_SHARDS_MAX, RELEASE_WARNING_AFTER,
-    RELEASES_PER_UPDATE_MAX,
+    CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, ELECTION_NAME_BYTES_MAX, GROUP_SHARDS_MAX,
+    RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
 use crate::{Epoch, MemberId, RejectReason, Rejection};
 
@@ -27,6 +27,40 @@ pub struct Candidacy {
     pub is_withdrawing: bool,
     /// The shards on which the member has stopped working, each with its token.
     pub released: Vec<(u32, u64)>,
+}
+
+/// A member's candidacies, together with the failures of their work. It needs cluster version 6.
+///
+/// It replaces the whole record. A plain list of candidacies therefore means that nothing fails.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FailingCandidacies {
+    /// The candidacies, in ascending order of their numbers.
+    pub candidacies: Vec<Candidacy>,
+    /// The numbers of listed candidacies, each with the shards whose work has failed and which it does not want now. Both
+    /// ascend. The seeds accept a shard only while the candidacy owns it, so it must be here when its release is listed.
+    pub declined: Vec<(u64, Vec<u32>)>,
+    /// The numbers of the omitted candidacies that have ended by a failure, and not on purpose.
+    pub failed: Vec<u64>,
+}
+
+impl FailingCandidacies {
+    /// Returns the shards that the candidacy with `number` declines.
+    pub fn declined_by(&self, number: u64) -> &[u32] {
+        self.declined.iter().find(|(other, _)| *other == number).map_or(&[], |(_, shards)| shards)
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let declined: usize = self.declined.iter().map(|(_, shards)| shards.len()).sum();
+        if self.declined.len().max(self.failed.len()) > CANDIDACIES_PER_MEMBER_MAX
+            || declined > DECLINED_SHARDS_MAX
+            || !self.declined.is_sorted_by(|one, next| one.0 < next.0)
+            || !self.declined.iter().all(|(_, shards)| shards.is_sorted_by(|one, next| one < next))
+        {
+            let detail = "too many failed candidacies or declined shards, or they do not ascend";
+            return Err(Rejection::new(RejectReason::BadRequest, detail));
+        }
+        check_candidacies(&self.candidacies)
+    }
 }
 
 /// Identifies a candidacy within the cluster.

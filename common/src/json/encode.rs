@@ -160,6 +160,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::ReportsRequest
         | SessionMessage::Reports(_)
         | SessionMessage::Outages(_)
+        | SessionMessage::Failures(_)
         | SessionMessage::RecordUpdated(_)
         | SessionMessage::Subscribe(_)
         | SessionMessage::Unsubscribe(_)

@@ -19,6 +19,7 @@ mod ballot;
 mod capacity;
 mod compact_change;
 mod evidence;
+mod failures;
 mod joiner;
 mod lease;
 mod link;
@@ -43,6 +44,7 @@ pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal
 pub use capacity::{Capacity, ResourceUse};
 pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
+pub use failures::{Failures, GroupFailures};
 pub use joiner::Joiner;
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage};

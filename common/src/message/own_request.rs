@@ -30,6 +30,26 @@ pub enum OwnAction {
     Services(ServiceUpdate),
     /// Replaces a record of any later kind.
     Record(RecordUpdate),
+
+    // ---- version 6 ----
+    /// Replaces the member's campaigns, and names the omitted ones that have ended by a failure.
+    FailedCampaigns {
+        /// The campaigns that remain.
+        update: CampaignUpdate,
+        /// The numbers of the failed campaigns. There are at most as many as a member may have campaigns.
+        failed: Vec<u64>,
+    },
+}
+
+impl OwnAction {
+    /// Returns the action for `update`. It needs cluster version 6 only if a campaign has `failed`.
+    pub fn campaigns(update: CampaignUpdate, failed: Vec<u64>) -> Self {
+        if failed.is_empty() {
+            OwnAction::Campaigns(update)
+        } else {
+            OwnAction::FailedCampaigns { update, failed }
+        }
+    }
 }
 
 /// A replacement of a member's tags.
@@ -61,6 +81,7 @@ impl OwnRequest {
             | OwnAction::Update(TagUpdate { member, .. })
             | OwnAction::Services(ServiceUpdate { member, .. })
             | OwnAction::Record(RecordUpdate { member, .. })
+            | OwnAction::FailedCampaigns { update: CampaignUpdate { member, .. }, .. }
             | OwnAction::Campaigns(CampaignUpdate { member, .. }) => *member,
         }
     }
@@ -68,9 +89,11 @@ impl OwnRequest {
     /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
     pub fn is_stale(&self, current: &Member) -> bool {
         match &self.action {
-            OwnAction::Leave(_) | OwnAction::Campaigns(_) | OwnAction::Services(_) | OwnAction::Record(_) => {
-                false
-            }
+            OwnAction::Leave(_)
+            | OwnAction::Campaigns(_)
+            | OwnAction::FailedCampaigns { .. }
+            | OwnAction::Services(_)
+            | OwnAction::Record(_) => false,
             OwnAction::Update(update) => current.updated != update.after,
         }
     }
@@ -81,6 +104,7 @@ impl OwnRequest {
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
             OwnAction::Services(_) => Version::FOURTH,
+            OwnAction::FailedCampaigns { .. } => Version::SIXTH,
             OwnAction::Record(update) => update.record.version(),
         }
     }

@@ -28,8 +28,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Capacity, Cause, ClusterId, CompactChange, Evidence, Joiner, JurorVote, Lease, LogPosition, MemberReport,
-    OwnRequest, Relay, Revoked, SeedChange, SharedRoster, ViewDigest,
+    Capacity, Cause, ClusterId, CompactChange, Evidence, Failures, Joiner, JurorVote, Lease, LogPosition,
+    MemberReport, OwnRequest, Relay, Revoked, SeedChange, SharedRoster, ViewDigest,
 };
 use crate::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
 use crate::rejoin::REJOIN_WARNING;
@@ -316,6 +316,8 @@ pub enum SessionMessage {
     Relay(Relay),
     /// Seed: replaces entries of `Instances` before a push of view changes.
     InstanceChanges(Arc<[MemberInstanceChanges]>),
+    /// Seed: precedes the answers to `StatusRequest` and `ShardGroupsRequest`, if there is a failure.
+    Failures(Box<Failures>),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -395,7 +397,9 @@ impl SessionMessage {
             | SessionMessage::CapacityRequest
             | SessionMessage::Capacity(_)
             | SessionMessage::ShardGroups(_) => Version::FIFTH,
-            SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) => Version::SIXTH,
+            SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) | SessionMessage::Failures(_) => {
+                Version::SIXTH
+            }
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

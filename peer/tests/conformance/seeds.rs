@@ -310,7 +310,7 @@ impl Seeds {
                 log.set_services(update);
                 self.push_all();
             }
-            OwnAction::Campaigns(update) => {
+            OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
                 let (port, sequence) = (update.member.address.port(), update.sequence);
                 if log.sequences.get(&port).is_none_or(|last| *last < sequence) {
                     log.sequences.insert(port, sequence);

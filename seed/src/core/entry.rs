@@ -225,7 +225,10 @@ impl fmt::Display for Entry {
             Body::Own(OwnRequest { action: OwnAction::Update(update), .. }) => {
                 write!(f, "Update {} after {}", update.member, update.after)
             }
-            Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }) => {
+            Body::Own(OwnRequest {
+                action: OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. },
+                ..
+            }) => {
                 write!(f, "Campaigns of {} at {}: {:?}", update.member, update.sequence, update.campaigns)
             }
             Body::Own(OwnRequest { action: OwnAction::Services(update), .. }) => {

@@ -62,6 +62,8 @@ enum Request {
         signer: Signer,
         sequence: u64,
         campaigns: Vec<JsonCampaign>,
+        #[serde(default)]
+        failed: Vec<u64>,
     },
     #[serde(rename = "COTERIE_SET_SERVICES")]
     SetServices {
@@ -158,9 +160,11 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
         Request::SetTags { signer, after, tags } => {
             signer.request(|member| OwnAction::Update(TagUpdate { member, after, tags }))?
         }
-        Request::SetCampaigns { signer, sequence, campaigns } => {
+        Request::SetCampaigns { signer, sequence, campaigns, failed } => {
             let campaigns = campaigns.into_iter().map(|it| (it.number, it.election)).collect();
-            signer.request(|member| OwnAction::Campaigns(CampaignUpdate { member, sequence, campaigns }))?
+            signer.request(|member| {
+                OwnAction::campaigns(CampaignUpdate { member, sequence, campaigns }, failed)
+            })?
         }
         Request::SetServices { signer, sequence, services, draining } => {
             let service =

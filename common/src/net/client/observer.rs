@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::message::{Capacity, CloseReason, Credentials, Outages, SeedStatus, SessionMessage};
+use crate::message::{Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage};
 use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
@@ -34,6 +34,7 @@ pub struct Observer {
     cluster_version: Version,
     /// The outages that the seed reported before its last status.
     outages: Outages,
+    failures: Failures,
     /// The version that the token needs, if the seed has not stated that version and has not answered since.
     token_version: Option<Version>,
 }
@@ -61,6 +62,7 @@ impl Observer {
             build: None,
             cluster_version,
             outages: Outages::default(),
+            failures: Failures::default(),
             token_version: None,
         };
         if let Some(credentials) = auth.credentials() {
@@ -116,6 +118,12 @@ impl Observer {
         &self.outages
     }
 
+    /// Returns the failures that the seed knows. It is current after [`status`](Self::status) and after
+    /// [`shard_groups`](Self::shard_groups). A cluster below version 6 reports none.
+    pub fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
     /// Returns whether the seed accepts the messages of `version`. Call it after an answer, such as a status.
     pub fn supports(&self, version: Version) -> bool {
         Build::versions_of(self.build()).contains(version)
@@ -154,6 +162,10 @@ impl Observer {
                     }
                     Message::Session(SessionMessage::Outages(outages)) => {
                         self.outages = outages;
+                        continue;
+                    }
+                    Message::Session(SessionMessage::Failures(failures)) => {
+                        self.failures = *failures;
                         continue;
                     }
                     Message::Session(message) => return Ok(Some(message)),
@@ -214,6 +226,7 @@ impl Observer {
             _ => None,
         };
         self.outages = Outages::default();
+        self.failures = Failures::default();
         self.request(SessionMessage::StatusRequest, is_status).await
     }
 
@@ -240,6 +253,7 @@ impl Observer {
             SessionMessage::ShardGroups(groups) => Some(groups),
             _ => None,
         };
+        self.failures = Failures::default();
         self.request(SessionMessage::ShardGroupsRequest, is_answer).await
     }
 

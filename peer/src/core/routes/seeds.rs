@@ -211,6 +211,7 @@ impl Peer {
             | SessionMessage::ReportsRequest
             | SessionMessage::Reports(_)
             | SessionMessage::Outages(_)
+            | SessionMessage::Failures(_)
             | SessionMessage::Subscribe(_)
             | SessionMessage::Unsubscribe(_)
             | SessionMessage::ShardGroupsRequest

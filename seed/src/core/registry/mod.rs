@@ -289,12 +289,16 @@ impl Registry {
             }
             OwnAction::Update(update) => return self.update_tags(index, member, update, changes),
             OwnAction::Services(update) => return self.update_services(index, member, update, changes),
-            OwnAction::Campaigns(update) => self.update_campaigns(index, update),
+            OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
+                self.update_campaigns(index, update)
+            }
             OwnAction::Record(update) => match update.record {
                 Record::Instances(_) | Record::InstanceChanges(_) => {
                     self.update_instances(index, member, update, changes)
                 }
-                Record::ShardGroups(_) => self.update_record(index, member, update),
+                Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
+                    self.update_record(index, member, update)
+                }
             },
         };
         result.map_or_else(Applied::Rejected, |()| Applied::Updated)

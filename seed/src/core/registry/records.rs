@@ -62,8 +62,8 @@ impl Records {
         update.record.check()?;
         if !self.has_applied(update) {
             match &update.record {
-                Record::ShardGroups(candidacies) => {
-                    self.shard_groups.update(index, member, candidacies, bounds);
+                Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
+                    self.shard_groups.update(index, member, update.record.candidacies(), bounds);
                 }
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, budget, bounds);

@@ -251,7 +251,8 @@ impl Registry {
     pub fn refusals(&self, update: &RecordUpdate) -> Refusals {
         let scope = self.scope_of(update.member).map(AsRef::as_ref);
         match &update.record {
-            Record::ShardGroups(candidacies) => {
+            Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
+                let candidacies = update.record.candidacies();
                 let mut refused = self.records.shard_groups().refusals(update.member, candidacies, scope);
                 // A later update may be applied already. Only its own answer can explain the candidacies that it adds.
                 refused.retain(|(number, _)| candidacies.iter().any(|it| it.number == *number));

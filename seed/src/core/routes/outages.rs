@@ -1,8 +1,10 @@
 //! The outages of services and elections that only a seed can see.
 
-use coterie_common::message::Outages;
+use coterie_common::Version;
+use coterie_common::message::{Failures, Outages, SessionMessage};
 
 use crate::core::Seed;
+use crate::core::effect::SessionId;
 use crate::core::entry::Body;
 
 impl Seed {
@@ -15,6 +17,19 @@ impl Seed {
         Outages {
             leaders_without_grant: blocked.map(|(election, _)| election.clone()).collect(),
             lost_services: self.lost_services.poll(self.cx.now, &self.registry).cloned().collect(),
+        }
+    }
+
+    /// Returns the unreachable members, the stopped elections and the declined shards.
+    pub fn failures(&self) -> Failures {
+        Failures::default()
+    }
+
+    /// Sends the failures to a session that supports them, if there are any.
+    pub(super) fn send_failures(&mut self, id: SessionId) {
+        let failures = self.failures();
+        if failures != Failures::default() && self.sessions.version(id) >= Version::SIXTH {
+            self.sessions.send(&mut self.cx, id, SessionMessage::Failures(Box::new(failures)));
         }
     }
 

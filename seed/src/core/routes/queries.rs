@@ -194,6 +194,7 @@ impl Seed {
         if outages != Outages::default() && self.sessions.version(id) >= Version::FIFTH {
             self.sessions.send(&mut self.cx, id, SessionMessage::Outages(outages));
         }
+        self.send_failures(id);
         let status = SessionMessage::Status(Box::new(self.status()));
         self.sessions.send(&mut self.cx, id, status);
     }

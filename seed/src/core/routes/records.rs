@@ -1,7 +1,7 @@
 //! Routes for the requests that members make about themselves, and for the topics that result from their records.
 
 use coterie_common::election::check_name;
-use coterie_common::limits::{SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
+use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage};
 use coterie_common::record::{Record, RecordAnswer, Topic, cluster_too_old};
 use coterie_common::shard_group::GroupSummary;
@@ -21,6 +21,9 @@ impl Seed {
             OwnAction::Leave(_) => ("leaves", true),
             OwnAction::Update(update) => ("tags", tag_bytes(&update.tags) <= TAG_BYTES_MAX),
             OwnAction::Campaigns(update) => ("elections", update.is_valid()),
+            OwnAction::FailedCampaigns { update, failed } => {
+                ("failed campaigns", update.is_valid() && failed.len() <= CAMPAIGNS_PER_MEMBER_MAX)
+            }
             OwnAction::Services(update) => ("services", update.advertisement.check().is_ok()),
             OwnAction::Record(update) => (update.record.kind().name(), update.record.check().is_ok()),
         };
@@ -64,7 +67,7 @@ impl Seed {
             (OwnAction::Services(update), Err(rejection)) => {
                 SessionMessage::ServicesRejected { sequence: update.sequence, rejection }
             }
-            (OwnAction::Campaigns(update), result) => {
+            (OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. }, result) => {
                 let result = result.and_then(|()| self.report_refused_campaigns(id, &update));
                 SessionMessage::CampaignsUpdated { sequence: update.sequence, result }
             }
@@ -137,6 +140,7 @@ impl Seed {
         }
         let groups = self.shard_groups();
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
+        self.send_failures(id);
         self.sessions.send(&mut self.cx, id, SessionMessage::ShardGroups(groups));
     }
 }

@@ -204,6 +204,7 @@ impl Seed {
             | SessionMessage::Upgraded(_)
             | SessionMessage::Reports(_)
             | SessionMessage::Outages(_)
+            | SessionMessage::Failures(_)
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)

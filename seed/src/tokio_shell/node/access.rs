@@ -207,6 +207,7 @@ impl Access<'_> {
             | SessionMessage::Catalog(_)
             | SessionMessage::ServicesRejected { .. }
             | SessionMessage::Outages(_)
+| SessionMessage::Failures(_)
             | SessionMessage::Capacity(_)
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)

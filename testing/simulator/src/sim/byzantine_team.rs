@@ -5,7 +5,7 @@
 
 use coterie_common::message::{Joiner, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
 use coterie_common::record::{Record, RecordAnswer, RecordUpdate};
-use coterie_common::shard_group::Candidacy;
+use coterie_common::shard_group::{Candidacy, FailingCandidacies};
 use coterie_common::{Message, Rejection, Scope, SecretKey, Service, ServiceInstance};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
@@ -95,11 +95,18 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
     match &mut action {
         OwnAction::Leave(_) => {}
         OwnAction::Update(update) => drop(update.tags.insert("name".to_owned(), name)),
-        OwnAction::Campaigns(update) => drop(update.campaigns.insert(ADDED, name)),
+        OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
+            drop(update.campaigns.insert(ADDED, name))
+        }
         OwnAction::Services(update) => {
             update.advertisement.services.insert(name, Service { port: 83, is_healthy: true });
         }
-        OwnAction::Record(RecordUpdate { record: Record::ShardGroups(candidacies), .. }) => {
+        OwnAction::Record(RecordUpdate {
+            record:
+                Record::ShardGroups(candidacies)
+                | Record::FailingShardGroups(FailingCandidacies { candidacies, .. }),
+            ..
+        }) => {
             let released = Vec::new();
             candidacies.push(Candidacy {
                 number: ADDED,

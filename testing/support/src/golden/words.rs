@@ -197,6 +197,9 @@ pub fn show_own_request(request: &OwnAction) -> String {
         OwnAction::Leave(member) => format!("leave {member}"),
         OwnAction::Update(update) => show_update(update),
         OwnAction::Campaigns(update) => show_campaigns(update),
+        OwnAction::FailedCampaigns { update, failed } => {
+            format!("{} failed={failed:?}", show_campaigns(update))
+        }
         OwnAction::Services(update) => {
             format!("services {} sequence={} {}", update.member, update.sequence, update.advertisement)
         }
