@@ -27,6 +27,8 @@ mod form;
 mod held_process;
 mod idle;
 mod instructions;
+#[cfg(any(feature = "consul", feature = "dns"))]
+mod leases;
 mod light_member;
 pub mod logs;
 #[cfg(feature = "dns")]

@@ -11,7 +11,7 @@ use coterie_local_cluster::LogEvent;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The timeout for each wait.
-const STEP_TIME_MAX: Duration = Duration::from_secs(30);
+pub(super) const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Reads `events` until `done` returns `true`. The timeout error includes `description`.
 pub fn wait(

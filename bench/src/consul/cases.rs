@@ -35,6 +35,11 @@ const KILL_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) trait System {
     /// Starts a peer or a client agent, and waits until it has joined.
     fn start_agent(&mut self) -> Result<Agent, Failure>;
+
+    /// Waits until the cluster is ready for the next round, after the kill of the agent that started last.
+    fn finish_kill(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 /// A running peer or client agent. Dropping it kills the process.
@@ -120,7 +125,9 @@ impl Agents {
         let clock = Clock::start();
         agent.process.kill();
         service.kill();
-        self.time_until(query, &[STEADY], clock)
+        let time = self.time_until(query, &[STEADY], clock)?;
+        system.finish_kill()?;
+        Ok(time)
     }
 
     /// Follows `query` with further ones until exactly these instances pass, and returns the time on `clock`.

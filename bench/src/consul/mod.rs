@@ -18,6 +18,7 @@ use coterie_local_cluster::{Cluster, Layout};
 use super::nodes::{failure_with_logs, with_cluster};
 use super::others::CompareArgs;
 use super::{Results, ResultsArgs, Series, in_directory, logs};
+use crate::leases::LeaseArgs;
 use cases::{Agent, Agents, System};
 use real_consul::Consul;
 
@@ -36,6 +37,8 @@ pub(super) struct ConsulArgs {
     /// Number of blocking queries for other services in the queries case
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..))]
     queries: u16,
+    #[command(flatten)]
+    lease: LeaseArgs,
     #[command(flatten)]
     compare: CompareArgs,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
@@ -56,7 +59,11 @@ enum Case {
 }
 
 pub(super) fn run(args: &ConsulArgs) -> Result<(), Failure> {
-    let title = format!("a change -> a blocking query returns, {SERVERS} seeds, {} rounds", args.rounds);
+    let title = format!(
+        "a change -> a blocking query returns, {SERVERS} seeds, {} rounds{}",
+        args.rounds,
+        args.lease.title()
+    );
     let mut results = Results::new(title, args.results);
     let rounds = usize::from(args.rounds);
     let consul_kills = args.compare.rounds_against(&results, "consul");
@@ -68,15 +75,21 @@ pub(super) fn run(args: &ConsulArgs) -> Result<(), Failure> {
             let directory = directory.join(&name);
             let (ours, theirs) = match case {
                 Case::Kill => (
-                    with_coterie(&directory, |system| kills(system, rounds))?,
+                    with_coterie(&directory, args.lease, |system| kills(system, rounds))?,
                     consul_kills.map(|rounds| with_consul(|system| kills(system, rounds))),
                 ),
                 Case::Register => (
-                    with_coterie(&directory, |system| registrations(system, rounds))?,
+                    with_coterie(&directory, args.lease, |system| registrations(system, rounds))?,
                     consul_kills.map(|_| with_consul(|system| registrations(system, rounds))),
                 ),
                 Case::Queries => {
-                    with_idle_queries(&mut results, &directory, usize::from(args.queries), rounds)?;
+                    with_idle_queries(
+                        &mut results,
+                        &directory,
+                        args.lease,
+                        usize::from(args.queries),
+                        rounds,
+                    )?;
                     continue;
                 }
             };
@@ -111,11 +124,14 @@ fn registrations(system: &mut impl System, rounds: usize) -> Result<Series, Fail
 fn with_idle_queries(
     results: &mut Results,
     directory: &Path,
+    lease: LeaseArgs,
     count: usize,
     rounds: usize,
 ) -> Result<(), Failure> {
     let idle_queries::Outcome { without, with, changes, wakeups, answered } =
-        with_coterie(directory, |system| idle_queries::measure(&Agents::start(system)?, count, rounds))?;
+        with_coterie(directory, lease, |system| {
+            idle_queries::measure(&Agents::start(system)?, count, rounds)
+        })?;
     let (without, with) = (Series::new(without), Series::new(with));
     results.add_series("no queries", &without);
     results.add_series("queries", &with);
@@ -140,13 +156,15 @@ fn ratio_of_medians(series: &Series, base: &Series) -> f64 {
 /// Starts the seeds of a new cluster, and calls `measure`.
 fn with_coterie<T>(
     directory: &Path,
-    measure: impl FnOnce(&mut Cluster) -> Result<T, Failure>,
+    lease: LeaseArgs,
+    measure: impl FnOnce(&mut Coterie<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let peer_args = ["--messages", "0", "--consul", "0", "--http", "0"].map(str::to_owned).to_vec();
-    let layout = Layout { peer_args, ..Layout::for_current_exe(SERVERS, 0)? };
+    let layout = Layout { peer_args, seed_args: lease.seed_args(), ..Layout::for_current_exe(SERVERS, 0)? };
     with_cluster(Some(directory), layout, |cluster| {
         cluster.start_all()?;
-        measure(cluster).map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
+        measure(&mut Coterie { cluster, lease })
+            .map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
     })
 }
 
@@ -162,11 +180,22 @@ fn with_consul<T>(measure: impl FnOnce(&mut Consul) -> Result<T, Failure>) -> Re
     Ok(result)
 }
 
-impl System for Cluster {
+/// A cluster of this project.
+struct Coterie<'a> {
+    cluster: &'a mut Cluster,
+    lease: LeaseArgs,
+}
+
+impl System for Coterie<'_> {
+    fn finish_kill(&mut self) -> Result<(), Failure> {
+        let killed = self.cluster.nodes.last().map(|node| node.record.address);
+        killed.map_or(Ok(()), |address| self.lease.wait_for_removal(self.cluster, address))
+    }
+
     fn start_agent(&mut self) -> Result<Agent, Failure> {
-        let index = self.add(Role::Peer)?;
-        self.start(index)?;
-        let node = &mut self.nodes[index];
+        let index = self.cluster.add(Role::Peer)?;
+        self.cluster.start(index)?;
+        let node = &mut self.cluster.nodes[index];
         let (mut api, mut metrics, mut has_joined) = (None, None, false);
         let api = logs::poll_until("a peer to join", || {
             for event in node.tail.events() {

@@ -22,6 +22,7 @@ use rand::seq::IndexedRandom;
 
 use super::nodes::{failure_with_logs, seed_addresses, with_cluster};
 use super::{Results, ResultsArgs, Series, detect, in_directory, logs};
+use crate::leases::LeaseArgs;
 use crate::lookup::Lookup;
 use load::{Load, REQUEST_INTERVAL, Seen};
 
@@ -45,6 +46,8 @@ pub(super) struct DiscoveryArgs {
     /// Number of kills in each case
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
+    #[command(flatten)]
+    lease: LeaseArgs,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
@@ -67,8 +70,9 @@ pub(super) fn run(args: &DiscoveryArgs) -> Result<(), Failure> {
     }
     let rate = Duration::from_secs(1).div_duration_f64(REQUEST_INTERVAL);
     let title = format!(
-        "kill -9 of a backend -> clients avoid it, {SEEDS} seeds, {BACKENDS} backends, {rate:.0} requests/s, {} rounds",
-        args.rounds
+        "kill -9 of a backend -> clients avoid it, {SEEDS} seeds, {BACKENDS} backends, {rate:.0} requests/s, {} rounds{}",
+        args.rounds,
+        args.lease.title()
     );
     let mut results = Results::new(title, args.results);
     let count = usize::from(args.rounds);
@@ -76,7 +80,7 @@ pub(super) fn run(args: &DiscoveryArgs) -> Result<(), Failure> {
         let detect = detect::kills(&directory.join("detect"), SEEDS, BACKENDS + 2, count, PAUSE)?;
         results.add_series("detect", &detect);
         args.cases.iter().try_for_each(|case| {
-            let rounds = measure(*case, count, &directory.join(value_name(case)))?;
+            let rounds = measure(*case, count, args.lease, &directory.join(value_name(case)))?;
             report(&mut results, *case, &rounds, &detect);
             Ok(())
         })
@@ -109,9 +113,9 @@ fn report(results: &mut Results, case: Case, rounds: &[Round], detect: &Series) 
 }
 
 /// Starts a cluster, and kills and restarts one backend in each of `count` rounds.
-fn measure(case: Case, count: usize, directory: &Path) -> Result<Vec<Round>, Failure> {
+fn measure(case: Case, count: usize, lease: LeaseArgs, directory: &Path) -> Result<Vec<Round>, Failure> {
     let peer_args = ["--messages", "0", "--dns", "127.0.0.1:0"].map(str::to_owned).to_vec();
-    let layout = Layout { peer_args, ..Layout::for_current_exe(SEEDS, 1)? };
+    let layout = Layout { peer_args, seed_args: lease.seed_args(), ..Layout::for_current_exe(SEEDS, 1)? };
     with_cluster(Some(directory), layout, |cluster| {
         let lookup = Lookup::connect(start_dns(cluster)?, SERVICE)?;
         // Dropping the runtime ends the load and the member, before the cluster stops.
@@ -120,7 +124,7 @@ fn measure(case: Case, count: usize, directory: &Path) -> Result<Vec<Round>, Fai
         let seeds = seed_addresses(cluster).into_iter().map(|seed| seed.to_string());
         let member = runtime.block_on(coterie::join(address.to_string()).seeds(seeds).into_future())?;
         let load = runtime.block_on(async { Load::start(&member) })?;
-        let mut bench = Bench { cluster, lookup, load, backends: Vec::new() };
+        let mut bench = Bench { cluster, lease, lookup, load, backends: Vec::new() };
         let rounds = bench.add_backends().and_then(|()| (0..count).map(|_| bench.round(case)).collect());
         rounds.map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
     })
@@ -153,6 +157,7 @@ struct Round {
 /// A running case.
 struct Bench<'a> {
     cluster: &'a mut Cluster,
+    lease: LeaseArgs,
     lookup: Lookup,
     load: Load,
     backends: Vec<Backend>,
@@ -205,6 +210,10 @@ impl Bench<'_> {
         let dns = self.lookup.time_until_gone(victim.port, BACKENDS - 1, killed)?;
         let dropped = self.wait("the balancer to drop the backend", victim.port, |seen| seen.dropped)?;
         peer.wait_or_kill(STOP_TIME_MAX);
+        if case == Case::Peer {
+            let address = self.cluster.nodes[victim.node].record.address;
+            self.lease.wait_for_removal(self.cluster, address)?;
+        }
         self.load.seen().entry(victim.port).and_modify(|seen| (seen.process, seen.dropped) = (None, None));
         self.start(victim)?;
         // By now, the requests that were under way at the kill have ended.
