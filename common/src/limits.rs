@@ -444,7 +444,7 @@ pub const NON_MEMBER_TOPICS_PER_SECOND: u32 = 256;
 /// The time after which a requested release of a shard counts as hanging, and causes a health warning.
 pub const RELEASE_WARNING_AFTER: Duration = Duration::from_secs(30);
 
-/// How long the seeds keep a shard group whose last candidate has failed, so that operators see its shards without owners.
+/// How long the seeds keep a shard group or an election whose last candidate has failed, so that operators see its outage.
 pub const EMPTY_GROUP_KEPT_FOR: Duration = Duration::from_secs(3_600);
 
 /// The default time without a renewal after which an HTTP client's candidate ends. It outlasts most pauses for garbage

@@ -215,7 +215,7 @@ pub fn member_hash(member: &Member) -> u64 {
     }
 }
 
-/// The hash of a shard's number.
+/// The hash of a shard's number, or of a group's name.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardHash(u64);
 
@@ -223,6 +223,11 @@ impl ShardHash {
     /// Hashes the number of a shard.
     pub fn of(shard: u32) -> Self {
         ShardHash(hash("shard:", shard.to_string().as_bytes()))
+    }
+
+    /// Hashes the name of a shard group, for an order of its candidates that differs from that of other groups.
+    pub fn of_group(name: &str) -> Self {
+        ShardHash(hash("group:", name.as_bytes()))
     }
 
     /// Returns the score of the member whose key has the hash `member`.

@@ -1,5 +1,5 @@
-//! Proposals and votes of ballots. A ballot is one round in which the seeds vote on an admission, a death or a
-//! lapse.
+//! Proposals and votes of ballots. A ballot is one round in which the seeds vote on an admission, a death, a
+//! lapse or a member's reachability.
 
 use std::fmt;
 
@@ -9,8 +9,8 @@ use sha2::{Digest, Sha256};
 use super::{Cause, ClusterId, Joiner, SeedId};
 use crate::binary::to_bytes;
 use crate::{
-    Address, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey, Signature,
-    Version,
+    Address, Epoch, Finding, HostEvidence, Incarnation, MemberId, PublicKey, Rejection, RunId, SecretKey,
+    Signature, Version,
 };
 
 /// The ID of a ballot, one round in which the seeds vote on an admission, a death or a lapse.
@@ -79,6 +79,26 @@ pub struct LapseProposal {
     pub commit: u64,
 }
 
+/// The claim that a member has become unreachable, or reachable again. It never removes the member or ends its lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reachability {
+    /// The member.
+    pub member: MemberId,
+    /// The index of the entry that last changed the member's reachability, or 0. It keeps the votes from being used twice.
+    pub after: Epoch,
+    /// Whether the member answers probes.
+    pub is_reachable: bool,
+}
+
+/// The leader's request to probe an unreachable member, and to vote if it answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachabilityProposal {
+    /// The ID of the ballot.
+    pub ballot: BallotId,
+    /// The change that the votes support.
+    pub change: Reachability,
+}
+
 /// The subject of a ballot, which every vote repeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
@@ -100,6 +120,10 @@ pub enum Subject {
     // ---- version 5 ----
     /// The end of a member's campaigns.
     Lapse(Lapse),
+
+    // ---- version 6 ----
+    /// A change of a member's reachability.
+    Reachability(Reachability),
 }
 
 impl Subject {
@@ -108,6 +132,7 @@ impl Subject {
         match self {
             Subject::Admission { .. } | Subject::Death(_) => Version::FIRST,
             Subject::Lapse(_) => Version::FIFTH,
+            Subject::Reachability(_) => Version::SIXTH,
         }
     }
 
@@ -125,7 +150,7 @@ pub struct Vote {
     pub seed: SeedId,
     /// The ballot that the vote belongs to.
     pub ballot: BallotId,
-    /// The admission, death or lapse that the vote is about.
+    /// What the vote is about.
     pub subject: Subject,
     /// The result of the seed's own probe. A lapse needs no probe, so its votes have [`Finding::CannotProbe`].
     pub finding: Finding,

@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterId, DeathProposal, DeathReport, Joiner, LapseProposal, LogPosition, OwnRequest, RegisterProposal,
-    Revocation, SeedChange, SeedId, SoftState, VoteReply,
+    ClusterId, DeathProposal, DeathReport, Joiner, LapseProposal, LogPosition, OwnRequest,
+    ReachabilityProposal, RegisterProposal, Revocation, SeedChange, SeedId, SoftState, VoteReply,
 };
 use crate::{Address, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Version};
 
@@ -134,7 +134,7 @@ pub enum MeshMessage {
     RegisterProposal(RegisterProposal),
     /// The leader's request for a vote on a death.
     DeathProposal(DeathProposal),
-    /// A seed's vote on an admission, a death or a lapse.
+    /// A seed's vote in a ballot.
     Vote(VoteReply),
     /// A seed's sessions and its members' links, sent to the leader.
     Soft(SoftState),
@@ -187,6 +187,10 @@ pub enum MeshMessage {
         /// The index of the entry that last changed the leader of an election.
         index: u64,
     },
+
+    // ---- version 6 ----
+    /// The leader's request for a vote on an unreachable member. A seed answers only if its probe succeeds.
+    ReachabilityProposal(ReachabilityProposal),
 }
 
 impl MeshMessage {
@@ -203,6 +207,7 @@ impl MeshMessage {
             | MeshMessage::VotePending { .. }
             | MeshMessage::NoVotePending { .. } => Version::FIRST,
             MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
+            MeshMessage::ReachabilityProposal(_) => Version::SIXTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),

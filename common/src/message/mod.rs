@@ -40,7 +40,10 @@ mod sync;
 use serde::{Deserialize, Serialize};
 
 pub use crate::cluster_id::ClusterId;
-pub use ballot::{BallotId, DeathProposal, Lapse, LapseProposal, RegisterProposal, Subject, Vote, VoteReply};
+pub use ballot::{
+    BallotId, DeathProposal, Lapse, LapseProposal, Reachability, ReachabilityProposal, RegisterProposal,
+    Subject, Vote, VoteReply,
+};
 pub use capacity::{Capacity, ResourceUse};
 pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};

@@ -9,8 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, SeedId,
-    SeedRecord, Stages, Vote,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Revocation,
+    SeedId, SeedRecord, Stages, Vote,
 };
 use coterie_common::{
     Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
@@ -107,6 +107,10 @@ pub enum Body {
     /// Raises the limits of the view and the catalog beyond what a native client below version 5 can receive. It is
     /// permanent.
     LargeViews,
+
+    // ---- version 6 ----
+    /// Marks members as unreachable, or clears their marks. Each record is validated separately.
+    Reachability(Vec<ReachabilityRecord>),
 }
 
 impl Body {
@@ -122,6 +126,7 @@ impl Body {
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
+            Body::Reachability(_) => Version::SIXTH,
             Body::Join { joiner, .. } => joiner.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
@@ -151,13 +156,24 @@ pub struct DeathRecord {
     pub stages: Stages,
 }
 
+/// A change of a member's reachability, and its evidence.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReachabilityRecord {
+    /// The change.
+    pub change: Reachability,
+    /// The ballot that passed.
+    pub ballot: BallotId,
+    /// The seeds' yes votes, each with the result of its probe.
+    pub votes: Vec<Vote>,
+}
+
 /// The result of applying an entry. It is the same on every seed, because it depends only on the registry and the
 /// entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
     /// What the entry did.
     pub applied: Applied,
-    /// The changes to the view. Empty if the entry was rejected. Only deaths produce several.
+    /// The changes to the view. Empty if the entry was rejected. Only deaths and changes of reachability produce several.
     pub changes: Vec<Change>,
 }
 
@@ -190,6 +206,8 @@ pub enum Applied {
     Updated,
     /// The campaigns of a member without a lease were ended.
     CampaignsEnded,
+    /// These changes of reachability were valid, and are recorded.
+    ReachabilityChanged(Vec<Reachability>),
     /// The valid deaths were recorded. The outcome's changes list them.
     Died {
         /// The invalid deaths, each with its reason.
@@ -243,6 +261,7 @@ impl fmt::Display for Entry {
             Body::Revoke(revocation) => write!(f, "Revoke {:?}", revocation.revoked),
             Body::Lease(time) => write!(f, "Lease {time:?}"),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
+            Body::Reachability(records) => write!(f, "Reachability of {}", records.len()),
             Body::LargeViews => write!(f, "LargeViews"),
             Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }

@@ -163,6 +163,7 @@ impl Seed {
         self.poll_upkeep();
         self.poll_registrations();
         self.poll_deaths();
+        self.poll_reachability();
         self.poll_admissions();
         self.sessions.poll_push(&mut self.cx, &self.registry, &self.presence);
         let requests_deadline = self.leader.deadline().min(self.forwarding.deadline());

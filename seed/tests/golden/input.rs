@@ -1,9 +1,10 @@
 //! Parses script commands into input from sessions, other seeds and Raft.
 
-use coterie_common::message::Relay;
+use coterie_common::message::{Reachability, ReachabilityProposal, Relay};
 
 use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;
+use coterie_seed::core::entry::ReachabilityRecord;
 
 impl Player {
     /// Runs `seed 0 of 3 logged=4`, which starts a seed with an empty log.
@@ -218,6 +219,13 @@ impl Player {
     pub(super) fn parse_vote(&self, from: SeedId, words: Words<'_>) -> VoteReply {
         let id = ballot(words.at(0));
         let subject = self.ballots.get(&id).unwrap_or_else(|| panic!("ballot {id} was not seen"));
+        let subject = &match subject {
+            Subject::Death(member) if words.has("unreachable") => {
+                let after = Epoch(words.number("after").unwrap_or(0));
+                Subject::Reachability(Reachability { member: *member, after, is_reachable: false })
+            }
+            other => other.clone(),
+        };
         let (finding, rejection) = match words.at(1) {
             "no" => (Finding::Alive, Some(parse_rejection(words.from(2)))),
             "yes" => (Finding::CannotProbe, None),
@@ -248,6 +256,11 @@ impl Player {
             }),
             "lapse" => {
                 MeshMessage::LapseProposal(LapseProposal { ballot: id, lapse: lapse(words.from(2)), commit })
+            }
+            "reachable" => {
+                let (member, after) = (words::id(words.at(2)), Epoch(words.number("after").unwrap_or(0)));
+                let change = Reachability { member, after, is_reachable: true };
+                MeshMessage::ReachabilityProposal(ReachabilityProposal { ballot: id, change })
             }
             other => panic!("unknown proposal {other:?}"),
         }
@@ -293,6 +306,13 @@ impl Player {
                     |name| vote(seed(name).0, FOREIGN_BALLOT, &Subject::Lapse(lapse), Finding::CannotProbe);
                 let votes = rest.list("votes").into_iter().map(yes).collect();
                 Entry::new(Body::Lapse { ballot: FOREIGN_BALLOT, lapse, votes })
+            }
+            "unreachable" => {
+                let change = self.core.registry().marks().next_change(id(rest.at(0)));
+                let yes = |seed| vote(seed, FOREIGN_BALLOT, &Subject::Reachability(change), Finding::Silent);
+                let record =
+                    ReachabilityRecord { change, ballot: FOREIGN_BALLOT, votes: vec![yes(1), yes(2)] };
+                Entry::new(Body::Reachability(vec![record]))
             }
             "join" => self.join(joiner(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
             "leave" | "update" | "campaigns" | "services" => {

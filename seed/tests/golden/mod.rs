@@ -35,6 +35,8 @@
 //! renew 2 until 6s                      advance to a time, while the member on that session renews its lease
 //! s1 proposes lapse 1.1 6001#3 sequence=1 commit=6 | s1 votes 1.1 yes | commit 7 lapse 6001#3 sequence=1 votes=s0,s1
 //!                                       a ballot and an entry that end a member's campaigns
+//! s1 votes 1.1 refused unreachable | commit 7 unreachable 6001#3 | s1 proposes reachable 1.2 6001#3 after=7
+//!                                       a vote and an entry that mark a member, and a ballot that clears the mark
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
 //! log-end 2 3                           the term and the index of the last entry on disk
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
@@ -385,6 +387,7 @@ impl Player {
             MeshMessage::RegisterProposal(p) => (p.ballot, Subject::admission(&p.joiner, p.replaces)),
             MeshMessage::DeathProposal(p) => (p.ballot, Subject::Death(p.dead)),
             MeshMessage::LapseProposal(p) => (p.ballot, Subject::Lapse(p.lapse)),
+            MeshMessage::ReachabilityProposal(p) => (p.ballot, Subject::Reachability(p.change)),
             _ => return,
         };
         self.ballots.insert(ballot, subject);

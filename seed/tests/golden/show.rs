@@ -1,12 +1,12 @@
 //! Formats each effect of the seed as one line of a script.
 
 use coterie_common::message::{
-    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Registration, Relay, SeedChange,
-    SeedRecord, SessionMessage, Subject, Vote,
+    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Reachability, Registration, Relay,
+    SeedChange, SeedRecord, SessionMessage, Subject, Vote, VoteReply,
 };
 use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
 use coterie_seed::core::Entry;
-use coterie_seed::core::entry::{Body, DeathRecord};
+use coterie_seed::core::entry::{Body, DeathRecord, ReachabilityRecord};
 
 use super::show_ids;
 use super::words::{
@@ -172,6 +172,15 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::DeathProposal(p) => {
             format!("proposes death {} {} commit={} {}", p.ballot, p.dead, p.commit, p.cause)
         }
+        MeshMessage::Vote(VoteReply {
+            vote: Vote { ballot, subject: Subject::Reachability(change), finding, .. },
+            ..
+        }) => {
+            format!("votes {ballot} {} {finding}", show_reachability(change))
+        }
+        MeshMessage::ReachabilityProposal(p) => {
+            format!("proposes {} {}", p.ballot, show_reachability(&p.change))
+        }
         MeshMessage::Vote(reply)
             if matches!(reply.vote.subject, Subject::Lapse(_)) && reply.rejection.is_none() =>
         {
@@ -222,6 +231,10 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
     }
 }
 
+fn show_reachability(Reachability { member, after, is_reachable }: &Reachability) -> String {
+    format!("{} {member} after={after}", if *is_reachable { "reachable" } else { "unreachable" })
+}
+
 fn show_votes(votes: &[Vote]) -> String {
     votes.iter().map(|v| format!("s{}:{}", v.seed, v.finding)).collect::<Vec<_>>().join(",")
 }
@@ -247,6 +260,17 @@ pub(super) fn show_entry(entry: &Entry) -> String {
                 show_joiner(joiner),
                 show_votes(votes)
             )
+        }
+        Body::Reachability(records) => {
+            let show = |it: &ReachabilityRecord| {
+                format!(
+                    "{} ballot={} votes={}",
+                    show_reachability(&it.change),
+                    it.ballot,
+                    show_votes(&it.votes)
+                )
+            };
+            records.iter().map(show).collect::<Vec<_>>().join("; ")
         }
         Body::Lapse { ballot, lapse, votes } => {
             let voters: Vec<String> = votes.iter().map(|vote| format!("s{}", vote.seed)).collect();

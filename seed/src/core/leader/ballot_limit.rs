@@ -7,7 +7,7 @@
 //! It also limits the rate of new ballots in two cases:
 //!
 //! - Most sessions went silent at once, so the seeds' network is probably at fault.
-//! - Many members rejoined after being removed for silence, so the next suspects are probably alive too.
+//! - Many members came back after being removed or marked as unreachable for silence, so the next suspects are probably alive too.
 //!
 //! A probe cannot distinguish a hung process from one that is starved of CPU or cut off. Each false removal causes more
 //! work: new links, a registration and a view for everyone. That load makes further members miss their probes. Without
@@ -23,7 +23,7 @@ use coterie_common::knob::Knob;
 use coterie_common::message::{ProbeCapacity, Vote};
 use coterie_common::{Address, Finding, Instant, majority};
 
-use crate::core::entry::DeathRecord;
+use crate::core::entry::{DeathRecord, ReachabilityRecord};
 
 /// How long a removal is remembered. A peer that is removed repeatedly backs off for up to a minute before it rejoins.
 const REMOVED_KEPT: Knob<Duration> = Knob::new("REMOVED_KEPT", Duration::from_secs(75));
@@ -126,6 +126,24 @@ impl BallotLimiter {
         let is_silence =
             |record: &&DeathRecord| !record.cause.is_break() && record.votes.iter().all(is_silent);
         self.record_removals(now, records.filter(is_silence).map(|record| record.dead.address));
+    }
+
+    /// Records committed marks. A member that was only silent counts as having rejoined when its mark is cleared.
+    pub(crate) fn record_reachability<'a>(
+        &mut self,
+        now: Instant,
+        records: impl Iterator<Item = &'a ReachabilityRecord>,
+        members: usize,
+    ) {
+        let mut silent = Vec::new();
+        for ReachabilityRecord { change, votes, .. } in records {
+            if change.is_reachable {
+                let _ = self.record_join(now, change.member.address, members);
+            } else if votes.iter().all(|vote| vote.finding == Finding::Silent) {
+                silent.push(change.member.address);
+            }
+        }
+        self.record_removals(now, silent.into_iter());
     }
 
     fn record_removals(&mut self, now: Instant, addresses: impl Iterator<Item = Address>) {

@@ -45,7 +45,7 @@ use crate::core::request::RequestId;
 /// The longest pause between death entries: per member of the cluster, and in total. Without a pause, a mass failure
 /// would send everyone a new view for every few deaths. The values are not tuned. The first death after a quiet period
 /// never waits, nor does any death in a cluster of fewer than 80 members.
-const DEATHS_WAIT: Knob<(Duration, Duration)> =
+pub(super) const DEATHS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("DEATHS_WAIT", (Duration::from_micros(250), Duration::from_millis(500)));
 
 /// The open death ballots, at most one per member.
@@ -407,6 +407,13 @@ impl Deaths {
     /// Returns whether a ballot about `dead` is open.
     pub(crate) fn is_open(&self, dead: MemberId) -> bool {
         self.open.contains_key(&dead)
+    }
+
+    /// Returns whether a ballot about `dead` is open and has not passed.
+    pub(super) fn is_undecided(&self, dead: MemberId) -> bool {
+        self.open
+            .get(&dead)
+            .is_some_and(|open| matches!(open.state, BallotState::Waiting(_) | BallotState::Voting))
     }
 
     /// Returns the members with an open ballot.

@@ -1,4 +1,4 @@
-//! The leader's work: join, death and lapse ballots, members' own requests, and seed changes.
+//! The leader's work: join, death, lapse and reachability ballots, members' own requests, and seed changes.
 //!
 //! A plain Raft leader orders the requests that it receives. This leader first has the seeds probe and vote on each
 //! join and death. It proposes leaves, tag changes and seed changes without a ballot.
@@ -17,6 +17,7 @@ mod lapses;
 mod lease_wait;
 mod own_requests;
 mod pending_removals;
+mod reachability;
 mod registrations;
 mod reports;
 mod seed_changes;
@@ -35,6 +36,7 @@ use deaths::Deaths;
 use lapses::Lapses;
 use own_requests::OwnRequests;
 use pending_removals::PendingRemovals;
+use reachability::ReachabilityBallots;
 use registrations::Registrations;
 use seed_changes::SeedChanges;
 
@@ -50,6 +52,7 @@ pub(crate) struct Leader {
     pub(crate) registrations: Registrations,
     pub(crate) deaths: Deaths,
     pub(crate) lapses: Lapses,
+    pub(crate) reachability: ReachabilityBallots,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) own_requests: OwnRequests,
     pub(crate) seed_changes: SeedChanges,
@@ -83,7 +86,7 @@ impl Leader {
 
     /// Returns the earliest ballot deadline. Members' own requests and seed changes have none.
     pub(crate) fn deadline(&self) -> Instant {
-        self.registrations.deadline().min(self.deaths.deadline())
+        self.registrations.deadline().min(self.deaths.deadline()).min(self.reachability.deadline())
     }
 
     /// Panics if an invariant is violated.
@@ -91,8 +94,11 @@ impl Leader {
         self.registrations.verify();
         self.deaths.verify(registry);
         self.own_requests.verify();
-        let ballots =
-            self.registrations.len() + self.deaths.len() + self.lapses.len() + self.own_requests.len();
+        let ballots = self.registrations.len()
+            + self.deaths.len()
+            + self.lapses.len()
+            + self.reachability.len()
+            + self.own_requests.len();
         assert!(leads || ballots == 0, "a non-leader has {ballots} open ballots or requests");
     }
 }

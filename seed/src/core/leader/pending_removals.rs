@@ -57,6 +57,7 @@ impl PendingRemovals {
             | Body::Secure(_)
             | Body::Lease(_)
             | Body::LargeViews
+            | Body::Reachability(_)
             | Body::Upgrade(_) => {}
         }
     }

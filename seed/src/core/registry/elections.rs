@@ -9,8 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::limits::ELECTIONS_MAX;
-use coterie_common::{Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Version};
+use coterie_common::{
+    Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
+};
 use serde::{Deserialize, Serialize};
+
+use super::stopped_elections::StoppedElections;
 
 /// The replicated state of the elections.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,15 +25,20 @@ pub(super) struct Elections {
     queues: BTreeMap<String, Vec<Campaign>>,
     /// The sequence number of the last update from each current member that has sent one.
     sequences: BTreeMap<MemberId, u64>,
+    /// Empty below version 6. The encoding of this type is released, so it has a section of its own.
+    #[serde(skip)]
+    pub(super) stopped: StoppedElections,
 }
 
 impl Elections {
     /// Applies a member's update from the entry at `index`. A rejected or outdated update changes nothing.
+    /// `failed` has the numbers of the omitted campaigns that have not ended on purpose.
     pub(super) fn update(
         &mut self,
         index: u64,
         version: Version,
         update: &CampaignUpdate,
+        failed: &[u64],
     ) -> Result<(), Rejection> {
         let CampaignUpdate { member, sequence, campaigns } = update;
         if !update.is_valid() {
@@ -48,10 +57,12 @@ impl Elections {
             return Err(Rejection::new(RejectReason::Limit, detail));
         }
         self.sequences.insert(*member, *sequence);
-        self.retain(index, version, |name, campaign| {
+        let is_kept = |name: &str, campaign: &Campaign| {
             campaign.member != *member || campaigns.get(&campaign.number).is_some_and(|listed| listed == name)
-        });
+        };
+        self.retain(index, version, is_kept, |campaign| failed.contains(&campaign.number));
         for (number, name) in campaigns {
+            self.stopped.remove(name);
             let queue = self.queues.entry(name.clone()).or_default();
             if queue.is_empty() {
                 self.epoch = Epoch(index);
@@ -63,28 +74,46 @@ impl Elections {
         Ok(())
     }
 
-    /// Ends the campaigns of a member that the entry at `index` has removed.
-    pub(super) fn remove_member(&mut self, index: u64, version: Version, member: MemberId) {
+    /// Ends the campaigns of a member that the entry at `index` has removed. Only its own leave `is_planned`.
+    pub(super) fn remove_member(&mut self, index: u64, version: Version, member: MemberId, is_planned: bool) {
         if self.sequences.remove(&member).is_some() {
-            self.end_campaigns(index, version, member);
+            self.end_campaigns(index, version, member, !is_planned);
         }
     }
 
     /// Ends the campaigns of `member` at `index`. Its sequence number stays, so a delayed update revives none of them.
-    pub(super) fn end_campaigns(&mut self, index: u64, version: Version, member: MemberId) {
-        self.retain(index, version, |_, campaign| campaign.member != member);
+    pub(super) fn end_campaigns(&mut self, index: u64, version: Version, member: MemberId, has_failed: bool) {
+        self.retain(index, version, |_, campaign| campaign.member != member, |_| has_failed);
+    }
+
+    /// Completes an entry that was proposed at `at`.
+    pub(super) fn finish_entry(&mut self, at: Timestamp) {
+        self.stopped.finish_entry(at);
     }
 
     /// Ends every campaign, because the cluster continues under a new ID at `index`.
     pub(super) fn clear(&mut self, index: u64) {
+        self.stopped = StoppedElections::default();
         if !std::mem::take(&mut self.queues).is_empty() {
             self.epoch = Epoch(index);
         }
     }
 
     /// Ends the campaigns that are not kept. Every hand-over within a queue happens here.
-    fn retain(&mut self, index: u64, version: Version, is_kept: impl Fn(&str, &Campaign) -> bool) {
+    fn retain(
+        &mut self,
+        index: u64,
+        version: Version,
+        is_kept: impl Fn(&str, &Campaign) -> bool,
+        has_failed: impl Fn(&Campaign) -> bool,
+    ) {
         self.queues.retain(|name, queue| {
+            if version >= Version::SIXTH
+                && !queue.iter().any(|it| is_kept(name, it))
+                && queue.iter().any(&has_failed)
+            {
+                self.stopped.insert(name);
+            }
             let former = queue.first().copied().filter(|leader| !is_kept(name, leader));
             queue.retain(|campaign| is_kept(name, campaign));
             if let Some(former) = former {
@@ -121,6 +150,9 @@ impl Elections {
     pub(super) fn check(&self, is_member: impl Fn(MemberId) -> bool) -> Result<(), String> {
         if let Some(former) = self.sequences.keys().find(|member| !is_member(**member)) {
             return Err(format!("{former} was removed but still has campaigns"));
+        }
+        if let Some(name) = self.stopped.names().find(|name| self.queues.contains_key(*name)) {
+            return Err(format!("election {name:?} is stopped but has a candidate"));
         }
         let is_sound = |queue: &[Campaign]| {
             !queue.is_empty()
@@ -160,12 +192,12 @@ mod tests {
     fn candidates_lead_in_commit_order() {
         let mut elections = Elections::default();
         for (index, from) in [(10, 3), (11, 1), (12, 2)] {
-            elections.update(index, Version::LATEST, &update(from, 1, &[(1, "a")])).unwrap();
+            elections.update(index, Version::LATEST, &update(from, 1, &[(1, "a")]), &[]).unwrap();
             assert_eq!(leader(&elections), (10, Some((3, 10))));
         }
-        elections.update(13, Version::LATEST, &update(3, 2, &[])).unwrap();
+        elections.update(13, Version::LATEST, &update(3, 2, &[]), &[]).unwrap();
         assert_eq!(leader(&elections), (13, Some((1, 11))));
-        elections.remove_member(14, Version::LATEST, member(1));
+        elections.remove_member(14, Version::LATEST, member(1), true);
         assert_eq!(leader(&elections), (14, Some((2, 12))));
         elections.clear(15);
         assert_eq!(leader(&elections), (15, None));
@@ -174,16 +206,16 @@ mod tests {
     /// Returns the leaders' tokens when a queue of version 5 with a repeated token is worked off at `version`.
     fn tokens_after_shared_entry(version: Version) -> Vec<u64> {
         let mut elections = Elections::default();
-        elections.update(10, Version::FIFTH, &update(1, 1, &[(1, "a"), (2, "a")])).unwrap();
-        elections.update(11, Version::FIFTH, &update(2, 1, &[(1, "a")])).unwrap();
+        elections.update(10, Version::FIFTH, &update(1, 1, &[(1, "a"), (2, "a")]), &[]).unwrap();
+        elections.update(11, Version::FIFTH, &update(2, 1, &[(1, "a")]), &[]).unwrap();
         let mut leaders = vec![leader(&elections)];
-        elections.update(12, version, &update(1, 2, &[(2, "a")])).unwrap();
+        elections.update(12, version, &update(1, 2, &[(2, "a")]), &[]).unwrap();
         leaders.push(leader(&elections));
         elections.check(|_| true).unwrap();
-        elections.update(13, version, &update(3, 1, &[(1, "a")])).unwrap();
-        elections.end_campaigns(14, version, member(1));
+        elections.update(13, version, &update(3, 1, &[(1, "a")]), &[]).unwrap();
+        elections.end_campaigns(14, version, member(1), true);
         leaders.push(leader(&elections));
-        elections.remove_member(15, version, member(2));
+        elections.remove_member(15, version, member(2), true);
         leaders.push(leader(&elections));
         let (members, tokens): (Vec<u16>, Vec<u64>) =
             leaders.iter().filter_map(|(_, leader)| *leader).unzip();
@@ -206,7 +238,7 @@ mod tests {
                 let listed: Vec<_> =
                     (0..3).filter(|bit| (choice >> bit) & 1 == 1).map(|it| (it, "a")).collect();
                 let mut after = before.clone();
-                after.update(index, Version::SIXTH, &update(choice / 8, index, &listed)).unwrap();
+                after.update(index, Version::SIXTH, &update(choice / 8, index, &listed), &[]).unwrap();
                 let [old, new] = [before, &after].map(|it| it.queues.get("a").map(|queue| queue[0]));
                 assert!(new == old || new.is_none_or(|it| it.token > highest), "{before:?} became {after:?}");
                 explore(&after, index + 1, new.map_or(highest, |it| it.token));
@@ -218,20 +250,20 @@ mod tests {
     #[test]
     fn late_update_does_not_revive_a_campaign() {
         let mut elections = Elections::default();
-        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
-        elections.update(11, Version::LATEST, &update(1, 2, &[])).unwrap();
-        elections.update(12, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")]), &[]).unwrap();
+        elections.update(11, Version::LATEST, &update(1, 2, &[]), &[]).unwrap();
+        elections.update(12, Version::LATEST, &update(1, 1, &[(1, "a")]), &[]).unwrap();
         assert_eq!(leader(&elections), (11, None));
     }
 
     #[test]
     fn update_keeps_the_place_of_listed_campaigns() {
         let mut elections = Elections::default();
-        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")])).unwrap();
-        elections.update(11, Version::LATEST, &update(2, 1, &[(1, "a")])).unwrap();
-        elections.update(12, Version::LATEST, &update(1, 2, &[(1, "a"), (2, "b")])).unwrap();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")]), &[]).unwrap();
+        elections.update(11, Version::LATEST, &update(2, 1, &[(1, "a")]), &[]).unwrap();
+        elections.update(12, Version::LATEST, &update(1, 2, &[(1, "a"), (2, "b")]), &[]).unwrap();
         assert_eq!(leader(&elections), (12, Some((1, 10))));
-        elections.update(13, Version::LATEST, &update(1, 3, &[(3, "a")])).unwrap();
+        elections.update(13, Version::LATEST, &update(1, 3, &[(3, "a")]), &[]).unwrap();
         assert_eq!(leader(&elections), (13, Some((2, 11))));
     }
 
@@ -239,7 +271,9 @@ mod tests {
     fn updates_beyond_the_limits_change_nothing() {
         let mut elections = Elections::default();
         for from in 0..ELECTIONS_MAX as u16 {
-            elections.update(10, Version::LATEST, &update(from, 1, &[(1, &format!("e{from}"))])).unwrap();
+            elections
+                .update(10, Version::LATEST, &update(from, 1, &[(1, &format!("e{from}"))]), &[])
+                .unwrap();
         }
         let full = elections.clone();
         let too_many: Vec<(u64, &str)> =
@@ -250,11 +284,11 @@ mod tests {
             (&too_many, RejectReason::BadRequest),
         ] {
             assert_eq!(
-                elections.update(11, Version::LATEST, &update(1, 2, campaigns)).unwrap_err().reason,
+                elections.update(11, Version::LATEST, &update(1, 2, campaigns), &[]).unwrap_err().reason,
                 reason
             );
             assert_eq!(elections, full);
         }
-        elections.update(11, Version::LATEST, &update(1, 2, &too_many[1..])).unwrap();
+        elections.update(11, Version::LATEST, &update(1, 2, &too_many[1..]), &[]).unwrap();
     }
 }

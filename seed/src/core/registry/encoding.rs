@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::codec::to_bytes;
 use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
 use serde::de::Error;
@@ -21,10 +21,12 @@ use super::elections::Elections;
 use super::known_tokens::KnownTokens;
 use super::records::Records;
 use super::reusable::ReusableTokens;
+use super::sections::{section, take_section};
 use super::services::Services;
+use super::stopped_elections::StoppedElections;
 use super::tombstones::Tombstones;
 use super::voters::Voters;
-use super::{Death, Registry};
+use super::{Death, Marks, Registry};
 
 /// The name of an empty section that exists only if large views are enabled.
 const LARGE_VIEWS: &str = "large views";
@@ -81,6 +83,7 @@ impl Serialize for Registry {
             known_tokens,
             services,
             records,
+            marks,
             predecessors,
             applied,
             epoch,
@@ -120,6 +123,8 @@ impl Serialize for Registry {
                     .sections(|kind| kind.version() <= version)
                     .into_iter()
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
+                    .chain(section(Marks::SECTION, marks))
+                    .chain(section(StoppedElections::SECTION, &elections.stopped))
                     .chain(has_large_views.then(|| (LARGE_VIEWS.to_owned(), Vec::new())))
                     .collect(),
             ),
@@ -182,18 +187,23 @@ impl<'de> Deserialize<'de> for Registry {
             },
             Header::Fifth(cluster, version, elections, reusable_tokens, bars, services, mut sections) => {
                 let known_tokens =
-                    sections.remove(KnownTokens::SECTION).map(|bytes| from_trusted_bytes(&bytes));
+                    take_section(&mut sections, KnownTokens::SECTION).map_err(D::Error::custom)?;
+                let marks = take_section(&mut sections, Marks::SECTION).map_err(D::Error::custom)?;
+                let mut elections = elections.into_owned();
+                elections.stopped =
+                    take_section(&mut sections, StoppedElections::SECTION).map_err(D::Error::custom)?;
                 let has_large_views = sections.remove(LARGE_VIEWS).is_some();
                 Registry {
                     cluster: Some(cluster),
                     version,
-                    elections: elections.into_owned(),
+                    elections,
                     reusable_tokens: reusable_tokens.into_owned(),
                     bars: bars.into_owned(),
                     services: services.into_owned(),
                     has_large_views,
-                    known_tokens: known_tokens.transpose().map_err(D::Error::custom)?.unwrap_or_default(),
-                    records: Records::from_sections(&sections).map_err(D::Error::custom)?,
+                    known_tokens,
+                    marks,
+                    records: Records::from_sections(sections).map_err(D::Error::custom)?,
                     ..base
                 }
             }

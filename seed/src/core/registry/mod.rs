@@ -20,14 +20,18 @@ mod encoding;
 mod instances;
 mod known_tokens;
 mod limits;
+mod marks;
+mod reachability;
 mod record_store;
 mod records;
 mod reusable;
 mod revocations;
 mod scopes;
+mod sections;
 mod seed_set;
 mod services;
 mod shard_groups;
+mod stopped_elections;
 mod succession;
 #[cfg(test)]
 mod test_cluster;
@@ -51,6 +55,7 @@ use coterie_common::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use marks::Marks;
 pub use records::Records;
 pub(super) use seed_set::SeedSet;
 pub use shard_groups::ShardGroups;
@@ -61,6 +66,7 @@ use bars::Bars;
 use capacity::ViewSize;
 use elections::Elections;
 use known_tokens::KnownTokens;
+use record_store::EntryContext;
 use reusable::ReusableTokens;
 use services::Services;
 use tombstones::{Tombstone, Tombstones};
@@ -92,6 +98,7 @@ pub struct Registry {
     elections: Elections,
     services: Services,
     records: Records,
+    marks: Marks,
     ended: Tombstones,
     admissions: Admissions,
     reusable_tokens: ReusableTokens,
@@ -154,8 +161,15 @@ impl Registry {
             }
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
+            Body::Reachability(records) => self.apply_reachability(index, records, &mut changes),
         };
-        self.records.finish_entry(index, entry.at);
+        self.records.finish_entry(EntryContext {
+            index,
+            at: entry.at,
+            version: self.version,
+            marks: &self.marks,
+        });
+        self.elections.finish_entry(entry.at);
         if !changes.is_empty() {
             assert!(self.epoch.0 < index, "epoch {} is followed by {index}", self.epoch);
             self.epoch = Epoch(index);
@@ -289,9 +303,8 @@ impl Registry {
             }
             OwnAction::Update(update) => return self.update_tags(index, member, update, changes),
             OwnAction::Services(update) => return self.update_services(index, member, update, changes),
-            OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
-                self.update_campaigns(index, update)
-            }
+            OwnAction::Campaigns(update) => self.update_campaigns(index, update, &[]),
+            OwnAction::FailedCampaigns { update, failed } => self.update_campaigns(index, update, failed),
             OwnAction::Record(update) => match update.record {
                 Record::Instances(_) | Record::InstanceChanges(_) => {
                     self.update_instances(index, member, update, changes)
@@ -378,7 +391,7 @@ impl Registry {
         if !self.is_valid_quorum(ballot, &Subject::Lapse(lapse), votes) {
             return Applied::Rejected(RejectReason::BadVotes.into());
         }
-        self.elections.end_campaigns(index, self.version, lapse.member);
+        self.elections.end_campaigns(index, self.version, lapse.member, true);
         self.charging([lapse.member.address], |registry| registry.records.end_leased(index, lapse.member));
         Applied::CampaignsEnded
     }
@@ -395,16 +408,17 @@ impl Registry {
         self.tag_bytes -= tag_bytes(&member.tags);
         self.view_size.remove(&member);
         self.ended.add(&member, epoch, ending);
-        self.elections.remove_member(epoch.0, self.version, member.id);
+        self.marks.remove_member(member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }
 
-    /// Drops the services and other records of `member`, and its share of its token's quotas, if it still has any.
+    /// Drops the services, campaigns and other records of `member`, and its share of its token's quotas, if it still has any.
     fn drop_records(&mut self, index: u64, member: MemberId, is_planned: bool) {
         self.release_quotas(member.address);
         self.services.remove_member(index, member, self.records.instances());
         self.records.remove_member(index, member, is_planned);
+        self.elections.remove_member(index, self.version, member, is_planned);
     }
 
     // ---- queries ----
@@ -427,6 +441,11 @@ impl Registry {
     /// Returns the campaigns of each election, oldest first.
     pub fn campaigns(&self) -> &BTreeMap<String, Vec<Campaign>> {
         self.elections.queues()
+    }
+
+    /// Returns the elections without a candidate whose last candidate has failed, in order.
+    pub fn stopped_elections(&self) -> impl Iterator<Item = &String> {
+        self.elections.stopped.names()
     }
 
     /// Returns the sequence number of the last update of `member`'s campaigns, or `None` if it has never campaigned.

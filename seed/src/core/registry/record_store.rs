@@ -1,7 +1,19 @@
 //! The interface through which the registry drives each kind of record.
 
 use coterie_common::record::TopicChanges;
-use coterie_common::{Epoch, EventLine, MemberId, Timestamp};
+use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
+
+use super::marks::Marks;
+
+/// The entry being applied, and the state outside the records on which its result depends.
+#[derive(Clone, Copy)]
+pub(super) struct EntryContext<'a> {
+    pub(super) index: u64,
+    /// When the entry was proposed.
+    pub(super) at: Timestamp,
+    pub(super) version: Version,
+    pub(super) marks: &'a Marks,
+}
 
 /// The replicated state that results from one kind of record. `index` is always that of the entry being applied.
 ///
@@ -18,8 +30,11 @@ pub(super) trait RecordStore {
         Vec::new()
     }
 
-    /// Completes an entry that was proposed at `at`. It runs once per entry, after all other calls.
-    fn finish_entry(&mut self, _index: u64, _at: Timestamp) {}
+    /// Records that the entry has set or cleared the mark of `member`.
+    fn handle_reachability(&mut self, _member: MemberId) {}
+
+    /// Completes an entry. It runs once per entry, after all other calls.
+    fn finish_entry(&mut self, _entry: EntryContext<'_>) {}
 
     /// Prepares the state for a successor cluster that starts at `index`.
     fn continue_at(&mut self, _index: u64) {}

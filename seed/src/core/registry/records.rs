@@ -6,15 +6,19 @@ use std::collections::BTreeMap;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
-use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection, Timestamp};
+use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection};
 
 use super::instances::{Instances, Usage};
 use super::known_tokens::Bounds;
-use super::record_store::RecordStore;
+use super::record_store::{EntryContext, RecordStore};
+use super::sections::{section, take_section};
 use super::shard_groups::ShardGroups;
 
 /// The name of the snapshot's section with the sequence numbers.
 const SEQUENCES: &str = "record sequences";
+
+/// The name of the section with the declined shards. The encoding of the shard groups is released, so it lacks them.
+const DECLINES: &str = "declined shards";
 
 /// The stores of all kinds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,7 +67,7 @@ impl Records {
         if !self.has_applied(update) {
             match &update.record {
                 Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
-                    self.shard_groups.update(index, member, update.record.candidacies(), bounds);
+                    self.shard_groups.update(index, member, &update.record, bounds);
                 }
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, budget, bounds);
@@ -90,8 +94,12 @@ impl Records {
         RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).end_leased(index, member));
     }
 
-    pub(super) fn finish_entry(&mut self, index: u64, at: Timestamp) {
-        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).finish_entry(index, at));
+    pub(super) fn handle_reachability(&mut self, member: MemberId) {
+        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).handle_reachability(member));
+    }
+
+    pub(super) fn finish_entry(&mut self, entry: EntryContext<'_>) {
+        RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).finish_entry(entry));
     }
 
     pub(super) fn continue_at(&mut self, index: u64) {
@@ -151,14 +159,16 @@ impl Records {
     pub(super) fn sections(&self, is_supported: impl Fn(RecordKind) -> bool) -> BTreeMap<String, Vec<u8>> {
         let kinds = RecordKind::ALL.into_iter().filter(|kind| is_supported(*kind));
         let stores = kinds.map(|kind| (kind.name().to_owned(), self.store(kind).encode()));
-        stores.chain([(SEQUENCES.to_owned(), to_bytes(&self.sequences))]).collect()
+        let declines = section(DECLINES, &self.shard_groups.declines());
+        stores.chain([(SEQUENCES.to_owned(), to_bytes(&self.sequences))]).chain(declines).collect()
     }
 
     /// Reads the sections of a snapshot. A missing section means an empty store. An unknown one is an error, because
     /// ignoring it would lose data.
-    pub(super) fn from_sections(sections: &BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
+    pub(super) fn from_sections(mut sections: BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
         let mut records = Records::default();
-        for (name, bytes) in sections {
+        let declines = take_section(&mut sections, DECLINES)?;
+        for (name, bytes) in &sections {
             let result = match RecordKind::ALL.into_iter().find(|kind| kind.name() == name) {
                 Some(kind) => records.store_mut(kind).decode(bytes),
                 None if name == SEQUENCES => from_trusted_bytes(bytes)
@@ -168,6 +178,7 @@ impl Records {
             };
             result.map_err(|cause| format!("cannot read the snapshot's section {name:?}: {cause}"))?;
         }
+        records.shard_groups.set_declines(declines)?;
         Ok(records)
     }
 }
@@ -178,8 +189,8 @@ mod tests {
 
     #[test]
     fn missing_section_is_empty_and_unknown_section_is_an_error() {
-        assert_eq!(Records::from_sections(&BTreeMap::new()), Ok(Records::default()));
-        let error = Records::from_sections(&[("locks".to_owned(), Vec::new())].into()).unwrap_err();
+        assert_eq!(Records::from_sections(BTreeMap::new()), Ok(Records::default()));
+        let error = Records::from_sections([("locks".to_owned(), Vec::new())].into()).unwrap_err();
         assert_eq!(error, "cannot read the snapshot's section \"locks\": it needs a newer release");
     }
 }

@@ -142,20 +142,25 @@ impl Registry {
     }
 
     /// Applies the campaigns of `update` that its member's token allows, and records the others.
-    pub(super) fn update_campaigns(&mut self, index: u64, update: &CampaignUpdate) -> Result<(), Rejection> {
+    pub(super) fn update_campaigns(
+        &mut self,
+        index: u64,
+        update: &CampaignUpdate,
+        failed: &[u64],
+    ) -> Result<(), Rejection> {
         let address = update.member.address;
         let is_new = update.is_valid() && self.campaign_sequence(update.member) < Some(update.sequence);
         let bounds = self.known_tokens.bounds(address).filter(|_| is_new);
         let Some(refused) = bounds.map(|bounds| self.campaigns_beyond(bounds, update)) else {
-            return self.elections.update(index, self.version, update);
+            return self.elections.update(index, self.version, update, failed);
         };
         if refused.is_empty() {
-            self.elections.update(index, self.version, update)?;
+            self.elections.update(index, self.version, update, failed)?;
             self.known_tokens.refused_campaigns.remove(&address);
         } else {
             let mut allowed = update.clone();
             allowed.campaigns.retain(|number, _| !refused.contains(number));
-            self.elections.update(index, self.version, &allowed)?;
+            self.elections.update(index, self.version, &allowed, failed)?;
             self.known_tokens.refused_campaigns.insert(address, refused);
         }
         Ok(())

@@ -1,13 +1,15 @@
 //! The catalog: the services that members advertise, and the instances that they register.
 //!
 //! Each accepted update is also a view change, so sessions receive it with the view's own pushes.
+//!
+//! The catalog shows every instance of an unreachable member as unhealthy. The member's records stay as it sent them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::record::RecordUpdate;
+use coterie_common::record::{self, RecordUpdate};
 use coterie_common::{
-    CatalogUpdate, Change, Epoch, Event, Member, MemberId, MemberInstances, RejectReason, Rejection,
+    CatalogUpdate, Change, Epoch, Event, Health, Member, MemberId, MemberInstances, RejectReason, Rejection,
     ServiceInstance, ServiceUpdate, differing_instances,
 };
 use serde::{Deserialize, Serialize};
@@ -121,6 +123,13 @@ impl Registry {
         if self.records.has_applied(update) {
             return Ok(());
         }
+        // The member computes its changes from the catalog, which differs from its record while it is marked.
+        let base = self.instances_of(member.id).map_or(Epoch(0), |(epoch, _)| epoch);
+        if matches!(update.record, record::Record::InstanceChanges(_))
+            && (self.marks.is_unreachable(member.id) || self.marks.changed_at(member.id) > base)
+        {
+            return Err(RejectReason::Superseded.into());
+        }
         let before = self.registered_by(member.id).to_vec();
         self.update_record(index, member, update)?;
         let after = self.registered_by(member.id);
@@ -132,6 +141,17 @@ impl Registry {
         self.services.epoch = Epoch(index);
         self.mark_updated(index, member, changes);
         Ok(())
+    }
+
+    /// Publishes the services of `member` again, because the entry at `index` has set or cleared its mark.
+    pub(super) fn republish_services(&mut self, index: u64, member: &Member, changes: &mut Vec<Change>) {
+        if self.services_of(member.id).is_some() || self.instances_of(member.id).is_some() {
+            if self.marks.is_unreachable(member.id) {
+                self.services.withdrawn = Epoch(index);
+            }
+            self.services.epoch = Epoch(index);
+            self.mark_updated(index, member, changes);
+        }
     }
 
     /// Makes a change of the services of `member` a view change.
@@ -177,8 +197,8 @@ impl Registry {
     /// Returns the services that belong to the whole view, or `None` if no member has ever advertised anything.
     pub fn whole_catalog(&self) -> Option<CatalogUpdate> {
         let Services { epoch, records, .. } = &self.services;
-        let members = records.values().map(|record| Arc::clone(&record.update)).collect();
-        let instances = self.records.instances().all().map(|(_, record)| Arc::clone(record)).collect();
+        let members = records.values().map(|record| self.published_services(&record.update)).collect();
+        let instances = self.records.instances().all().map(|(_, it)| self.published_instances(it)).collect();
         (*epoch > Epoch(0)).then_some(CatalogUpdate { epoch: *epoch, members, instances })
     }
 
@@ -193,14 +213,39 @@ impl Registry {
             Event::Left(_) | Event::Died(..) => None,
         };
         let updated: BTreeSet<MemberId> = changes.iter().filter_map(updated_member).collect();
-        Some(CatalogUpdate {
-            epoch,
-            members: changed_since(previous, updated.iter().filter_map(|member| self.services_of(*member))),
-            instances: changed_since(
-                previous,
-                updated.iter().filter_map(|member| self.instances_of(*member)),
-            ),
-        })
+        let mut update = CatalogUpdate::new(epoch, Vec::new());
+        for member in updated {
+            let is_new = |committed: Epoch| committed.max(self.marks.changed_at(member)) > previous;
+            let services = self.services_of(member).filter(|(committed, _)| is_new(*committed));
+            update.members.extend(services.map(|(_, it)| self.published_services(it)));
+            let instances = self.instances_of(member).filter(|(committed, _)| is_new(*committed));
+            update.instances.extend(instances.map(|(_, it)| self.published_instances(it)));
+        }
+        Some(update)
+    }
+
+    /// Returns a member's advertisement as the catalog shows it.
+    fn published_services(&self, update: &Arc<ServiceUpdate>) -> Arc<ServiceUpdate> {
+        let mut update = Arc::clone(update);
+        if self.marks.is_unreachable(update.member) {
+            Arc::make_mut(&mut update)
+                .advertisement
+                .services
+                .values_mut()
+                .for_each(|it| it.is_healthy = false);
+        }
+        update
+    }
+
+    /// Returns a member's instances as the catalog shows them.
+    fn published_instances(&self, record: &Arc<MemberInstances>) -> Arc<MemberInstances> {
+        let mut record = Arc::clone(record);
+        if self.marks.is_unreachable(record.member) {
+            for instance in &mut Arc::make_mut(&mut record).instances {
+                Arc::make_mut(instance).health = Health::Unhealthy;
+            }
+        }
+        record
     }
 
     /// Returns `update` for a client below version 5. The advertisements then include the instances that they can express.
@@ -219,7 +264,9 @@ impl Registry {
                 })
             }
         };
-        CatalogUpdate::new(update.epoch, members.collect::<BTreeSet<_>>().into_iter().map(combine).collect())
+        let published =
+            members.collect::<BTreeSet<_>>().into_iter().map(|it| self.published_services(&combine(it)));
+        CatalogUpdate::new(update.epoch, published.collect())
     }
 
     /// Checks that the records are valid, belong to members, and are no newer than the view.
@@ -249,13 +296,6 @@ impl Registry {
             Ok(())
         }
     }
-}
-
-fn changed_since<'a, T: 'a>(
-    previous: Epoch,
-    records: impl Iterator<Item = (Epoch, &'a Arc<T>)>,
-) -> Vec<Arc<T>> {
-    records.filter(|(epoch, _)| *epoch > previous).map(|(_, record)| Arc::clone(record)).collect()
 }
 
 #[cfg(test)]

@@ -8,15 +8,16 @@ use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
-use coterie_common::record::{Refusals, TopicChanges};
+use coterie_common::message::GroupFailures;
+use coterie_common::record::{Record, Refusals, TopicChanges};
 use coterie_common::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
 use coterie_common::shards::member_hash;
 use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Rejection, Scope, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::known_tokens::Bounds;
-use super::record_store::RecordStore;
-use group::Group;
+use super::record_store::{EntryContext, RecordStore};
+use group::{Declines, Group};
 
 /// The end of a stored refusal of a shard count. It is replicated state, so every release must store the same text.
 const STORED_COUNT_ADVICE: &str = "use another name or stop all its candidates first";
@@ -44,6 +45,32 @@ impl ShardGroups {
     /// Returns the owners of the group `name`.
     pub fn table(&self, name: &str) -> ShardTable {
         self.groups.get(name).map(|group| ShardTable::new(&group.changes(None))).unwrap_or_default()
+    }
+
+    /// Returns the groups in which a candidate declines a shard, ordered by name.
+    pub fn failures(&self) -> Vec<GroupFailures> {
+        self.groups.iter().filter_map(|(name, group)| group.failures(name)).collect()
+    }
+
+    /// Returns the candidates of the group `name` that decline `shard`.
+    pub fn decliners(&self, name: &str, shard: u32) -> &[CandidateId] {
+        self.groups.get(name).map_or(&[], |group| group.declines.decliners(shard))
+    }
+
+    /// Returns the declined shards of each group that has any, for a snapshot.
+    pub(super) fn declines(&self) -> BTreeMap<String, Declines> {
+        let groups = self.groups.iter().filter(|(_, group)| !group.declines.is_empty());
+        groups.map(|(name, group)| (name.clone(), group.declines.clone())).collect()
+    }
+
+    /// Adds the declined shards of a snapshot to its groups.
+    pub(super) fn set_declines(&mut self, all: BTreeMap<String, Declines>) -> Result<(), String> {
+        for (name, declines) in all {
+            let group = self.groups.get_mut(&name);
+            group.ok_or_else(|| format!("the missing shard group {name:?} has declined shards"))?.declines =
+                declines;
+        }
+        Ok(())
     }
 
     fn listed_by(
@@ -146,14 +173,19 @@ impl ShardGroups {
         &mut self,
         index: u64,
         member: &Member,
-        candidacies: &[Candidacy],
+        record: &Record,
         bounds: Option<Bounds<'_>>,
     ) {
+        let candidacies = record.candidacies();
+        let failures = if let Record::FailingShardGroups(failures) = record { Some(failures) } else { None };
         let others = bounds.map_or(0, |it| it.usage[Quota::Candidacies] - self.candidacies_of(member.id));
-        for id in self.ids_of(member.id) {
-            if candidacies.iter().all(|candidacy| candidacy.number != id.number) {
-                self.unlist(index, id, false);
-            }
+        let has_failed = |id: &CandidateId| failures.is_some_and(|it| it.failed.contains(&id.number));
+        let mut omitted = self.ids_of(member.id);
+        omitted.retain(|id| candidacies.iter().all(|candidacy| candidacy.number != id.number));
+        // The last candidate to go decides whether its group stays.
+        omitted.sort_by_key(has_failed);
+        for id in omitted {
+            self.unlist(index, id, has_failed(&id));
         }
         for candidacy in candidacies {
             let id = CandidateId { member: member.id, number: candidacy.number };
@@ -168,6 +200,7 @@ impl ShardGroups {
             if let Some(Ok(name)) = self.listed.get(&id)
                 && let Some(group) = self.groups.get_mut(name)
             {
+                group.decline(id, failures.map_or(&[], |it| it.declined_by(id.number)));
                 group.update(index, id, candidacy);
             }
         }
@@ -235,9 +268,15 @@ impl RecordStore for ShardGroups {
         self.listed.iter().filter(|(_, group)| group.is_ok()).map(|(id, _)| id.member).collect()
     }
 
-    fn finish_entry(&mut self, index: u64, at: Timestamp) {
-        self.groups.values_mut().for_each(|group| group.assign(index, at));
-        self.remove_groups(index, |_, group| group.empty_for(at) >= EMPTY_GROUP_KEPT_FOR);
+    fn handle_reachability(&mut self, member: MemberId) {
+        for name in self.groups_of(member).cloned().collect::<Vec<_>>() {
+            self.groups.entry(name).and_modify(Group::request_plan);
+        }
+    }
+
+    fn finish_entry(&mut self, entry: EntryContext<'_>) {
+        self.groups.iter_mut().for_each(|(name, group)| group.assign(name, entry));
+        self.remove_groups(entry.index, |_, group| group.empty_for(entry.at) >= EMPTY_GROUP_KEPT_FOR);
     }
 
     fn continue_at(&mut self, index: u64) {

@@ -30,6 +30,9 @@ impl Seed {
             }
             MeshMessage::DeathProposal(proposal) => self.handle_proposal(from, Proposal::Death(proposal)),
             MeshMessage::LapseProposal(proposal) => self.handle_lapse_proposal(from, proposal),
+            MeshMessage::ReachabilityProposal(proposal) => {
+                self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, from, proposal);
+            }
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
             MeshMessage::Vote(reply) => self.handle_vote(reply),
@@ -168,9 +171,16 @@ impl Seed {
         }
     }
 
-    /// Signs a vote and sends it to the leader, or counts it directly if this seed leads.
+    /// Casts a vote, and the vote for a mark that follows from it.
     pub(super) fn cast_vote(&mut self, leader: SeedId, reply: VoteReply) {
         assert_eq!(reply.vote.seed, self.leadership.me(), "casting another seed's vote");
+        let mark = self.vote_for_mark(&reply);
+        // The death goes first, so that the leader proposes no mark for a member that it can remove at once.
+        [reply].into_iter().chain(mark).for_each(|reply| self.send_vote(leader, reply));
+    }
+
+    /// Signs a vote and sends it to the leader, or counts it directly if this seed leads.
+    fn send_vote(&mut self, leader: SeedId, reply: VoteReply) {
         let mut reply = self.withhold_if_granted(reply);
         // A no vote never enters the log, so it needs no signature.
         if let (None, Some(cluster), Some(key)) =
@@ -181,8 +191,11 @@ impl Seed {
         if leader == self.leadership.me() {
             return self.handle_vote(reply);
         }
-        self.cx.log(self.vote_line(&reply));
-        self.voter.store_vote(self.cx.now, leader, reply.clone());
+        self.log_vote(&reply);
+        // A vote for a mark shares its ballot with the vote on the death, from which it can be derived again.
+        if !matches!(reply.vote.subject, Subject::Reachability(_)) {
+            self.voter.store_vote(self.cx.now, leader, reply.clone());
+        }
         self.cx.send_to_seed(leader, MeshMessage::Vote(reply));
     }
 
@@ -193,18 +206,20 @@ impl Seed {
         }
     }
 
-    fn vote_line(&self, reply: &VoteReply) -> EventLine {
+    fn log_vote(&mut self, reply: &VoteReply) {
         let (event, key, address) = match reply.vote.subject {
             Subject::Admission { address, .. } => ("REGISTER_VOTE", "peer", address),
             Subject::Death(id) => ("DEAD_VOTE", "dead", id.address),
             Subject::Lapse(lapse) => ("LAPSE_VOTE", "peer", lapse.member.address),
+            // `DEAD_VOTE` already shows the probe behind a mark.
+            Subject::Reachability(_) => return,
         };
         let line = EventLine::new(event)
             .show("ballot", reply.vote.ballot)
             .with(key, address)
             .with("voter", self.leadership.name(&self.registry, reply.vote.seed))
             .with("vote", if reply.rejection.is_none() { "yes" } else { "no" });
-        match &reply.rejection {
+        self.cx.log(match &reply.rejection {
             // The finding appears only in the operator's log. The joiner does not learn it.
             Some(rejection) if rejection.reason == RejectReason::NotAnswering => {
                 line.show("reason", rejection).show("probe", reply.vote.finding)
@@ -212,7 +227,7 @@ impl Seed {
             Some(rejection) => line.show("reason", rejection),
             None if matches!(reply.vote.subject, Subject::Lapse(_)) => line,
             None => line.show("probe", reply.vote.finding),
-        }
+        });
     }
 
     // ---- at the leader ----
@@ -223,7 +238,7 @@ impl Seed {
         if reply.rejection.is_none() && !is_own && !self.registry.is_authentic(&reply.vote) {
             return self.cx.count(Counter::VotesUnsigned);
         }
-        self.cx.log(self.vote_line(&reply));
+        self.log_vote(&reply);
         match reply.vote.subject {
             Subject::Admission { .. } => {
                 let Leader { registrations, pending_removals, .. } = &mut self.leader;
@@ -235,6 +250,7 @@ impl Seed {
                 let Leader { lapses, pending_removals, .. } = &mut self.leader;
                 lapses.count_vote(&mut self.cx, &self.registry, pending_removals, lapse, reply.vote);
             }
+            Subject::Reachability(change) => self.handle_reachability_vote(change, reply),
             // A seed that is against a lapse does not answer.
             Subject::Lapse(_) => self.cx.count(Counter::VotesOutOfPlace),
         }

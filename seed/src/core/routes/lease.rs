@@ -127,7 +127,7 @@ impl Seed {
     }
 
     /// Returns whether `member` may have got a lease from any seed. The log does not say which JSON members ask for one.
-    fn can_hold_lease(&self, member: MemberId) -> bool {
+    pub(super) fn can_hold_lease(&self, member: MemberId) -> bool {
         // A restarted seed may have granted under an upgrade that it has not applied again yet. It can be ready by then.
         let may_lack_upgrade = || !self.is_ready() || !self.has_caught_up();
         let can_hold =
@@ -223,6 +223,8 @@ impl Seed {
         let removed = match reply.vote.subject {
             Subject::Death(dead) => dead,
             Subject::Lapse(lapse) => lapse.member,
+            // A mark takes nothing from the member that its lease protects.
+            Subject::Reachability(_) => return reply,
             Subject::Admission { address, replaces, .. } => MemberId { address, incarnation: replaces },
         };
         // A vote counts even if this seed runs without leases: it may grant them once the log records one.

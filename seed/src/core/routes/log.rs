@@ -61,11 +61,15 @@ impl Seed {
         let has_entry_epoch = outcome.changes.iter().all(|change| change.epoch.0 == index);
         assert!(has_entry_epoch, "entry {index} made changes of another epoch: {:?}", outcome.changes);
         self.leader.pending_removals.resolve(&entry.body);
-        self.log_changes(index, &outcome.changes);
+        // A change of reachability has an event of its own.
+        if !matches!(entry.body, Body::Reachability(_)) {
+            self.log_changes(index, &outcome.changes);
+        }
         // Record the changes before anything is answered, because an answer flushes the recorded changes.
         let keeps_tags = matches!(
             &entry.body,
             Body::Own(OwnRequest { action: OwnAction::Services(_) | OwnAction::Record(_), .. })
+                | Body::Reachability(_)
         );
         self.sessions.record_changes(&outcome.changes, keeps_tags);
         self.extend_rejoin(&outcome.changes);
@@ -87,6 +91,7 @@ impl Seed {
             }
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
+            Body::Reachability(records) => self.handle_reachability_applied(index, records, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             Body::LargeViews => self.handle_large_views_applied(index, had_large_views),
@@ -333,6 +338,7 @@ impl Seed {
                     self.open_own_request(own_request.clone(), request);
                 }
             }
+            Body::Reachability(records) => self.leader.reachability.resolve(&records),
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // Upkeep proposes it again.
             Body::SeedDirectory { .. }

@@ -14,6 +14,7 @@ mod lease;
 mod log;
 mod outages;
 mod queries;
+mod reachability;
 mod records;
 mod rejoin;
 mod revocation;

@@ -22,7 +22,11 @@ impl Seed {
 
     /// Returns the unreachable members, the stopped elections and the declined shards.
     pub fn failures(&self) -> Failures {
-        Failures::default()
+        Failures {
+            unreachable: self.registry.marks().unreachable().collect(),
+            stopped_elections: self.registry.stopped_elections().cloned().collect(),
+            shard_groups: self.registry.records().shard_groups().failures(),
+        }
     }
 
     /// Sends the failures to a session that supports them, if there are any.

@@ -68,6 +68,7 @@ impl Seed {
             let now = self.cx.now;
             let is_available = |seed| self.leadership.is_available(now, &self.registry, seed);
             self.leader.seed_changes.poll_voters(&mut self.cx, &self.registry, is_available);
+            self.poll_marked_members();
         }
         if self.cx.now >= self.scan_next {
             let all = u32::try_from(self.sessions.len() + self.registry.members().len()).unwrap_or(u32::MAX);

@@ -30,8 +30,8 @@ use std::time::Duration;
 use coterie_common::knob::Knob;
 use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::message::{
-    BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, RegisterProposal, Revoked, SeedId, Subject,
-    VoteReply,
+    BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, ReachabilityProposal, RegisterProposal, Revoked,
+    SeedId, Subject, VoteReply,
 };
 use coterie_common::{
     Address, Allowance, Effort, Finding, HostEvidence, Instant, LocalHealth, Member, MemberId,
@@ -214,6 +214,25 @@ impl Voter {
         }
     }
 
+    /// Probes an unreachable member. Neither a cached result nor the member's own messages can clear its mark.
+    pub(crate) fn handle_reachability_proposal(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        leader: SeedId,
+        proposal: ReachabilityProposal,
+    ) {
+        let ReachabilityProposal { change, .. } = proposal;
+        if let Some(member) = registry.member(change.member)
+            && change.is_reachable
+            && change == registry.marks().next_change(member.id)
+        {
+            let order = self.probe_order(cx, target_of(member), member.wire, ProbeConditions::NORMAL);
+            // If too many probes are running, the leader asks again.
+            let _ = self.probe(cx, registry, order, ProbePurpose::Reachability(leader, proposal));
+        }
+    }
+
     /// Returns when this seed last received a message from the suspect, if that can refute the suspicion. It can if the
     /// cause is silence and this seed is not degraded. After a stall, a message may have been queued for long.
     fn last_traffic(
@@ -244,7 +263,7 @@ impl Voter {
                 registry.at(address).is_none_or(|member| member.life != run_id)
             }
             // The leader repeats the proposal instead.
-            Subject::Lapse(_) => false,
+            Subject::Lapse(_) | Subject::Reachability(_) => false,
         };
         let votes =
             self.cast_votes.for_leader(cx.now, leader, cx.config.timeouts().scale(BALLOT_TIME_MAX.get()));
@@ -375,6 +394,10 @@ impl Voter {
             ProbePurpose::Death(leader, proposal) => {
                 let found = found.unless_received(self.last_traffic(now, inputs, &proposal));
                 Some(ProbeOutcome::Vote { leader, reply: vote_on_death(now, me, &proposal, found) })
+            }
+            ProbePurpose::Reachability(leader, ReachabilityProposal { ballot, change }) => {
+                let reply = || vote(now, me, ballot, Subject::Reachability(change), found, None);
+                (found.finding == Finding::Alive).then(|| ProbeOutcome::Vote { leader, reply: reply() })
             }
             // An inconclusive probe changes nothing.
             ProbePurpose::Result => {

@@ -17,7 +17,7 @@ use coterie_common::knob::Knob;
 use coterie_common::limits::{
     BALLOTS_MAX, DEATH_GATHER_TIME, EVIDENCE_AGE_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX,
 };
-use coterie_common::message::{Cause, DeathProposal, RegisterProposal, SeedId};
+use coterie_common::message::{Cause, DeathProposal, ReachabilityProposal, RegisterProposal, SeedId};
 use coterie_common::{
     Address, Allowance, Finding, HostEvidence, Instant, LocalHealth, PROBE_CONNECTIONS, ProbeOrder,
     ProbeTable, ProbeTarget, RunningProbe, Timeouts,
@@ -116,6 +116,8 @@ pub(super) enum ProbePurpose {
     Registration(SeedId, RegisterProposal),
     /// A vote on a death, for this leader.
     Death(SeedId, DeathProposal),
+    /// A vote on clearing the mark of an unreachable member, for this leader.
+    Reachability(SeedId, ReachabilityProposal),
     /// A hint, or a liveness check of a quiet JSON member.
     Result,
 }
@@ -126,7 +128,9 @@ impl ProbePurpose {
         match self {
             ProbePurpose::Registration(..) => None,
             ProbePurpose::Death(..) => Some(allowance),
-            ProbePurpose::Result => Some(Allowance { probes: allowance.probes * 3 / 4, ..allowance }),
+            ProbePurpose::Result | ProbePurpose::Reachability(..) => {
+                Some(Allowance { probes: allowance.probes * 3 / 4, ..allowance })
+            }
         }
     }
 }

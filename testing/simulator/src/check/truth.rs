@@ -34,13 +34,16 @@ pub struct LoggedGroup {
     pub candidates: Vec<CandidateSummary>,
     /// The owners.
     pub table: Arc<ShardTable>,
+    /// Whether a candidate declines a shard.
+    pub has_declines: bool,
 }
 
 impl LoggedGroup {
-    /// Returns whether every shard has an owner, no move is under way, and the counts differ by at most one.
+    /// Returns whether every shard has an owner, no move is under way, none is declined, and the counts differ by at most one.
     pub fn is_balanced(&self) -> bool {
         let counts = || self.candidates.iter().map(|it| it.owned);
         self.table.owners().filter(|(_, it)| !it.is_release_requested).count() == self.table.count() as usize
+            && !self.has_declines
             && self.candidates.iter().all(|it| !it.is_withdrawing)
             && counts().max() <= counts().min().map(|least| least + 1)
     }
@@ -60,8 +63,8 @@ pub(crate) struct History {
     changes: BTreeMap<Epoch, Vec<Address>>,
     /// The epoch and reason of each member's removal.
     ended: BTreeMap<MemberId, (Epoch, Ending)>,
-    /// The member record that each join or change of tags made, by its epoch.
-    records: BTreeMap<Epoch, Arc<Member>>,
+    /// The member record that each join or change of tags made, by its epoch and address.
+    records: BTreeMap<(Epoch, Address), Arc<Member>>,
     /// The leaders of the elections at each of their epochs.
     leaders: BTreeMap<Epoch, Leaders>,
     /// The catalog at each of its epochs.
@@ -151,11 +154,14 @@ impl Truth {
         let History { registry, shard_groups, shard_tables, .. } = &mut self.history;
         let groups = registry.records().shard_groups();
         shard_groups.clear();
+        let failures = groups.failures();
         for summary in groups.summaries(Timestamp::default()) {
             let table = Arc::new(groups.table(&summary.name));
             let tables = shard_tables.entry(summary.name.clone()).or_default();
             tables.entry(summary.epoch).or_insert_with(|| Arc::clone(&table));
-            shard_groups.insert(summary.name, LoggedGroup { candidates: summary.candidates, table });
+            let has_declines = failures.iter().any(|it| it.name == summary.name);
+            shard_groups
+                .insert(summary.name, LoggedGroup { candidates: summary.candidates, table, has_declines });
         }
     }
 
@@ -203,7 +209,7 @@ impl Truth {
     fn record_changes(&mut self, changes: &[Change]) {
         for change in changes {
             if let Event::Joined(new) | Event::Updated(new) | Event::Replaced { new, .. } = &change.event {
-                self.history.records.insert(change.epoch, Arc::clone(new));
+                self.history.records.insert((change.epoch, new.id.address), Arc::clone(new));
             }
             let (address, version) = match &change.event {
                 Event::Joined(member) | Event::Updated(member) => {
@@ -258,7 +264,7 @@ impl Truth {
     pub fn has_view(&self, view: &View) -> bool {
         let is_right = |member: &Arc<Member>| {
             self.version_at(view.epoch, member.id.address) == Some(member_version(member))
-                && self.history.records.get(&member.updated) == Some(member)
+                && self.history.records.get(&(member.updated, member.id.address)) == Some(member)
         };
         self.is_epoch(view.epoch) && view.len() == self.size(view.epoch) && view.members().all(is_right)
     }

@@ -415,6 +415,7 @@ impl Simulation {
             Body::Upgrade(_) => self.tally.marks.hit("upgrades_committed"),
             Body::Bootstrap { .. }
             | Body::Lapse { .. }
+            | Body::Reachability(_)
             | Body::SeedDirectory { .. }
             | Body::SeedAdd { .. }
             | Body::SeedRemove(_)

@@ -4,19 +4,26 @@
 //! released it, or is gone, the planner grants it to the candidate that keeps the fewest shards at that time. No state
 //! of a move therefore outlives a participant.
 //!
-//! Every seed runs this planner on the same entries, so a change to it needs a new cluster version.
+//! Every seed runs the planner on the same entries, so a change to it needs a new cluster version.
 
-use std::cmp::Reverse;
+mod declines;
+mod planner;
+mod released_planner;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_common::message::GroupFailures;
 use coterie_common::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
-use coterie_common::shards::ShardHash;
-use coterie_common::{Epoch, EventLine, MemberId, Timestamp};
+use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
 use serde::{Deserialize, Serialize};
+
+pub(in crate::core::registry) use declines::Declines;
+
+use crate::core::registry::record_store::EntryContext;
 
 /// One shard group. Each shard is in exactly one of `unowned` and the maps of the candidates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,6 +40,9 @@ pub(super) struct Group {
     previous_owners: Vec<u64>,
     /// When the last candidate failed.
     empty_since: Option<Timestamp>,
+    /// Empty below version 6. The encoding of this type is released, so they have a section of their own.
+    #[serde(skip)]
+    pub(super) declines: Declines,
     /// Whether the current entry has changed the group. It is false between entries.
     #[serde(skip)]
     needs_plan: bool,
@@ -47,6 +57,9 @@ struct Candidate {
     kept: BTreeMap<u32, u64>,
     /// The shards that it must release. A request is never taken back, because the owner may have stopped its work.
     releasing: BTreeMap<u32, Release>,
+    /// Whether the current entry has added the candidate. It is false between entries.
+    #[serde(skip)]
+    is_new: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -61,12 +74,15 @@ struct Release {
 impl Candidate {
     /// Requests the release of all but `keep` shards. Those with the highest `rank` go.
     fn shed<R: Ord>(&mut self, keep: usize, rank: impl Fn(u32) -> R, index: u64, at: Timestamp) {
-        let mut shards: Vec<(u32, u64)> = self.kept.iter().map(|(shard, token)| (*shard, *token)).collect();
+        let mut shards: Vec<u32> = self.kept.keys().copied().collect();
         if keep > 0 {
-            shards.sort_by_cached_key(|(shard, _)| rank(*shard));
+            shards.sort_by_cached_key(|shard| rank(*shard));
         }
-        for (shard, token) in shards.into_iter().skip(keep) {
-            self.kept.remove(&shard);
+        shards.into_iter().skip(keep).for_each(|shard| self.request_release(shard, index, at));
+    }
+
+    fn request_release(&mut self, shard: u32, index: u64, at: Timestamp) {
+        if let Some(token) = self.kept.remove(&shard) {
             self.releasing.insert(shard, Release { token, requested: index, requested_at: at });
         }
     }
@@ -86,6 +102,7 @@ impl Group {
             unowned: (0..shards).map(|shard| (shard, index)).collect(),
             previous_owners: vec![0; shards as usize],
             empty_since: None,
+            declines: Declines::default(),
             needs_plan: true,
         }
     }
@@ -93,7 +110,7 @@ impl Group {
     // ---- the members' records ----
 
     pub(super) fn add(&mut self, id: CandidateId, hash: u64) {
-        self.candidates.insert(id, Candidate { hash, ..Candidate::default() });
+        self.candidates.insert(id, Candidate { hash, is_new: true, ..Candidate::default() });
         self.needs_plan = true;
     }
 
@@ -101,8 +118,26 @@ impl Group {
     pub(super) fn remove(&mut self, index: u64, id: CandidateId) {
         if let Some(candidate) = self.candidates.remove(&id) {
             candidate.shards().for_each(|shard| self.free(index, shard, candidate.hash));
+            self.declines.replace(id, &[], |_| false);
             self.needs_plan = true;
         }
+    }
+
+    /// Replaces the shards that a candidate declines. Call it before the releases of the same record.
+    pub(super) fn decline(&mut self, id: CandidateId, shards: &[u32]) {
+        let Some(candidate) = self.candidates.get(&id) else { return };
+        let owns = |shard| candidate.kept.contains_key(&shard) || candidate.releasing.contains_key(&shard);
+        if self.declines.replace(id, shards, owns) {
+            shards
+                .iter()
+                .filter(|it| candidate.kept.contains_key(it))
+                .for_each(|it| self.declines.adopt(*it, id));
+            self.needs_plan = true;
+        }
+    }
+
+    pub(super) fn request_plan(&mut self) {
+        self.needs_plan = true;
     }
 
     /// Applies a candidate's withdrawal and releases. A release with another token than the shard's has no effect.
@@ -133,23 +168,23 @@ impl Group {
     // ---- the planner ----
 
     /// Grants the free shards and requests the releases that restore the balance, if the entry has changed the group.
-    pub(super) fn assign(&mut self, index: u64, at: Timestamp) {
+    pub(super) fn assign(&mut self, name: &str, entry: EntryContext<'_>) {
         if !std::mem::take(&mut self.needs_plan) {
             return;
         }
+        let EntryContext { index, at, .. } = entry;
         self.empty_since = self.candidates.is_empty().then_some(at);
-        let (withdrawing, mut active): (Vec<_>, Vec<_>) =
-            self.candidates.values_mut().partition(|candidate| candidate.is_withdrawing);
         let mut is_changed = false;
-        for candidate in withdrawing.into_iter().filter(|candidate| !candidate.kept.is_empty()) {
+        for candidate in self.candidates.values_mut().filter(|it| it.is_withdrawing && !it.kept.is_empty()) {
             candidate.shed(0, |_| (), index, at);
             is_changed = true;
         }
-        if !active.is_empty() {
-            is_changed |= !self.unowned.is_empty();
-            grant(&mut active, std::mem::take(&mut self.unowned).into_keys(), index);
-            is_changed |= request_releases(&mut active, &self.previous_owners, index, at);
-        }
+        is_changed |= if entry.version >= Version::SIXTH {
+            planner::plan(self, name, entry)
+        } else {
+            released_planner::plan(self, index, at)
+        };
+        self.candidates.values_mut().for_each(|candidate| candidate.is_new = false);
         if is_changed {
             self.epoch = Epoch(index);
         }
@@ -228,6 +263,18 @@ impl Group {
         }
     }
 
+    /// Returns the declined shards, if there are any.
+    pub(super) fn failures(&self, name: &str) -> Option<GroupFailures> {
+        let candidates: Vec<_> = self.declines.counts().into_iter().collect();
+        let unowned =
+            self.unowned.keys().copied().filter(|shard| !self.declines.decliners(*shard).is_empty());
+        (!candidates.is_empty()).then(|| GroupFailures {
+            name: name.to_owned(),
+            candidates,
+            unowned: unowned.collect(),
+        })
+    }
+
     /// Returns the log event for the changes after `since`.
     pub(super) fn event(&self, name: &str, since: Epoch) -> EventLine {
         let tokens = self.candidates.values().flat_map(|candidate| candidate.kept.values());
@@ -248,50 +295,6 @@ impl Group {
         (1..=GROUP_SHARDS_MAX).contains(&self.shards)
             && self.previous_owners.len() == all.len()
             && all.into_iter().eq(0..self.shards)
+            && self.declines.is_consistent(self.shards, |id| self.has(id))
     }
-}
-
-/// Grants each of `shards` to a candidate that keeps the fewest. `candidates` must not be empty.
-fn grant(candidates: &mut [&mut Candidate], shards: impl Iterator<Item = u32>, index: u64) {
-    // The positions of the candidates that keep the fewest shards. Each gets one before any gets a second.
-    let mut least_loaded: Vec<usize> = Vec::new();
-    for shard in shards {
-        if least_loaded.is_empty() {
-            let least = candidates.iter().map(|candidate| candidate.kept.len()).min();
-            least_loaded.extend((0..candidates.len()).filter(|it| Some(candidates[*it].kept.len()) == least));
-        }
-        let hash = ShardHash::of(shard);
-        let best = (0..least_loaded.len()).max_by_key(|it| hash.score(candidates[least_loaded[*it]].hash));
-        if let Some(best) = best {
-            candidates[least_loaded.swap_remove(best)].kept.insert(shard, index);
-        }
-    }
-}
-
-/// Requests the fewest releases after which the counts can differ by at most one. Returns whether it requested any.
-///
-/// Each candidate may keep an equal share, and the most loaded ones share the remainder.
-fn request_releases(
-    candidates: &mut [&mut Candidate],
-    previous_owners: &[u64],
-    index: u64,
-    at: Timestamp,
-) -> bool {
-    let shards = previous_owners.len();
-    let (share, remainder) = (shards / candidates.len(), shards % candidates.len());
-    let neediest = candidates.iter().min_by_key(|candidate| candidate.kept.len());
-    let receiver = neediest.map_or(0, |candidate| candidate.hash);
-    let suits_receiver =
-        |shard: u32| (previous_owners[shard as usize] == receiver, ShardHash::of(shard).score(receiver));
-    let mut loaded: Vec<_> = candidates.iter_mut().filter(|candidate| candidate.kept.len() > share).collect();
-    loaded.sort_by_key(|candidate| Reverse(candidate.kept.len()));
-    let mut has_requested = false;
-    for (rank, candidate) in loaded.into_iter().enumerate() {
-        let keep = share + usize::from(rank < remainder);
-        if candidate.kept.len() > keep {
-            candidate.shed(keep, suits_receiver, index, at);
-            has_requested = true;
-        }
-    }
-    has_requested
 }

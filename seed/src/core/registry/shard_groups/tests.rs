@@ -1,11 +1,15 @@
+mod failures;
+mod unreachable;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
 use coterie_common::shard_group::Owner;
-use coterie_common::{Address, Incarnation, RunId, Tags, Wire};
+use coterie_common::{Address, Incarnation, RunId, Tags, Version, Wire};
 
 use super::*;
+use crate::core::registry::Marks;
 
 /// A store with the index and the clock of a log, and a subscriber that receives only the changes of the group `jobs`.
 #[derive(Default)]
@@ -13,6 +17,9 @@ struct Log {
     store: ShardGroups,
     index: u64,
     now: Timestamp,
+    /// `None` for the latest version.
+    version: Option<Version>,
+    marks: Marks,
     subscriber: (Option<Epoch>, ShardTable),
 }
 
@@ -28,7 +35,11 @@ fn candidacy(number: u64, group: &str, shards: u32) -> Candidacy {
 impl Log {
     /// Returns a log in which the members 1 to `members` own the balanced `shards` of `jobs`.
     fn balanced(shards: u32, members: u16) -> Self {
-        let mut log = Log::default();
+        Log::balanced_at(Version::LATEST, shards, members)
+    }
+
+    fn balanced_at(version: Version, shards: u32, members: u16) -> Self {
+        let mut log = Log { version: Some(version), ..Log::default() };
         (1..=members).for_each(|port| log.update(port, vec![candidacy(1, "jobs", shards)]));
         log.release_requested();
         log
@@ -37,7 +48,13 @@ impl Log {
     fn entry(&mut self, change: impl FnOnce(&mut ShardGroups, u64)) {
         self.index += 1;
         change(&mut self.store, self.index);
-        self.store.finish_entry(self.index, self.now);
+        let version = self.version.unwrap_or(Version::LATEST);
+        self.store.finish_entry(EntryContext {
+            index: self.index,
+            at: self.now,
+            version,
+            marks: &self.marks,
+        });
         assert_eq!(self.store.check(&|_| true), Ok(()));
         let epoch = self.store.epoch("jobs");
         assert!(Some(epoch) >= self.subscriber.0, "the epoch fell");
@@ -51,7 +68,11 @@ impl Log {
     }
 
     fn update(&mut self, port: u16, candidacies: impl AsRef<[Candidacy]>) {
-        self.entry(|store, index| store.update(index, &member(port), candidacies.as_ref(), None));
+        self.send(&member(port), &Record::ShardGroups(candidacies.as_ref().to_vec()));
+    }
+
+    fn send(&mut self, member: &Member, record: &Record) {
+        self.entry(|store, index| store.update(index, member, record, None));
     }
 
     fn kill(&mut self, port: u16) {
@@ -101,8 +122,12 @@ impl Log {
 
 #[test]
 fn one_join_or_departure_moves_only_the_shards_of_that_member() {
-    for (shards, members) in (1..=26).flat_map(|shards| (1..=8).map(move |members| (shards, members))) {
-        let mut log = Log::balanced(shards, members);
+    let sizes = (1..=26).flat_map(|shards| (1..=8).map(move |members| (shards, members)));
+    // The second pair is a group that was balanced before an upgrade.
+    let versions = [(5, 5), (5, 6), (6, 6)];
+    for ((shards, members), (first, then)) in sizes.flat_map(|size| versions.map(|it| (size, it))) {
+        let mut log = Log::balanced_at(Version(first), shards, members);
+        log.version = Some(Version(then));
         log.assert_balanced();
         let before = log.ports();
         log.update(99, vec![candidacy(1, "jobs", shards)]);
@@ -116,6 +141,35 @@ fn one_join_or_departure_moves_only_the_shards_of_that_member() {
         log.assert_balanced();
         assert!(before.iter().zip(log.ports()).all(|(old, new)| new == *old || *old == 1));
     }
+}
+
+/// Returns how many shards each of six members owns in 60 groups of `shards`, which the members have joined one by one.
+fn totals_of_many_groups(version: Version, shards: u32) -> [u32; 6] {
+    let mut totals = [0; 6];
+    for name in (0..60).map(|number| format!("group{number}")) {
+        let mut log = Log { version: Some(version), ..Log::default() };
+        for port in 1..=6 {
+            log.update(port, [candidacy(1, &name, shards)]);
+            for (shard, owner) in log.store.table(&name).owners().filter(|(_, it)| it.is_release_requested) {
+                let release =
+                    Candidacy { released: vec![(shard, owner.token)], ..candidacy(1, &name, shards) };
+                log.update(owner.candidate.member.address.port(), [release]);
+            }
+        }
+        log.assert_balanced();
+        totals.iter_mut().zip(log.counts()).for_each(|(total, count)| *total += count);
+    }
+    totals
+}
+
+#[test]
+fn remainders_of_small_groups_spread_from_version_6() {
+    for shards in [1, 4, 7] {
+        let totals = totals_of_many_groups(Version::SIXTH, shards);
+        assert!(totals.iter().all(|total| total.abs_diff(10 * shards) <= 9), "{shards} shards: {totals:?}");
+    }
+    // Released seeds apply the same log, so the rule of version 5 must stay.
+    assert_eq!(totals_of_many_groups(Version::FIFTH, 1), [60, 0, 0, 0, 0, 0]);
 }
 
 #[test]
@@ -204,6 +258,29 @@ fn fleet_that_starts_together_moves_each_shard_at_most_once() {
     assert_eq!(log.counts(), [10; 20]);
 }
 
+/// Checks the manual's table for a rolling update. Each step stops some of six workers, and starts some new ones.
+#[test]
+fn rolling_update_moves_fewest_shards_if_all_new_workers_start_first() {
+    let moves = |steps: &[(Vec<u16>, Vec<u16>)]| {
+        let mut log = Log::balanced(120, 6);
+        let mut moves = 0;
+        for (stopped, started) in steps {
+            let before = log.ports();
+            log.entry(|store, index| {
+                stopped.iter().for_each(|port| store.remove_member(index, member(*port).id, true))
+            });
+            started.iter().for_each(|port| log.update(*port, [candidacy(1, "jobs", 120)]));
+            log.release_requested();
+            moves += before.iter().zip(log.ports()).filter(|(old, new)| *old != new).count();
+        }
+        moves
+    };
+    assert_eq!(moves(&[(vec![], (11..=16).collect()), ((1..=6).collect(), vec![])]), 120);
+    let one_by_one: Vec<_> =
+        (1..=6).flat_map(|port| [(vec![], vec![10 + port]), (vec![port], vec![])]).collect();
+    assert!((180..=240).contains(&moves(&one_by_one)), "{}", moves(&one_by_one));
+}
+
 #[test]
 fn shards_return_to_a_restarted_member() {
     let mut log = Log::balanced(240, 5);
@@ -247,7 +324,7 @@ fn only_a_failed_group_stays_and_only_for_an_hour() {
 
 /// Applies an update without the checks of `Log`, which are slow for large groups. Returns the details of the refusals.
 fn refusals(store: &mut ShardGroups, port: u16, candidacies: impl AsRef<[Candidacy]>) -> Vec<String> {
-    store.update(u64::from(port), &member(port), candidacies.as_ref(), None);
+    store.update(u64::from(port), &member(port), &Record::ShardGroups(candidacies.as_ref().to_vec()), None);
     store.refusals(member(port).id, &[], None).into_iter().map(|(_, rejection)| rejection.detail).collect()
 }
 

@@ -101,7 +101,7 @@ fn vote(vote: &old::Vote, expected: &Subject) -> Vote {
             replaces: Incarnation(replaces),
             joiner_hash: match expected {
                 Subject::Admission { joiner_hash, .. } => *joiner_hash,
-                Subject::Death(_) | Subject::Lapse(_) => [0; 32],
+                Subject::Death(_) | Subject::Lapse(_) | Subject::Reachability(_) => [0; 32],
             },
         },
         old::Subject::Death(id) => Subject::Death(member_id(id)),

@@ -1,0 +1,149 @@
+//! The leader's ballots on the reachability of members.
+//!
+//! A ballot that marks a member has no proposal of its own. The seeds cast its votes beside their votes on the member's
+//! death, so it needs no further probe and has the same rate limits. A ballot that clears a mark asks for new probes,
+//! because a vote on a death also counts the member's own messages as an answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coterie_common::knob::Knob;
+use coterie_common::limits::{BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
+use coterie_common::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
+use coterie_common::{Backoff, Instant, MemberId};
+
+use super::deaths::{DEATHS_WAIT, Deaths};
+use crate::core::ballot::{Ballot, BallotNumbers, Verdict};
+use crate::core::coalesce::Coalescer;
+use crate::core::context::Context;
+use crate::core::entry::{Body, ReachabilityRecord};
+use crate::core::registry::Registry;
+
+/// The first and the longest pause between the probes of a marked member that no peer or seed suspects any more.
+const CLEARING_BACKOFF: Knob<(Duration, Duration)> =
+    Knob::new("CLEARING_BACKOFF", (Duration::from_millis(250), Duration::from_secs(4)));
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReachabilityBallots {
+    /// The ballots that have not timed out. Rounds may overlap, so that the vote of a distant seed still counts.
+    open: BTreeMap<(MemberId, BallotId), (Reachability, Ballot)>,
+    /// The ballots of `open` that have passed, and wait for an entry.
+    passed: BTreeSet<(MemberId, BallotId)>,
+    /// The members with a proposed change, and until when no other is proposed.
+    proposed: BTreeMap<MemberId, Instant>,
+    /// When each marked member is probed next.
+    clearing: BTreeMap<MemberId, (Instant, Backoff)>,
+    /// The schedule of the entries.
+    entries: Coalescer,
+}
+
+impl ReachabilityBallots {
+    /// Counts a yes vote on `change`. The first vote for a mark opens its ballot.
+    pub(crate) fn count_vote(
+        &mut self,
+        cx: &Context,
+        registry: &Registry,
+        deaths: &Deaths,
+        change: Reachability,
+        reply: VoteReply,
+    ) {
+        let key = (change.member, reply.vote.ballot);
+        if change != registry.marks().next_change(change.member)
+            || reply.rejection.is_some()
+            || reply.vote.finding.is_dead() != Some(!change.is_reachable)
+        {
+            return;
+        }
+        if !change.is_reachable && deaths.is_current_round(change.member, reply.vote.ballot) {
+            self.open.entry(key).or_insert_with(|| (change, new_ballot(cx, registry)));
+        }
+        if let Some((_, ballot)) = self.open.get_mut(&key).filter(|(subject, _)| *subject == change)
+            && ballot.vote(cx.now, reply)
+            && ballot.verdict(cx.now) == Verdict::Passed
+        {
+            self.passed.insert(key);
+        }
+    }
+
+    /// Proposes the ballots that have passed. A mark is left out if the member is about to be removed or was found alive.
+    pub(crate) fn propose_passed(&mut self, cx: &mut Context, registry: &Registry, deaths: &Deaths) {
+        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get());
+        let (each, max) = DEATHS_WAIT.get();
+        if self.passed.is_empty()
+            || !self.entries.try_send(cx.now, each, max.min(age_max / 4), registry.members().len())
+        {
+            return;
+        }
+        let mut records = Vec::new();
+        for key @ (member, id) in std::mem::take(&mut self.passed) {
+            let Some((change, ballot)) = self.open.remove(&key) else { continue };
+            if change == registry.marks().next_change(member)
+                && (change.is_reachable || deaths.is_undecided(member))
+                && ballot.oldest_evidence().is_some_and(|from| cx.now.since(from) <= age_max)
+                && !self.proposed.contains_key(&member)
+            {
+                self.proposed.insert(member, cx.now + ballot_time(cx));
+                records.push(ReachabilityRecord { change, ballot: id, votes: ballot.votes() });
+            }
+        }
+        for part in records.chunks(DEATHS_PER_ENTRY_MAX) {
+            cx.propose(Body::Reachability(part.to_vec()));
+        }
+    }
+
+    /// Forgets the proposal of an entry that was applied, or will never be.
+    pub(crate) fn resolve(&mut self, records: &[ReachabilityRecord]) {
+        for record in records {
+            self.proposed.remove(&record.change.member);
+        }
+    }
+
+    /// Drops what has timed out, and opens at most `limit` ballots on clearing a mark.
+    ///
+    /// A member with an open death ballot is skipped, because the seeds probe it anyway. They reject that ballot if it answers.
+    #[must_use]
+    pub(crate) fn poll_clearing(
+        &mut self,
+        cx: &Context,
+        numbers: &mut BallotNumbers,
+        registry: &Registry,
+        deaths: &Deaths,
+        limit: usize,
+    ) -> Vec<ReachabilityProposal> {
+        self.open.retain(|_, (_, ballot)| cx.now < ballot.ends());
+        self.proposed.retain(|_, until| cx.now < *until);
+        self.clearing
+            .retain(|member, _| registry.marks().is_unreachable(*member) && !deaths.is_open(*member));
+        let mut proposals = Vec::new();
+        for member in registry.marks().unreachable().filter(|member| !deaths.is_open(*member)) {
+            let (first, longest) = CLEARING_BACKOFF.get();
+            let (due, backoff) =
+                self.clearing.entry(member).or_insert((cx.now, Backoff::new(first, longest)));
+            if *due <= cx.now && proposals.len() < limit {
+                *due = cx.now + backoff.next_delay();
+                let (ballot, change) = (numbers.next(), registry.marks().next_change(member));
+                self.open.insert((member, ballot), (change, new_ballot(cx, registry)));
+                proposals.push(ReachabilityProposal { ballot, change });
+            }
+        }
+        proposals
+    }
+
+    /// Returns the number of open ballots.
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Returns when the passed ballots may be proposed.
+    pub(super) fn deadline(&self) -> Instant {
+        self.entries.deadline()
+    }
+}
+
+fn ballot_time(cx: &Context) -> Duration {
+    cx.config.timeouts().scale(BALLOT_TIME_MAX.get())
+}
+
+fn new_ballot(cx: &Context, registry: &Registry) -> Ballot {
+    Ballot::new(registry.voter_sets().to_vec(), cx.now + ballot_time(cx))
+}
