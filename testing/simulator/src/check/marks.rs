@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 132] = [
+pub const MARKS: [&str; 133] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -106,6 +106,7 @@ pub const MARKS: [&str; 132] = [
     "shards_granted_with_lease",
     "shards_requested",
     "shards_dropped",
+    "work_failed",
     "shards_lost_left",
     "shards_lost_removed",
     "shards_lost_lease_lapsed",

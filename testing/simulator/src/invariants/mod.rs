@@ -39,11 +39,14 @@ mod restores;
 mod scopes;
 mod seed_directories;
 mod shard_moves;
+mod shard_placement;
 mod shard_tokens;
 mod shard_watchers;
 mod shards_assigned;
 mod shards_exclusive;
 mod shards_kept;
+mod stopped_work;
+mod unreachable_members;
 mod upgrades;
 
 pub(crate) use overlay::overlay_components;
@@ -104,6 +107,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<shards_exclusive::ShardsExclusive>::default(),
         Box::<shards_assigned::ShardsAssigned>::default(),
         Box::<shard_moves::ShardMoves>::default(),
+        Box::<shard_placement::ShardPlacement>::default(),
+        Box::<stopped_work::StoppedWork>::default(),
+        Box::<unreachable_members::UnreachableMembers>::default(),
         Box::<shard_watchers::ShardWatchers>::default(),
         Box::<scopes::Scopes>::default(),
     ]

@@ -1,7 +1,7 @@
 //! From a balanced state, one join or departure moves shards only to or from that member. Without one, no shard moves.
 //!
-//! The check of a group pauses until its next balanced state if a second change overlaps the first, or if an application
-//! releases a shard without a request.
+//! The check of a group pauses until its next balanced state if a second change overlaps the first, if a change meets
+//! an unreachable candidate, or if an application releases a shard without a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +33,23 @@ fn takers(group: &LoggedGroup) -> BTreeSet<CandidateId> {
 
 impl ShardMoves {
     /// Checks an entry's changes to one group, or pauses the check of that group.
-    fn check_group(&mut self, name: &str, before: &LoggedGroup, after: &LoggedGroup) -> Result<(), String> {
+    fn check_group(
+        &mut self,
+        name: &str,
+        before: &LoggedGroup,
+        after: &LoggedGroup,
+        truth: &Truth,
+    ) -> Result<(), String> {
         let Some(earlier) = self.checked.remove(name) else { return Ok(()) };
         let (old, new) = (takers(before), takers(after));
         let changed: Vec<MemberId> =
             earlier.into_iter().chain(old.symmetric_difference(&new).map(|it| it.member)).collect();
         let mover = changed.first().copied();
         if changed.iter().any(|member| Some(*member) != mover) || (earlier.is_some() && old != new) {
+            return Ok(());
+        }
+        let is_marked = |id: &CandidateId| truth.registry().marks().is_unreachable(id.member);
+        if after.has_declines || (mover.is_some() && new.iter().any(is_marked)) {
             return Ok(());
         }
         let successor = |shard| after.table.owner(shard).map(|it| (it.candidate.member, it.token));
@@ -88,7 +98,7 @@ impl Invariant for ShardMoves {
                 self.checked.retain(|name, _| truth.shard_groups().contains_key(name));
                 for (name, after) in truth.shard_groups() {
                     match before.get(name).filter(|before| before.table.count() == after.table.count()) {
-                        Some(before) => self.check_group(name, before, after)?,
+                        Some(before) => self.check_group(name, before, after, truth)?,
                         None => drop(self.checked.remove(name)),
                     }
                     if after.is_balanced() {

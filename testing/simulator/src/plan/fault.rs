@@ -155,6 +155,11 @@ pub enum Fault {
     WithdrawFromGroup(usize, usize),
     /// A peer's application releases one shard without a request.
     DropShard(usize),
+    /// For this long, the work of a peer's application fails on each shard whose number, modulo 32, is set in the mask. The
+    /// application then releases the shard.
+    FailWork(usize, u32, Duration),
+    /// A peer takes the `name` tag that all peers with this fault share.
+    TakeSharedName(usize),
     /// A peer's application repeats all its earlier releases.
     RepeatReleases(usize),
     /// A peer's application reports the lease of a shard as expired, before the peer's own clock shows that. Does nothing
@@ -200,6 +205,8 @@ impl Fault {
             | Fault::JoinGroup(peer, _)
             | Fault::WithdrawFromGroup(peer, _)
             | Fault::DropShard(peer)
+            | Fault::FailWork(peer, ..)
+            | Fault::TakeSharedName(peer)
             | Fault::RepeatReleases(peer)
             | Fault::ExpireShardLease(peer)
             | Fault::WatchGroup(peer, _)
@@ -242,6 +249,8 @@ impl Fault {
             Fault::JoinGroup(..)
                 | Fault::WithdrawFromGroup(..)
                 | Fault::DropShard(_)
+                | Fault::FailWork(..)
+                | Fault::TakeSharedName(_)
                 | Fault::RepeatReleases(_)
                 | Fault::ExpireShardLease(_)
                 | Fault::WatchGroup(..)

@@ -173,6 +173,18 @@ pub enum InjectedBug {
     RebalancesReleaseAll,
     /// Seeds omit the last owner from each push of changes to a shard group.
     ShardPushLeavesOneOut,
+    /// The leader marks a suspected member as unreachable with votes that no probe supports.
+    MarksWithoutProbe,
+    /// The leader clears a mark as soon as it is set, without probes.
+    MarksClearedWithoutProbe,
+    /// The entries that clear a mark are dropped.
+    MarksNeverCleared,
+    /// The registry ignores the entries that mark a member as unreachable.
+    MarksIgnored,
+    /// The registry ignores the shards that a candidate declines.
+    DeclinesIgnored,
+    /// The registry treats a failed candidacy or campaign as one that has ended on purpose.
+    FailuresIgnored,
     /// The signature of a vote does not cover the joiner's token, so a leader can remove the token from the entry.
     VotesOmitToken,
     /// Seeds apply the default quotas instead of those of a token.
@@ -284,6 +296,17 @@ impl InjectedBug {
     pub const LAPSE_RULES: [InjectedBug; 3] =
         [InjectedBug::LapsesIgnoreLeases, InjectedBug::LapsesIgnoreOutages, InjectedBug::LapsesDropped];
 
+    /// The bugs that each omit one rule for unreachable members or failing work. The scenarios in
+    /// `testing/simulator/tests/shard_groups/failing_workers.rs` detect them.
+    pub const FAILURE_RULES: [InjectedBug; 6] = [
+        InjectedBug::MarksWithoutProbe,
+        InjectedBug::MarksClearedWithoutProbe,
+        InjectedBug::MarksNeverCleared,
+        InjectedBug::MarksIgnored,
+        InjectedBug::DeclinesIgnored,
+        InjectedBug::FailuresIgnored,
+    ];
+
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
     /// `testing/simulator/tests/long/suspicions.rs` detect them.
     pub const MECHANISMS: [InjectedBug; 8] = [
@@ -374,6 +397,7 @@ impl FromStr for InjectedBug {
                 .chain(InjectedBug::HANDOVER_RULES)
                 .chain(InjectedBug::RECOVERY_RULES)
                 .chain(InjectedBug::LAPSE_RULES)
+                .chain(InjectedBug::FAILURE_RULES)
         };
         let all = || InjectedBug::ALL.into_iter().map(|(bug, _)| bug).chain(scenario_bugs());
         all().find(|bug| bug.to_string() == text).ok_or_else(|| {

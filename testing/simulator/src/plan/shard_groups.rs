@@ -24,6 +24,9 @@ const DISAGREES: f64 = 0.05;
 /// The share of workers whose releases hang.
 const HANGS: f64 = 0.12;
 
+/// The share of plans with shard groups in which work fails.
+const HAS_FAILING_WORK: f64 = 0.4;
+
 /// Returns the additional faults of `plan`, unsorted.
 pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
     let swarm = &plan.swarm;
@@ -71,6 +74,15 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
             faults.push((at, Fault::UnwatchGroup(peer, group)));
             at += pause(rng);
             faults.push((at, Fault::WatchGroup(peer, group)));
+        }
+    }
+    if rng.random_bool(HAS_FAILING_WORK) {
+        // Either all work of some peers fails, or some shards fail on them.
+        let mask = if rng.random_bool(0.5) { u32::MAX } else { rng.random() };
+        let at = time(rng, plan);
+        for peer in 0..rng.random_range(1..=candidates) {
+            faults
+                .push((at, Fault::FailWork(peer, mask, Duration::from_millis(rng.random_range(200..8_000)))));
         }
     }
     faults.retain(|(at, _)| *at < until);

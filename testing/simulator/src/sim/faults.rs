@@ -71,6 +71,8 @@ impl Simulation {
             Fault::JoinGroup(peer, worker) => self.add_worker(*peer, *worker),
             Fault::WithdrawFromGroup(peer, group) => self.withdraw(*peer, *group),
             Fault::DropShard(peer) => self.drop_shard(*peer),
+            Fault::FailWork(peer, mask, time) => self.fail_work(*peer, *mask, *time),
+            Fault::TakeSharedName(peer) => self.set_tag(*peer, "name", "worker".to_owned()),
             Fault::RepeatReleases(peer) => self.repeat_releases(*peer),
             Fault::ExpireShardLease(peer) => self.expire_shard_lease(*peer),
             Fault::WatchGroup(peer, group) => self.watch_group(*peer, *group),

@@ -10,6 +10,7 @@ mod byzantine;
 mod byzantine_team;
 mod connections;
 mod elections;
+mod failure_tampering;
 mod faults;
 mod load;
 mod mesh;

@@ -25,6 +25,9 @@ const AFTER_REJECTION: Duration = Duration::from_secs(1);
 /// The time by which a pause of its process delays a due release, repeatedly.
 const WHILE_PAUSED: Duration = Duration::from_millis(100);
 
+/// The time from the start of work that fails to the release of its shard.
+const UNTIL_FAILURE: Duration = Duration::from_millis(20);
+
 fn group_name(group: usize) -> String {
     format!("g{group}")
 }
@@ -87,6 +90,7 @@ impl Simulation {
             CandidacyEvent::Granted { needs_lease, shards, .. } => {
                 marks.hit(if needs_lease { "shards_granted_with_lease" } else { "shards_granted" });
                 candidacy.kept.extend(shards);
+                self.release_failing(index, id);
             }
             CandidacyEvent::ReleaseRequested(shards) => {
                 marks.hit("shards_requested");
@@ -184,6 +188,24 @@ impl Simulation {
         }
         self.tally.marks.hit("shards_dropped");
         self.release(Release { peer, start: self.peers[peer].start, id, shards: vec![(shard, token)] });
+    }
+
+    /// Makes the work of a peer fail on the shards in `mask`, for `time` or until fault injection ends.
+    pub(super) fn fail_work(&mut self, peer: usize, mask: u32, time: Duration) {
+        self.workers.set_failing(peer, mask, self.now + time);
+        self.workers.open_candidacies(peer).into_iter().for_each(|id| self.release_failing(peer, id));
+    }
+
+    fn release_failing(&mut self, peer: usize, id: CandidacyId) {
+        if !matches!(self.phase, RunPhase::Chaos) {
+            return;
+        }
+        let shards = self.workers.take_failing(id, self.now);
+        if !shards.is_empty() {
+            self.tally.marks.hit("work_failed");
+            let release = Release { peer, start: self.peers[peer].start, id, shards };
+            self.after(UNTIL_FAILURE, SimEvent::ReleaseDue(release));
+        }
     }
 
     /// Sends the earlier releases of a peer's process again.

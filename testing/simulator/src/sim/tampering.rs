@@ -19,6 +19,7 @@ use coterie_seed::core::{Entry, Input, Payload};
 use rand::RngExt;
 
 use super::Simulation;
+use super::failure_tampering::{tamper_with_marks, without_failures};
 use crate::model::host::Host;
 use crate::plan::injected_bug::InjectedBug;
 
@@ -232,6 +233,10 @@ impl Simulation {
                     ..
                 }),
             ) if candidacies.iter().any(|it| !it.released.is_empty()) => return None,
+            (InjectedBug::DeclinesIgnored | InjectedBug::FailuresIgnored, SessionMessage::Own(request)) => {
+                *request =
+                    OwnRequest::new(&self.peer_on(id)?.key(), without_failures(bug, request.action.clone()));
+            }
             (_, SessionMessage::Leaders { .. } | SessionMessage::Own(_)) => {
                 return self.tamper_with_elections(bug, id, message);
             }
@@ -307,6 +312,9 @@ impl Simulation {
                 for record in records {
                     std::mem::swap(&mut record.stages.opened, &mut record.stages.proposed);
                 }
+            }
+            (Some(bug), Body::Reachability(records)) => {
+                tamper_with_marks(bug, self.checker.truth().registry(), records);
             }
             (Some(InjectedBug::LapsesDropped), Body::Lapse { .. }) => return None,
             (Some(InjectedBug::AbsenceIsIgnored), Body::Deaths(records)) => {

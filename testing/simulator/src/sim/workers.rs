@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coterie_common::Instant;
 use coterie_common::record::TopicState;
 use coterie_peer::core::CandidacyId;
 
@@ -47,6 +48,8 @@ pub(super) struct Workers {
     retrying: BTreeSet<usize>,
     /// The releases that wait for the end of fault injection.
     hanging: Vec<Release>,
+    /// The peers whose work fails, each with the mask of the shards and the end of the failure.
+    failing: BTreeMap<usize, (u32, Instant)>,
     /// The releases so far.
     completed: Vec<Release>,
     /// The last state that each peer's application has seen of each group that it watches.
@@ -107,6 +110,17 @@ impl Workers {
     pub(super) fn first_shard(&self, peer: usize) -> Option<(CandidacyId, u32, u64)> {
         let mut own = self.open.iter().filter(|(_, it)| it.peer == peer);
         own.find_map(|(id, it)| it.kept.first_key_value().map(|(shard, token)| (*id, *shard, *token)))
+    }
+
+    pub(super) fn set_failing(&mut self, peer: usize, mask: u32, until: Instant) {
+        self.failing.insert(peer, (mask, until));
+    }
+
+    /// Removes and returns the shards of a candidacy whose work fails at `now`.
+    pub(super) fn take_failing(&mut self, id: CandidacyId, now: Instant) -> Vec<(u32, u64)> {
+        let Some(Candidacy { peer, kept, .. }) = self.open.get_mut(&id) else { return Vec::new() };
+        let mask = self.failing.get(peer).filter(|(_, until)| now < *until).map_or(0, |(mask, _)| *mask);
+        kept.extract_if(.., |shard, _| mask >> (shard % u32::BITS) & 1 == 1).collect()
     }
 
     pub(super) fn hang(&mut self, release: Release) {

@@ -1,5 +1,6 @@
 //! Shard groups, under all invariants.
 
+mod failing_workers;
 mod failures;
 mod planned_moves;
 mod timeline;
