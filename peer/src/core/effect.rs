@@ -72,6 +72,8 @@ pub enum CandidacyRequest {
     },
     /// Requests the release of all shards, and ends the candidacy after it.
     Withdraw,
+    /// Like `Withdraw`, and reports to the seeds that the work has failed. It has no effect after `Withdraw`.
+    Fail,
 }
 
 /// A change of one of this peer's candidacies. `Withdrawn`, `Stopped` and `Rejected` are final, and the candidacy holds no
@@ -282,6 +284,8 @@ pub enum Input {
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.
     Resign(CampaignId),
+    /// Like `Resign`, and reports to the seeds that the work has failed. Repeated failures delay the next campaign.
+    FailCampaign(CampaignId),
     /// The application has found the lease of a leading campaign expired, on a clock that includes suspend. It may not
     /// have stopped acting as the leader yet.
     LeaseExpired(CampaignId),

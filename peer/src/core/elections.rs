@@ -11,6 +11,9 @@
 //! starts again at the end of the queue under a new number, so no earlier announcement can make it lead.
 //! `lost_work` delays the update that follows a loss.
 //!
+//! The updates name the campaigns that have failed or were interrupted, so that an election whose last candidate ends
+//! this way stays visible. After repeated failures of a leadership, `pauses` delays new campaigns in that election.
+//!
 //! Below cluster version 6, the campaigns that one entry adds to an election share a token. The peer therefore submits
 //! them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one token.
 
@@ -26,7 +29,9 @@ use coterie_common::{
 
 use crate::core::context::Context;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
+use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
+use crate::core::pauses::Pauses;
 use crate::core::resend::Resend;
 
 /// This peer's part in the elections.
@@ -37,6 +42,9 @@ pub(crate) struct Elections {
     resigning: BTreeMap<CampaignId, u64>,
     /// The lost leaderships that the application has not resigned.
     lost: LostWork<CampaignId>,
+    failed: FailedNumbers<CAMPAIGNS_PER_MEMBER_MAX>,
+    /// The elections whose leaderships keep failing on this peer.
+    pauses: Pauses<String>,
     /// The sequence number of the current set. A new campaign takes its number from this counter too.
     sequence: u64,
     /// The highest sequence number that needs no more sending.
@@ -58,6 +66,8 @@ struct OwnCampaign {
     number: Option<u64>,
     /// The fencing token, while the campaign leads.
     token: Option<u64>,
+    /// When the campaign began to lead.
+    elected_at: Option<Instant>,
     /// The token with which this peer last began to lead the election, while this campaign had its `number`.
     used_token: Option<u64>,
 }
@@ -128,9 +138,10 @@ impl Elections {
                 format!("this member already has the maximum of {CAMPAIGNS_PER_MEMBER_MAX} campaigns");
             Rejection::new(RejectReason::Limit, detail)
         } else {
-            let before = self
-                .campaigns
-                .insert(id, OwnCampaign { election, number: None, token: None, used_token: None });
+            let before = self.campaigns.insert(
+                id,
+                OwnCampaign { election, number: None, token: None, elected_at: None, used_token: None },
+            );
             return assert!(before.is_none(), "the shell reused {id:?}");
         };
         cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
@@ -138,8 +149,27 @@ impl Elections {
 
     /// Ends a campaign at once on this peer. The shell learns when the seeds have ended it too.
     pub(crate) fn resign(&mut self, cx: &mut Context, id: CampaignId) {
+        if let Some(campaign) = self.end(cx, id).filter(|campaign| campaign.token.is_some()) {
+            self.pauses.restart_count(&campaign.election);
+        }
+    }
+
+    /// Ends a campaign whose work has failed.
+    pub(crate) fn fail(&mut self, cx: &mut Context, id: CampaignId) {
+        let Some(OwnCampaign { election, number: Some(number), elected_at, .. }) = self.end(cx, id) else {
+            return;
+        };
+        self.failed.insert(number, self.sequence);
+        self.pauses.remove_expired(cx.now);
+        if let Some(pause) = elected_at.and_then(|at| self.pauses.count_end(election.clone(), at, cx.now)) {
+            let line = EventLine::new("LEADER_FAILING").with("election", election);
+            cx.log(line.with("pause_ms", pause.as_millis() as u64));
+        }
+    }
+
+    fn end(&mut self, cx: &mut Context, id: CampaignId) -> Option<OwnCampaign> {
         self.lost.handle_stopped(&id);
-        let Some(campaign) = self.campaigns.remove(&id) else { return };
+        let campaign = self.campaigns.remove(&id)?;
         log_loss(cx, &campaign, LossReason::Resigned);
         if campaign.number.is_some() {
             self.change_set();
@@ -147,6 +177,7 @@ impl Elections {
         } else {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
         }
+        Some(campaign)
     }
 
     /// Withdraws the campaigns that wait, and submits none until [`resume`](Self::resume).
@@ -259,6 +290,7 @@ impl Elections {
 
     fn confirm(&mut self, cx: &mut Context, sequence: u64) {
         self.confirmed = self.confirmed.max(sequence);
+        self.failed.confirm(sequence);
         for (id, _) in self.resigning.extract_if(.., |_, omitted_from| *omitted_from <= sequence) {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
         }
@@ -287,7 +319,13 @@ impl Elections {
         if self.has_submitted() {
             self.change_set();
         }
+        for number in self.campaigns.values().filter_map(|campaign| campaign.number) {
+            self.failed.insert(number, self.sequence);
+        }
         for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
+            if let Some(at) = campaign.elected_at {
+                self.pauses.handle_uncounted_end(&campaign.election, at, cx.now);
+            }
             log_loss(cx, &campaign, reason);
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
             self.lost.handle_lost(cx.now, id);
@@ -322,6 +360,32 @@ impl Elections {
 
     // ---- time ----
 
+    /// Ends the pauses that are over, and warns of the others.
+    pub(crate) fn poll_pauses(&mut self, cx: &mut Context) {
+        self.pauses.poll(cx.now);
+        let reason = self.pauses.paused().next().map(|election| {
+            format!(
+                "this peer delays new campaigns in {election}; check the errors of the program that leads"
+            )
+        });
+        cx.set_warning("a leader keeps failing", reason);
+    }
+
+    /// Returns when the next pause ends, or `Instant::NEVER` if there is none.
+    pub(crate) fn pause_deadline(&self) -> Instant {
+        self.pauses.deadline()
+    }
+
+    /// Returns whether the seeds have not confirmed the end of a failed campaign.
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
+    /// Returns the numbers of those campaigns.
+    pub(crate) fn failed(&self) -> Vec<u64> {
+        self.failed.to_vec()
+    }
+
     /// Adds the campaigns that are not submitted to the current set.
     pub(crate) fn submit(&mut self) {
         while let Some(id) = self.next_to_submit().filter(|_| !self.is_paused) {
@@ -339,7 +403,7 @@ impl Elections {
         let has_unconfirmed = |election: &str| {
             self.campaigns.values().any(|it| it.election == election && it.number.is_some_and(is_unconfirmed))
         };
-        let mut campaigns = self.campaigns.iter();
+        let mut campaigns = self.campaigns.iter().filter(|(_, it)| !self.pauses.is_paused(&it.election));
         campaigns.find(|(_, it)| it.number.is_none() && !has_unconfirmed(&it.election)).map(|(id, _)| *id)
     }
 
@@ -377,7 +441,7 @@ impl Elections {
             campaign.number = None;
             return self.change_set();
         }
-        campaign.token = Some(token);
+        (campaign.token, campaign.elected_at) = (Some(token), Some(cx.now));
         let election = campaign.election.clone();
         for campaign in self.campaigns.values_mut().filter(|it| it.election == election) {
             campaign.used_token = Some(token);

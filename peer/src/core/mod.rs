@@ -34,12 +34,14 @@ mod counters;
 mod demo;
 mod effect;
 mod elections;
+mod failed_numbers;
 mod failure;
 mod gossip;
 mod instances;
 mod lost_work;
 mod membership;
 mod overlay;
+mod pauses;
 mod record_sender;
 mod rejoin;
 mod resend;
@@ -100,6 +102,8 @@ pub struct Peer {
     shard_groups: ShardGroups,
     /// Until when a requested stop waits for the application to release its shards.
     stop_deadline: Option<Instant>,
+    /// Until when that stop then waits for the seeds to commit the failures of campaigns and candidacies.
+    report_deadline: Option<Instant>,
     rejoin: Rejoin,
     /// Whether the application reads the catalog.
     reads_services: bool,
@@ -130,6 +134,7 @@ impl Peer {
             topics: Topics::default(),
             shard_groups: ShardGroups::default(),
             stop_deadline: None,
+            report_deadline: None,
             rejoin: Rejoin::default(),
             reads_services: true,
             demo: Demo::new(cx.config.messages),

@@ -7,19 +7,23 @@
 //! With leases, a number lives within one unbroken lease. The seeds end a candidacy only while its member has no lease,
 //! so a stale topic never names a current number wrongly.
 //!
-//! `lost_work` delays the update that follows a loss.
+//! `lost_work` delays the update that follows a loss. `pauses` decides when the work on a shard is failing. The peer then
+//! *declines* the shard, so that the seeds lend it to another candidate, and starts no work on it until the pause ends.
 
 mod candidacy;
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX};
+use coterie_common::limits::{
+    CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
+};
 use coterie_common::record::{Record, RecordUpdate, Refusals, Topic};
-use coterie_common::shard_group::check_group;
+use coterie_common::shard_group::{FailingCandidacies, check_group};
 use coterie_common::{Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
+use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
 use crate::core::record_sender::RecordSender;
 use crate::core::topics::Topics;
@@ -33,6 +37,9 @@ pub(crate) struct ShardGroups {
     ending: BTreeMap<CandidacyId, u64>,
     /// The lost shards and their tokens that the application has not released.
     lost: LostWork<(CandidacyId, u32, u64)>,
+    failed: FailedNumbers<CANDIDACIES_PER_MEMBER_MAX>,
+    /// Whether the updates name the declined shards and the failed candidacies.
+    reports_failures: bool,
     last_number: u64,
     sender: RecordSender,
 }
@@ -50,6 +57,19 @@ impl ShardGroups {
     /// Returns whether the application may still work on a shard.
     pub(crate) fn is_working(&self) -> bool {
         self.lost.deadline().is_some() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
+    }
+
+    /// Returns whether a candidacy declines a shard, or the seeds have not confirmed the end of a failed one.
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failed.is_empty()
+            || self.candidacies.values().any(|it| it.number().is_some() && it.is_declining())
+    }
+
+    /// Records whether the cluster accepts the form of the record that has failures.
+    pub(crate) fn set_reports_failures(&mut self, reports: bool) {
+        if std::mem::replace(&mut self.reports_failures, reports) != reports && self.has_failures() {
+            self.sender.mark_changed();
+        }
     }
 
     // ---- the application ----
@@ -84,11 +104,16 @@ impl ShardGroups {
         self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::end);
     }
 
+    /// Ends a candidacy whose work has failed, once the application has released its shards.
+    pub(crate) fn fail(&mut self, id: CandidacyId) {
+        self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::fail);
+    }
+
     /// Gives up shards on which the application has stopped working. Each is named with its token.
-    pub(crate) fn release(&mut self, id: CandidacyId, shards: &[(u32, u64)]) {
+    pub(crate) fn release(&mut self, cx: &mut Context, id: CandidacyId, shards: &[(u32, u64)]) {
         for &(shard, token) in shards {
             self.lost.handle_stopped(&(id, shard, token));
-            if self.candidacies.get_mut(&id).is_some_and(|candidacy| candidacy.release(shard, token)) {
+            if self.candidacies.get_mut(&id).is_some_and(|candidacy| candidacy.release(cx, shard, token)) {
                 self.sender.mark_changed();
             }
         }
@@ -118,9 +143,12 @@ impl ShardGroups {
         if !self.sender.confirm(sequence) {
             return;
         }
+        self.failed.confirm(sequence);
         for (number, rejection) in refused {
             let is_named = |candidacy: &OwnCandidacy| candidacy.number() == Some(number);
-            if rejection.reason != RejectReason::Ended {
+            if self.candidacies.values_mut().any(|it| is_named(it) && it.retry_later(cx, &rejection)) {
+                self.sender.mark_changed();
+            } else if rejection.reason != RejectReason::Ended {
                 self.reject(cx, topics, &rejection, is_named);
             } else if self.candidacies.values().any(is_named) {
                 self.interrupt(cx, LossReason::LeaseLapsed);
@@ -192,6 +220,9 @@ impl ShardGroups {
     pub(crate) fn interrupt(&mut self, cx: &mut Context, reason: LossReason) {
         for (id, candidacy) in self.candidacies.iter_mut().filter(|(_, it)| it.number().is_some()) {
             self.sender.mark_changed();
+            if let Some(number) = candidacy.number().filter(|_| !candidacy.is_ending_on_purpose()) {
+                self.failed.insert(number, self.sender.next_sequence());
+            }
             for (shard, token) in candidacy.interrupt(cx, reason) {
                 self.lost.handle_lost(cx.now, (*id, shard, token));
             }
@@ -202,6 +233,7 @@ impl ShardGroups {
     pub(crate) fn handle_removed(&mut self, cx: &mut Context, reason: LossReason) {
         self.interrupt(cx, reason);
         self.sender.cancel();
+        self.failed.confirm(u64::MAX);
         self.finish_ending(cx, u64::MAX);
     }
 
@@ -209,6 +241,7 @@ impl ShardGroups {
     pub(crate) fn stop(&mut self, cx: &mut Context, topics: &mut Topics) {
         self.interrupt(cx, LossReason::Left);
         self.sender.cancel();
+        self.failed.confirm(u64::MAX);
         let candidacies = std::mem::take(&mut self.candidacies);
         candidacies.values().for_each(|candidacy| topics.release(candidacy.topic()));
         for id in std::mem::take(&mut self.ending).into_keys().chain(candidacies.into_keys()) {
@@ -244,15 +277,23 @@ impl ShardGroups {
         let mut is_dispossessed = false;
         for candidacy in self.candidacies.values_mut() {
             let mut is_changed = candidacy.poll_hand_over(cx, hands_over);
+            if let Some((number, has_failed)) = candidacy.finish_hand_over() {
+                is_changed = true;
+                if has_failed && me.is_some() {
+                    self.failed.insert(number, self.sender.next_sequence());
+                }
+            }
+            is_changed |= candidacy.poll_pauses(cx.now) && self.reports_failures;
             let Some(me) = me else { continue };
             match topics.state(candidacy.topic()).map(|state| candidacy.follow(cx, me, state, has_lease)) {
                 Some(TableOutcome::Dispossessed) => is_dispossessed = true,
                 Some(TableOutcome::RecordChanged) => is_changed = true,
+                Some(TableOutcome::HeldBack) => is_changed |= self.reports_failures,
                 Some(TableOutcome::Consistent) | None => {}
             }
             // Without a push from a connected seed, the peer cannot know whether it needs a lease.
             let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
-            if may_submit && candidacy.number().is_none() && !candidacy.is_ending() {
+            if may_submit && candidacy.wants_number() {
                 self.last_number += 1;
                 candidacy.submit(self.last_number, self.sender.next_sequence());
                 is_changed = true;
@@ -289,6 +330,15 @@ impl ShardGroups {
             ))
         });
         cx.set_warning("a release of a shard hangs", hanging);
+        let failing = self.candidacies.values().find_map(|candidacy| {
+            let (shard, group) = (candidacy.declined().next()?, &candidacy.topic().name);
+            Some(format!(
+                "the application keeps releasing shard {shard} of {group} without a request; check its errors"
+            ))
+        });
+        cx.set_warning("the work on a shard keeps failing", failing);
+        let refusal = self.candidacies.values().find_map(OwnCandidacy::refusal);
+        cx.set_warning("the seeds refuse a candidacy", refusal.map(str::to_owned));
     }
 
     /// Returns the attempt number and the update of `member`, if one is due.
@@ -300,7 +350,11 @@ impl ShardGroups {
             let mut listed: Vec<_> =
                 self.candidacies.values_mut().filter_map(|it| it.list(&mut room)).collect();
             listed.sort_by_key(|candidacy| candidacy.number);
-            Record::ShardGroups(listed)
+            let (declined, failed) = (declined_shards(&self.candidacies), self.failed.to_vec());
+            if !self.reports_failures || (declined.is_empty() && failed.is_empty()) {
+                return Record::ShardGroups(listed);
+            }
+            Record::FailingShardGroups(FailingCandidacies { candidacies: listed, declined, failed })
         };
         is_due.then(|| self.sender.next_update(now, member, current))
     }
@@ -310,8 +364,27 @@ impl ShardGroups {
         self.lost.deadline()
     }
 
+    /// Returns when the pause of a shard or of a refused candidacy ends, or `Instant::NEVER` if there is none.
+    pub(crate) fn pause_deadline(&self) -> Instant {
+        self.candidacies.values().map(OwnCandidacy::pause_deadline).min().unwrap_or(Instant::NEVER)
+    }
+
     /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the record.
     pub(crate) fn update_deadline(&self) -> Instant {
         self.lost.postpone(self.sender.deadline())
     }
+}
+
+/// Returns the declined shards that fit into one record, by the number of their candidacy.
+fn declined_shards(candidacies: &BTreeMap<CandidacyId, OwnCandidacy>) -> Vec<(u64, Vec<u32>)> {
+    let mut room = DECLINED_SHARDS_MAX;
+    let of_candidacy = |candidacy: &OwnCandidacy| {
+        let number = candidacy.number()?;
+        let shards: Vec<u32> = candidacy.declined().take(room).collect();
+        room -= shards.len();
+        (!shards.is_empty()).then_some((number, shards))
+    };
+    let mut declined: Vec<_> = candidacies.values().filter_map(of_candidacy).collect();
+    declined.sort_by_key(|(number, _)| *number);
+    declined
 }

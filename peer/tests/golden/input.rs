@@ -202,6 +202,8 @@ impl Player {
                 sequence: number(words.at(1)),
                 result: Err(parse_rejection(words.from(2))),
             },
+            "shards" => shards::parse_owners(words.from(1)),
+            "record-updated" => shards::parse_answer(words.from(1)),
             "dial" => SessionMessage::Dial(address(words.at(1))),
             "seeds" => SessionMessage::Seeds {
                 since: number(words.at(1)),

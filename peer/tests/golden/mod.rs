@@ -15,6 +15,8 @@
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
+//! fail 1                             the application ends that campaign as a failure
+//! candidacy 1 join | s0 shards ...   shard groups; see `shards`
 //! lease-expired 1                    the application finds the lease of that campaign expired
 //! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
 //! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
@@ -30,6 +32,7 @@
 //! `s0 auto-versions`, a seed states the peer's own versions on each new session, before its cluster ID.
 
 mod input;
+mod shards;
 mod show;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -438,6 +441,8 @@ impl script::Player for Player {
                 Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))
             }
             ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
+            ("fail", ..) => Input::FailCampaign(CampaignId(number(words.at(1)))),
+            ("candidacy", ..) => shards::parse_request(words.from(1)),
             ("pause-campaigns", ..) => Input::PauseCampaigns,
             ("lease-expired", ..) => Input::LeaseExpired(CampaignId(number(words.at(1)))),
             ("dialled", ..) => Input::Dialled {

@@ -1,10 +1,12 @@
 //! Formats each effect of the peer as one line of a script.
 
-use coterie_common::message::{CloseReason, LinkMessage, Relay, RumorId, SessionMessage};
+use coterie_common::message::{CloseReason, LinkMessage, OwnAction, Relay, RumorId, SessionMessage};
+use coterie_common::record::RecordKind;
 use coterie_common::{Message, RunId};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
 use super::Player;
+use super::shards::show_record;
 use super::words::{
     show_change, show_leaders, show_own_request, show_report, show_time, show_wire, strip_host,
 };
@@ -184,7 +186,14 @@ impl Player {
                 format!("relay-{} {number}", if *is_accepted { "accepted" } else { "refused" })
             }
             SessionMessage::Report(report) => show_report(report),
-            SessionMessage::Own(request) => show_own_request(&request.action),
+            SessionMessage::Own(request) => match &request.action {
+                OwnAction::Record(update) if update.record.kind() == RecordKind::ShardGroups => {
+                    show_record(update)
+                }
+                action => show_own_request(action),
+            },
+            SessionMessage::Subscribe(topic) => format!("subscribe {}", topic.name),
+            SessionMessage::Unsubscribe(topic) => format!("unsubscribe {}", topic.name),
             SessionMessage::Neighbours(links) => {
                 format!(
                     "neighbours [{}]",

@@ -6,22 +6,27 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 29] = [
+const LAYERS: [(&str, &[&str]); 31] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
     ("peer/src/core/failure", &["context", "membership", "overlay"]),
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
-    ("peer/src/core/elections", &["context", "lost_work", "resend"]),
+    ("peer/src/core/elections", &["context", "failed_numbers", "lost_work", "pauses", "resend"]),
     ("peer/src/core/services", &["context", "resend"]),
     ("peer/src/core/instances", &["context", "record_sender", "resend"]),
     ("peer/src/core/record_sender", &["resend"]),
     ("peer/src/core/topics", &[]),
-    ("peer/src/core/shard_groups", &["context", "lost_work", "record_sender", "topics"]),
+    (
+        "peer/src/core/shard_groups",
+        &["context", "failed_numbers", "lost_work", "pauses", "record_sender", "topics"],
+    ),
     ("peer/src/core/scope", &["context"]),
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
     ("peer/src/core/lost_work", &[]),
+    ("peer/src/core/failed_numbers", &[]),
+    ("peer/src/core/pauses", &[]),
     ("peer/src/core/resend", &[]),
     ("seed/src/core/bootstrap", &["registry"]),
     ("seed/src/core/directories", &[]),

@@ -30,6 +30,7 @@ impl Peer {
 
     /// Updates which campaigns lead, and sends the set of campaigns if it is due.
     pub(super) fn poll_elections(&mut self) {
+        self.elections.poll_pauses(&mut self.cx);
         let has_lease = self.seeds.active_until().is_some();
         self.elections.record_lease_end(self.cx.now, self.seeds.active_until());
         if self.elections.lacks_lease(has_lease) && self.seeds.have_disabled_leases() {
@@ -49,16 +50,22 @@ impl Peer {
         if self.seeds.are_all_older_than(Version::THIRD) {
             self.elections.reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Version::THIRD));
         }
-        let seeds = self.seeds.supporting(Version::THIRD);
+        let seeds = self.seeds.recipients(Version::THIRD, self.elections.has_failures());
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
         {
-            self.send_own_request(&seeds, attempt, OwnAction::Campaigns(update));
+            let failed = if self.seeds.accepts_failures() { self.elections.failed() } else { Vec::new() };
+            self.send_own_request(&seeds, attempt, OwnAction::campaigns(update, failed));
         }
     }
 
-    /// Returns when the campaigns must next be sent. Without a suitable session, they wait for one instead.
+    /// Returns when the campaigns must next be sent, or a pause ends. Without a suitable session, they wait for one instead.
     pub(in crate::core) fn elections_deadline(&self) -> Instant {
-        self.deadline_of_update(self.elections.deadline(), Version::THIRD)
+        if self.membership.is_stopped() {
+            return Instant::NEVER;
+        }
+        let has_failures = self.elections.has_failures();
+        self.deadline_of_work_update(self.elections.deadline(), Version::THIRD, has_failures)
+            .min(self.elections.pause_deadline())
     }
 }

@@ -111,17 +111,19 @@ impl Peer {
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
+            Input::FailCampaign(id) => self.elections.fail(&mut self.cx, id),
             Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),
             Input::Subscribe(topic) => self.topics.acquire(topic),
             Input::Unsubscribe(topic) => self.topics.release(&topic),
             Input::Candidacy(id, request) => match request {
                 CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
-                CandidacyRequest::Release(shards) => self.shard_groups.release(id, &shards),
+                CandidacyRequest::Release(shards) => self.shard_groups.release(&mut self.cx, id, &shards),
                 CandidacyRequest::LeaseExpired { shard, token } => {
                     self.shard_groups.handle_lease_expired(&mut self.cx, id, shard, token);
                 }
                 CandidacyRequest::Withdraw => self.shard_groups.withdraw(id),
+                CandidacyRequest::Fail => self.shard_groups.fail(id),
             },
             Input::Stop => self.handle_stop(),
         }

@@ -19,7 +19,18 @@ impl Peer {
 
     /// Returns `deadline` if an update of `version` can be sent. Otherwise the update waits for a session instead.
     pub(super) fn deadline_of_update(&self, deadline: Instant, version: Version) -> Instant {
-        let is_possible = || self.membership.is_member() && !self.seeds.supporting(version).is_empty();
+        self.deadline_of_work_update(deadline, version, false)
+    }
+
+    /// Like `deadline_of_update`, for an update that may report failures.
+    pub(super) fn deadline_of_work_update(
+        &self,
+        deadline: Instant,
+        version: Version,
+        has_failures: bool,
+    ) -> Instant {
+        let is_possible =
+            || self.membership.is_member() && !self.seeds.recipients(version, has_failures).is_empty();
         if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
     }
 

@@ -1,5 +1,7 @@
 //! Connects the candidacies in shard groups to the membership, the lease and the sessions. A leave waits for them.
 
+use std::time::Duration;
+
 use coterie_common::Instant;
 use coterie_common::message::OwnAction;
 use coterie_common::record::RecordKind;
@@ -8,6 +10,9 @@ use crate::core::Peer;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
 
 const KIND: RecordKind = RecordKind::ShardGroups;
+
+/// How long a leave waits for the commit of a failure. It allows for three attempts, or for a new Raft leader.
+const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Peer {
     /// Starts a candidacy, unless this peer is stopping or its scope does not allow the group.
@@ -21,7 +26,8 @@ impl Peer {
         }
     }
 
-    /// Leaves the cluster, after the application has released its shards and a neighbour has its broadcasts.
+    /// Leaves the cluster, after the application has released its shards, a neighbour has its broadcasts, and the
+    /// seeds have its failures.
     pub(super) fn handle_stop(&mut self) {
         if !self.membership.is_stopped() && !self.poll_ready_to_leave() {
             self.stop_deadline.get_or_insert(self.cx.now + self.cx.config.hand_over_timeout);
@@ -31,10 +37,29 @@ impl Peer {
     }
 
     fn poll_ready_to_leave(&mut self) -> bool {
-        !self.shard_groups.is_working() && self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay)
+        if self.shard_groups.is_working() {
+            return false;
+        }
+        let now = self.cx.now;
+        let waits_for_report = self.has_unreported_failures()
+            && now < *self.report_deadline.get_or_insert(now + REPORT_TIME_MAX);
+        self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay) && !waits_for_report
+    }
+
+    /// Returns whether a leave would hide a failure, because the seeds take it as an end on purpose.
+    fn has_unreported_failures(&self) -> bool {
+        self.membership.is_member()
+            && self.seeds.accepts_failures()
+            && (self.elections.has_failures() || self.shard_groups.has_failures())
     }
 
     fn leave(&mut self) {
+        if self.has_unreported_failures() {
+            let timeout = humantime::format_duration(REPORT_TIME_MAX);
+            self.cx.warn(format!(
+                "the seeds did not confirm the report of failed work within {timeout}, so they may show no outage"
+            ));
+        }
         self.gossip.handle_leave(self.cx.now);
         self.stop_deadline = None;
         self.elections.stop(&mut self.cx);
@@ -66,6 +91,7 @@ impl Peer {
         }
         let me = self.membership.id().filter(|_| self.membership.is_member());
         let hands_over = self.services.is_draining() || self.stop_deadline.is_some();
+        self.shard_groups.set_reports_failures(self.seeds.accepts_failures());
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
         if self.stop_deadline.is_some() && self.poll_ready_to_leave() {
             self.leave();
@@ -75,7 +101,7 @@ impl Peer {
             return self.exit_without_leave();
         }
         let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
-        let seeds = self.seeds.supporting(KIND.version());
+        let seeds = self.seeds.recipients(KIND.version(), self.shard_groups.has_failures());
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
         {
@@ -88,12 +114,16 @@ impl Peer {
         self.stop_deadline.filter(|_| self.shard_groups.is_working())
     }
 
-    /// Returns when the record must next be sent, or a stop must continue.
+    /// Returns when the record must next be sent, a pause ends, or a stop must continue.
     pub(in crate::core) fn shard_groups_deadline(&self) -> Instant {
         if self.membership.is_stopped() {
             return Instant::NEVER;
         }
-        let update = self.deadline_of_update(self.shard_groups.update_deadline(), KIND.version());
-        self.shard_groups.lost_until().into_iter().chain(self.hand_over_deadline()).fold(update, Instant::min)
+        let groups = &self.shard_groups;
+        let update =
+            self.deadline_of_work_update(groups.update_deadline(), KIND.version(), groups.has_failures());
+        let report = self.report_deadline.filter(|at| self.stop_deadline.is_some() && self.cx.now < *at);
+        let waits = [groups.lost_until(), self.hand_over_deadline(), report];
+        waits.into_iter().flatten().fold(update.min(groups.pause_deadline()), Instant::min)
     }
 }

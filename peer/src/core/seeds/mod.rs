@@ -56,6 +56,8 @@ pub(crate) struct SeedSessions {
     digest: DigestCache,
     /// Whether this peer needs the withdrawals of instances at once.
     reads_services: bool,
+    /// Whether the cluster and this peer had version 6 at the last announcement. It outlasts the sessions.
+    accepts_failures: bool,
 }
 
 impl SeedSessions {
@@ -71,6 +73,7 @@ impl SeedSessions {
             history: HistoryCheck::default(),
             digest: DigestCache::default(),
             reads_services: true,
+            accepts_failures: false,
         }
     }
 
@@ -170,6 +173,8 @@ impl SeedSessions {
     /// Records the cluster version that a seed announced.
     pub(crate) fn set_cluster_version(&mut self, seed: SeedSlot, version: Version) {
         self.slots.get_mut(seed).cluster_version = version;
+        let accepts = self.open().any(|seed| self.has_reached(seed, Version::SIXTH));
+        self.accepts_failures = accepts;
     }
 
     /// Extends the session timeouts by a stall of this peer, because the seeds' frames may still be unread.

@@ -27,6 +27,21 @@ impl SeedSessions {
         slot.version.min(slot.cluster_version) >= version
     }
 
+    /// Returns whether this peer can report failed work to the cluster.
+    pub(crate) fn accepts_failures(&self) -> bool {
+        self.accepts_failures
+    }
+
+    /// Returns the seeds that can get an update of `version`. An update that `has_failures` waits until a session has
+    /// announced cluster version 6 again, because a commit of the older form would lose them.
+    pub(crate) fn recipients(&self, version: Version, has_failures: bool) -> Vec<SeedSlot> {
+        let mut seeds = self.supporting(version);
+        if has_failures && self.accepts_failures {
+            seeds.retain(|seed| self.has_reached(*seed, Version::SIXTH));
+        }
+        seeds
+    }
+
     /// Returns whether some seed has completed the handshake, and none of those supports `version`.
     pub(crate) fn are_all_older_than(&self, version: Version) -> bool {
         self.identified()

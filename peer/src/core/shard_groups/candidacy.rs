@@ -5,10 +5,17 @@ use std::time::Duration;
 
 use coterie_common::record::{Topic, TopicState};
 use coterie_common::shard_group::{Candidacy, CandidateId};
-use coterie_common::{Epoch, EventLine, Instant, MemberId};
+use coterie_common::{Backoff, Epoch, EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
+use crate::core::pauses::Pauses;
+
+/// The initial and maximum delay before a refused candidacy is submitted again.
+const REFUSAL_RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+
+/// The least time between two `SHARD_FAILING` lines of a candidacy. Thousands of shards can fail together.
+const FAILING_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(super) struct OwnCandidacy {
@@ -21,6 +28,28 @@ pub(super) struct OwnCandidacy {
     is_ending: bool,
     /// `None` until it can be submitted, and after an interruption or a hand-over.
     submitted: Option<Submission>,
+    /// The shards whose work keeps failing. The counts outlast a number.
+    pauses: Pauses<u32>,
+    /// When the next failing shard may be logged.
+    next_log_at: Instant,
+    /// The last refusal, until the seeds accept the candidacy again.
+    refusal: Option<Refusal>,
+}
+
+/// A refusal whose cause can pass.
+#[derive(Clone, Debug)]
+struct Refusal {
+    detail: String,
+    backoff: Backoff,
+    /// `None` once the delay is over.
+    retry_at: Option<Instant>,
+}
+
+/// A shard that the application holds.
+#[derive(Clone, Copy, Debug)]
+struct Held {
+    token: u64,
+    since: Instant,
 }
 
 /// The state of a candidacy under one number.
@@ -30,10 +59,13 @@ struct Submission {
     /// The sequence number of the first update that lists this number.
     listed_from: u64,
     is_withdrawing: bool,
-    /// The epoch of the topic when it was last compared with the maps below.
+    /// Whether the hand-over is due to a failure.
+    has_failed: bool,
+    /// The epoch of the topic when it was last compared with the maps below. It is 0 if they must be compared again.
     followed: Epoch,
-    /// The shards that the application holds, each with its token.
-    held: BTreeMap<u32, u64>,
+    held: BTreeMap<u32, Held>,
+    /// The token with which each shard was last granted during its pause.
+    held_back: BTreeMap<u32, u64>,
     /// The held shards whose release is requested, each with the time of the request.
     requested: BTreeMap<u32, Instant>,
     /// The released shards that the topic still assigns to this number, each with its token.
@@ -47,13 +79,25 @@ pub(super) enum TableOutcome {
     Consistent,
     /// The candidacy has releases to send.
     RecordChanged,
+    /// The seeds have granted a paused shard. They accept that the candidacy declines it only while it is the owner.
+    HeldBack,
     /// The seeds have ended the candidacy, because they no longer assign it a shard that it holds.
     Dispossessed,
 }
 
 impl OwnCandidacy {
     pub(super) fn new(id: CandidacyId, topic: Topic, shards: u32) -> Self {
-        OwnCandidacy { id, topic, shards, has_joined: false, is_ending: false, submitted: None }
+        OwnCandidacy {
+            id,
+            topic,
+            shards,
+            has_joined: false,
+            is_ending: false,
+            submitted: None,
+            pauses: Pauses::default(),
+            next_log_at: Instant::START,
+            refusal: None,
+        }
     }
 
     pub(super) fn topic(&self) -> &Topic {
@@ -72,13 +116,46 @@ impl OwnCandidacy {
         self.is_ending
     }
 
+    /// Returns whether the current number is handing its shards over, and not because of a failure.
+    pub(super) fn is_ending_on_purpose(&self) -> bool {
+        self.submitted.as_ref().is_some_and(|it| it.is_withdrawing && !it.has_failed)
+    }
+
+    /// Returns whether the candidacy needs a new number, and waits for no retry.
+    pub(super) fn wants_number(&self) -> bool {
+        self.submitted.is_none() && !self.is_ending && self.retry_at().is_none()
+    }
+
+    /// Returns the paused shards, in ascending order.
+    pub(super) fn declined(&self) -> impl Iterator<Item = u32> {
+        self.pauses.paused().copied()
+    }
+
+    pub(super) fn is_declining(&self) -> bool {
+        self.pauses.paused().len() > 0
+    }
+
+    /// Returns the seeds' reason while the candidacy retries after a refusal.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.refusal.as_ref().map(|refusal| refusal.detail.as_str())
+    }
+
+    fn retry_at(&self) -> Option<Instant> {
+        self.refusal.as_ref()?.retry_at
+    }
+
+    /// Returns when `poll_pauses` next has work to do.
+    pub(super) fn pause_deadline(&self) -> Instant {
+        self.pauses.deadline().min(self.retry_at().unwrap_or(Instant::NEVER))
+    }
+
     /// Returns the number of shards that the application holds.
     pub(super) fn held(&self) -> usize {
         self.submitted.as_ref().map_or(0, |it| it.held.len())
     }
 
     pub(super) fn holds(&self, shard: u32, token: u64) -> bool {
-        self.submitted.as_ref().is_some_and(|it| it.held.get(&shard) == Some(&token))
+        self.submitted.as_ref().is_some_and(|it| it.held.get(&shard).is_some_and(|held| held.token == token))
     }
 
     /// Returns whether the application holds a shard whose release is requested.
@@ -96,19 +173,65 @@ impl OwnCandidacy {
         self.is_ending = true;
     }
 
+    /// Ends the candidacy as a failure, unless the application has withdrawn it or its hand-over has begun.
+    pub(super) fn fail(&mut self) {
+        if let Some(submission) = self.submitted.as_mut().filter(|it| !it.is_withdrawing) {
+            submission.has_failed = true;
+        }
+        self.end();
+    }
+
     pub(super) fn submit(&mut self, number: u64, listed_from: u64) {
         self.submitted = Some(Submission { number, listed_from, ..Submission::default() });
     }
 
     /// Gives up a shard, and returns whether it was held under that token.
-    pub(super) fn release(&mut self, shard: u32, token: u64) -> bool {
+    pub(super) fn release(&mut self, cx: &mut Context, shard: u32, token: u64) -> bool {
         let is_held = self.holds(shard, token);
-        if let Some(submission) = self.submitted.as_mut().filter(|_| is_held) {
-            submission.held.remove(&shard);
-            submission.requested.remove(&shard);
-            submission.released.insert(shard, token);
+        let Some(submission) = self.submitted.as_mut().filter(|_| is_held) else { return false };
+        let Some(Held { since, .. }) = submission.held.remove(&shard) else { return false };
+        submission.released.insert(shard, token);
+        if submission.requested.remove(&shard).is_some() {
+            self.pauses.handle_uncounted_end(&shard, since, cx.now);
+        } else if let Some(pause) = self.pauses.count_end(shard, since, cx.now)
+            && cx.now >= self.next_log_at
+        {
+            self.next_log_at = cx.now + FAILING_LOG_INTERVAL;
+            let line = self.line("SHARD_FAILING", self.pauses.paused().len()).with("shard", u64::from(shard));
+            cx.log(line.with("pause_ms", pause.as_millis() as u64));
         }
-        is_held
+        true
+    }
+
+    /// Ends the pauses and the delay of a retry that are over. Returns whether the current number declines fewer shards.
+    pub(super) fn poll_pauses(&mut self, now: Instant) -> bool {
+        if let Some(refusal) = &mut self.refusal {
+            refusal.retry_at.take_if(|at| now >= *at);
+        }
+        let has_ended = self.pauses.poll(now);
+        let Some(submission) = self.submitted.as_mut().filter(|_| has_ended) else { return false };
+        submission.followed = Epoch(0);
+        true
+    }
+
+    /// Ends the current number and schedules another, if the seeds have accepted an earlier one and the cause of their
+    /// `rejection` can pass. Returns whether it has done so.
+    pub(super) fn retry_later(&mut self, cx: &mut Context, rejection: &Rejection) -> bool {
+        let can_pass = matches!(rejection.reason, RejectReason::Superseded | RejectReason::Limit);
+        if !can_pass || !self.has_joined || self.held() > 0 {
+            return false;
+        }
+        let mut backoff = if let Some(earlier) = self.refusal.take() {
+            earlier.backoff
+        } else {
+            let (group, detail) = (&self.topic.name, &rejection.detail);
+            cx.warn(format!("candidacy in shard group {group} refused, retrying: {detail}"));
+            Backoff::new(REFUSAL_RETRY.0, REFUSAL_RETRY.1)
+        };
+        let retry_at = Some(cx.now + backoff.next_delay());
+        self.refusal = Some(Refusal { detail: rejection.detail.clone(), backoff, retry_at });
+        self.submitted = None;
+        true
     }
 
     /// Ends the current number, and returns the shards that are lost with their tokens.
@@ -118,7 +241,10 @@ impl OwnCandidacy {
             cx.log(self.line("SHARDS_LOST", held.len()).show("reason", reason));
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Lost(reason)));
         }
-        held
+        for (shard, Held { since, .. }) in &held {
+            self.pauses.handle_uncounted_end(shard, *since, cx.now);
+        }
+        held.into_iter().map(|(shard, held)| (shard, held.token)).collect()
     }
 
     /// Handles the commit of an update in which the seeds have not refused this candidacy.
@@ -129,27 +255,33 @@ impl OwnCandidacy {
     }
 
     fn announce_join(&mut self, cx: &mut Context) {
+        self.refusal = None;
         if !std::mem::replace(&mut self.has_joined, true) {
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Joined));
         }
     }
 
-    /// Starts a hand-over of all shards if it is due, and ends the number after it. Returns whether the record changed.
+    /// Starts a hand-over of all shards if it is due, and returns whether it has.
     ///
     /// A hand-over that has begun completes, because the seeds never take back a request.
     pub(super) fn poll_hand_over(&mut self, cx: &mut Context, hands_over: bool) -> bool {
         let Some(submission) = &mut self.submitted else { return false };
         let begins =
             (hands_over || self.is_ending) && !std::mem::replace(&mut submission.is_withdrawing, true);
-        if submission.is_withdrawing && submission.held.is_empty() {
-            self.submitted = None;
-            return true;
-        }
         if begins {
+            submission.has_failed |= self.pauses.paused().len() > 0;
+            // The shards that are held back go at once.
+            submission.followed = Epoch(0);
             let all = submission.held.keys().copied().collect();
             self.request_release(cx, all);
         }
         begins
+    }
+
+    /// Ends the current number if its hand-over is complete. Returns that number, and whether it has failed.
+    pub(super) fn finish_hand_over(&mut self) -> Option<(u64, bool)> {
+        let submission = self.submitted.take_if(|it| it.is_withdrawing && it.held.is_empty())?;
+        Some((submission.number, submission.has_failed))
     }
 
     fn request_release(&mut self, cx: &mut Context, mut shards: Vec<u32>) {
@@ -180,23 +312,27 @@ impl OwnCandidacy {
         let is_assigned = |shard: u32, token: u64| {
             table.owner(shard).is_some_and(|it| it.candidate == own && it.token == token)
         };
-        if !submission.held.iter().all(|(shard, token)| is_assigned(*shard, *token)) {
+        if !submission.held.iter().all(|(shard, held)| is_assigned(*shard, held.token)) {
             return TableOutcome::Dispossessed;
         }
         let completed =
             submission.released.extract_if(.., |shard, token| !is_assigned(*shard, *token)).count();
         let mut has_releases = completed > 0 && submission.has_filled_update;
-        let (mut granted, mut requested) = (Vec::new(), Vec::new());
+        let (mut granted, mut requested, mut holds_back) = (Vec::new(), Vec::new(), false);
         for (shard, owner) in table.owners().filter(|(_, owner)| owner.candidate == own) {
             if submission.held.contains_key(&shard) {
                 requested.extend(owner.is_release_requested.then_some(shard));
             } else if !submission.released.contains_key(&shard) {
-                // A shard that must go again at once starts no work.
-                let is_passed_on = owner.is_release_requested || submission.is_withdrawing;
-                let target = if is_passed_on { &mut submission.released } else { &mut submission.held };
-                target.insert(shard, owner.token);
-                has_releases |= is_passed_on;
-                granted.extend((!is_passed_on).then_some((shard, owner.token)));
+                if owner.is_release_requested || submission.is_withdrawing {
+                    // A shard that must go again at once starts no work.
+                    submission.released.insert(shard, owner.token);
+                    has_releases = true;
+                } else if self.pauses.is_paused(&shard) {
+                    holds_back |= submission.held_back.insert(shard, owner.token) != Some(owner.token);
+                } else {
+                    submission.held.insert(shard, Held { token: owner.token, since: cx.now });
+                    granted.push((shard, owner.token));
+                }
             }
         }
         if !granted.is_empty() {
@@ -207,7 +343,13 @@ impl OwnCandidacy {
             cx.log(line);
         }
         self.request_release(cx, requested);
-        if has_releases { TableOutcome::RecordChanged } else { TableOutcome::Consistent }
+        if has_releases {
+            TableOutcome::RecordChanged
+        } else if holds_back {
+            TableOutcome::HeldBack
+        } else {
+            TableOutcome::Consistent
+        }
     }
 
     /// Returns the candidacy's item of the record, if it is submitted. Its releases use up `room`.

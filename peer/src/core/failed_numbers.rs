@@ -1,0 +1,44 @@
+//! The campaigns or candidacies that have ended by a failure, until the seeds have committed that.
+
+use std::collections::BTreeMap;
+
+/// The numbers to report, each with the sequence number of the first update that omits it. An update has at most `MAX`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailedNumbers<const MAX: usize>(BTreeMap<u64, u64>);
+
+impl<const MAX: usize> FailedNumbers<MAX> {
+    /// Adds a number. A full list keeps the oldest, because without a commit the seeds know only those.
+    pub(crate) fn insert(&mut self, number: u64, omitted_from: u64) {
+        if self.0.len() < MAX {
+            self.0.insert(number, omitted_from);
+        }
+    }
+
+    /// Forgets the numbers that the committed update with `sequence` has reported.
+    pub(crate) fn confirm(&mut self, sequence: u64) {
+        self.0.retain(|_, omitted_from| *omitted_from > sequence);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn to_vec(&self) -> Vec<u64> {
+        self.0.keys().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oldest_numbers_stay_until_their_commit() {
+        let mut failed = FailedNumbers::<2>::default();
+        (1..=3).for_each(|number| failed.insert(number, number + 10));
+        failed.confirm(10);
+        assert_eq!(failed.to_vec(), [1, 2]);
+        failed.confirm(11);
+        assert_eq!(failed.to_vec(), [2]);
+    }
+}

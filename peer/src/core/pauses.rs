@@ -1,0 +1,174 @@
+//! The rule that pauses work which keeps ending as soon as it starts.
+//!
+//! The work is a shard that the application releases without a request, or a leadership that fails. A few such ends cause
+//! no pause, because an application may release a shard on purpose, and a single crash needs a quick restart.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::Instant;
+
+/// The number of ends in a row at which the first pause starts.
+const ENDS_BEFORE_PAUSE: u32 = 5;
+
+/// Work that lasts this long restarts its count. So does a gap of this length before the first pause.
+const STEADY_TIME: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause. Each further end doubles the pause.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// How long a count outlasts its pause if the work does not start again.
+const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+
+/// The counts and pauses of one kind of work. `K` identifies a shard or an election.
+#[derive(Clone, Debug)]
+pub(crate) struct Pauses<K> {
+    counts: BTreeMap<K, Count>,
+    /// The end of each current pause.
+    paused: BTreeMap<K, Instant>,
+    /// The earliest of those ends.
+    deadline: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Count {
+    ends: u32,
+    /// Work that starts at this time or later has a new count.
+    expires_at: Instant,
+}
+
+impl<K> Default for Pauses<K> {
+    fn default() -> Self {
+        Pauses { counts: BTreeMap::new(), paused: BTreeMap::new(), deadline: Instant::NEVER }
+    }
+}
+
+impl<K: Ord + Clone> Pauses<K> {
+    /// Counts the end of work that began at `started`. Returns the length of the pause, if one starts.
+    pub(crate) fn count_end(&mut self, work: K, started: Instant, now: Instant) -> Option<Duration> {
+        self.handle_uncounted_end(&work, started, now);
+        let ends = self.counts.get(&work).map_or(1, |count| count.ends.saturating_add(1));
+        let Some(doublings) = ends.checked_sub(ENDS_BEFORE_PAUSE) else {
+            self.counts.insert(work, Count { ends, expires_at: now + STEADY_TIME });
+            return None;
+        };
+        let pause = PAUSE.0.saturating_mul(2u32.saturating_pow(doublings)).min(PAUSE.1);
+        let until = round_up(now + pause);
+        self.counts.insert(work.clone(), Count { ends, expires_at: until + REMEMBERED_FOR });
+        self.paused.insert(work, until);
+        self.deadline = self.deadline.min(until);
+        Some(until.since(now))
+    }
+
+    /// Handles an end that the work has not caused. It restarts the count only if the work was steady.
+    pub(crate) fn handle_uncounted_end(&mut self, work: &K, started: Instant, now: Instant) {
+        let has_expired = self.counts.get(work).is_some_and(|count| started >= count.expires_at);
+        if has_expired || now.since(started) >= STEADY_TIME {
+            self.restart_count(work);
+        }
+    }
+
+    pub(crate) fn restart_count(&mut self, work: &K) {
+        self.counts.remove(work);
+    }
+
+    /// Frees the counts that no end can continue. It is needed only if there is no bound on the keys.
+    pub(crate) fn remove_expired(&mut self, now: Instant) {
+        self.counts.retain(|_, count| now < count.expires_at + STEADY_TIME);
+    }
+
+    /// Ends the pauses that are over, and returns whether there was one.
+    pub(crate) fn poll(&mut self, now: Instant) -> bool {
+        let is_due = now >= self.deadline;
+        if is_due {
+            self.paused.retain(|_, until| now < *until);
+            self.deadline = self.paused.values().copied().min().unwrap_or(Instant::NEVER);
+        }
+        is_due
+    }
+
+    pub(crate) fn is_paused(&self, work: &K) -> bool {
+        self.paused.contains_key(work)
+    }
+
+    /// Returns the paused work, in ascending order.
+    pub(crate) fn paused(&self) -> impl ExactSizeIterator<Item = &K> {
+        self.paused.keys()
+    }
+
+    /// Returns when the next pause ends, or `Instant::NEVER` if there is none.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.deadline
+    }
+}
+
+/// Rounds up to a whole second, so that the pauses of many shards end in one update.
+fn round_up(time: Instant) -> Instant {
+    let elapsed = time.since(Instant::START);
+    Instant::START + Duration::from_secs(elapsed.as_secs() + u64::from(elapsed.subsec_nanos() > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Instant {
+        Instant::START + Duration::from_millis(millis)
+    }
+
+    /// Returns a table in which shard 7 has ended `ends` times at the start.
+    fn after_ends(ends: u32) -> Pauses<u32> {
+        let mut pauses = Pauses::default();
+        (0..ends).for_each(|_| _ = pauses.count_end(7, at(0), at(0)));
+        pauses
+    }
+
+    #[test]
+    fn fifth_end_starts_a_pause_that_doubles_to_a_minute() {
+        let (mut pauses, mut now) = (Pauses::default(), at(0));
+        let mut seconds = Vec::new();
+        for _ in 0..50 {
+            let pause = pauses.count_end(7, now, now).unwrap_or_default();
+            assert_eq!((pauses.is_paused(&7), pauses.is_paused(&8)), (!pause.is_zero(), false));
+            now = now + pause;
+            assert_eq!(pauses.poll(now), !pause.is_zero());
+            seconds.push(pause.as_secs());
+        }
+        assert_eq!(seconds[..11], [0, 0, 0, 0, 1, 2, 4, 8, 16, 32, 60]);
+        assert_eq!((seconds[49], pauses.deadline()), (60, Instant::NEVER));
+    }
+
+    #[test]
+    fn steady_work_restarts_the_count() {
+        assert!(after_ends(4).count_end(7, at(0), at(4_999)).is_some());
+        assert!(after_ends(4).count_end(7, at(0), at(5_000)).is_none());
+        for (requested_at, is_paused) in [(5_999, true), (6_000, false)] {
+            let mut pauses = after_ends(5);
+            pauses.handle_uncounted_end(&7, at(1_000), at(requested_at));
+            assert_eq!(pauses.count_end(7, at(7_000), at(7_000)).is_some(), is_paused);
+        }
+    }
+
+    #[test]
+    fn count_expires_without_new_work() {
+        for (ends, expiry) in [(4, 5_000), (5, 601_000)] {
+            assert!(after_ends(ends).count_end(7, at(expiry - 1), at(expiry + 1)).is_some());
+            assert!(after_ends(ends).count_end(7, at(expiry), at(expiry + 1)).is_none());
+            let mut pauses = after_ends(ends);
+            pauses.remove_expired(at(expiry + 4_999));
+            assert_eq!(pauses.counts.len(), 1);
+            pauses.remove_expired(at(expiry + 5_000));
+            assert!(pauses.counts.is_empty());
+        }
+    }
+
+    #[test]
+    fn pauses_within_one_second_end_together() {
+        let mut pauses = Pauses::default();
+        for shard in 1..=1_000 {
+            (0..5).for_each(|_| _ = pauses.count_end(shard, at(shard), at(shard)));
+        }
+        assert!(!pauses.poll(at(1_999)) && pauses.paused().len() == 1_000);
+        assert!(pauses.poll(at(2_000)) && pauses.paused().len() == 0);
+    }
+}
