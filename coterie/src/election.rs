@@ -57,7 +57,8 @@ impl Election {
     ///
     /// The campaign starts at the first poll. It keeps waiting while the seeds have no quorum. If the member is removed
     /// or its lease lapses while it waits, the campaign starts again at the end of the queue. Each call is a separate
-    /// campaign, so a second call in the same election waits behind the first.
+    /// campaign, so a second call in the same election waits behind the first. After five leaderships in a row
+    /// that a panic has ended within 5 s, a new campaign first waits for a pause of up to a minute.
     ///
     /// # Errors
     ///
@@ -137,7 +138,11 @@ fn leader_of(leaders: &KnownLeaders, name: &str) -> Option<Leader> {
 
 /// This member's leadership of an election, returned by [`Election::campaign`].
 ///
-/// Dropping it resigns without waiting for the seeds. A lost leadership never returns; campaign again for a new one.
+/// Dropping it resigns within 50 ms, without waiting for the seeds. That counts as a failure if a panic drops it, or if the
+/// member is dropped with it, as when `main` returns an error. The seeds show an election whose last candidate has failed
+/// as an outage. To end on purpose, call [`resign`](Self::resign) or [`LocalMember::leave`].
+///
+/// A lost leadership never returns; campaign again for a new one.
 /// With leases, no successor starts before a deadline from [`LocalMember::active_until`] unless you drop it, resign or
 /// leave. That holds even if the leadership is lost earlier.
 /// The handle keeps the member running, as a clone of the [`LocalMember`] does.

@@ -435,6 +435,7 @@ impl LocalMember {
     /// 0.3 s more, and flushing a log file to a stalled disk at most 5 s. Other pending calls do not delay the leave.
     ///
     /// Every [`Leadership`](crate::Leadership) of this member ends before the leave is sent. Stop the leader's work first.
+    /// If a leadership or a candidacy has just failed, the call waits up to 2 s more for the seeds to commit that.
     ///
     /// If the member owns [`Shard`](crate::Shard)s, it first requests their release and waits until you have dropped them.
     /// After [`Join::hand_over_timeout`](crate::Join::hand_over_timeout), it loses the rest and stops without a leave.

@@ -6,6 +6,7 @@ mod deaths;
 mod discover;
 mod elections;
 mod examples;
+mod failures;
 mod leases;
 mod member;
 mod metrics;

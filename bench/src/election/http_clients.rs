@@ -24,6 +24,10 @@ use crate::{Series, logs};
 /// The time in which a client must send its write after it has connected.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// The number of kills that one peer may see in a row, and the rest that restarts its count. After a further kill, the
+/// peer would delay the campaign of its next client.
+const KILLS_BEFORE_REST: (usize, Duration) = (4, Duration::from_secs(5));
+
 /// Times `rounds` takeovers among `candidates` copies of `program`, in a new cluster in `directory`.
 pub(super) fn takeovers(
     program: &Path,
@@ -130,7 +134,11 @@ impl<'a> Clients<'a> {
     fn measure(mut self, rounds: usize) -> Result<Series, Failure> {
         let mut leader = self.wait_for_token_above(0)?;
         let mut times = Vec::new();
-        for _ in 0..rounds {
+        for round in 0..rounds {
+            // The clients lead in turn. The kill of a leader that has rested counts as its first.
+            if round > 0 && round % (KILLS_BEFORE_REST.0 * self.peers.len()) == 0 {
+                logs::settle(KILLS_BEFORE_REST.1, Vec::new);
+            }
             logs::settle(PAUSE + rand::random_range(Case::Kill.jitter()), Vec::new);
             let client = self.processes.iter().position(|process| process.id() == leader.process);
             let client = client.ok_or_else(|| {

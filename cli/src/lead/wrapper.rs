@@ -9,7 +9,7 @@ use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::{HostPort, parse_host_port};
 use coterie_common::net::process::block_on;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::{MemberId, Role};
+use coterie_common::{Backoff, MemberId, Role};
 use coterie_integrations::IntegrationArgs;
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
@@ -30,6 +30,12 @@ const MEMBER_VARIABLE: &str = "COTERIE_LEAD_MEMBER";
 
 /// How long the wrapper waits for the commit of its resignation before it leaves, which ends the campaign too.
 const RESIGN_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The first and the longest pause before a new campaign, if the health check keeps failing.
+const UNHEALTHY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// A command that has run this long before its health check fails is restarted without a pause.
+const STEADY_TIME: Duration = Duration::from_secs(60);
 
 /// The least time between the supervisor's kill and the end of the lease.
 const KILL_MARGIN_MIN: Duration = Duration::from_millis(20);
@@ -75,7 +81,8 @@ async fn run(args: LeadArgs, launcher: Launcher) -> Result<u8, Failure> {
     prepared.options.http_monitor = monitor.http_monitor();
     let (peer, running) = prepared.start()?;
     start_integrations(monitor, &peer, auth)?;
-    let mut wrapper = Wrapper { args, launcher, peer, signals, checks, has_warned_of_overlap: false };
+    let mut wrapper =
+        Wrapper { args, launcher, peer, signals, checks, has_warned_of_overlap: false, unhealthy: None };
     let result = wrapper.campaign_until_done().await;
     wrapper.peer.stop().await;
     // If the peer has failed, its error is the cause of any other.
@@ -126,6 +133,15 @@ impl Term<'_> {
     }
 }
 
+/// Returns whether a leadership has ended by a failure. After a stop signal or a drain, any status is on purpose.
+fn is_failure(ending: &Ending, status: u8, step_down: Option<&StepDown>, is_stopping: bool) -> bool {
+    match step_down {
+        Some(StepDown::Unhealthy(_)) => true,
+        Some(StepDown::Drained) => false,
+        None => !is_stopping && (status != 0 || !matches!(ending, Ending::Finished)),
+    }
+}
+
 struct Wrapper {
     args: LeadArgs,
     launcher: Launcher,
@@ -134,6 +150,8 @@ struct Wrapper {
     /// The thread for the health check, if there is one.
     checks: Option<tokio::runtime::Handle>,
     has_warned_of_overlap: bool,
+    /// The pauses after further failures of the health check, once it has failed.
+    unhealthy: Option<Backoff>,
 }
 
 impl Wrapper {
@@ -185,14 +203,23 @@ impl Wrapper {
         inform(&format!("leading {election} with token {token}"));
         let group =
             self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, self.args.kill_mode));
+        let group = group.inspect_err(|_| campaign.fail());
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
+        let started = time_including_suspend();
         let mut term =
             Term { campaign, member, needs_lease, group, supervisor, is_stopping: false, step_down: None };
         let ending = self.run_command(&mut term).await;
         let status = term.group.kill().await;
         term.supervisor.release();
         // After a loss, too, the successor waits for this or for the end of the lease.
-        campaign.resign();
+        if is_failure(&ending, status, term.step_down.as_ref(), term.is_stopping) {
+            campaign.fail();
+        } else {
+            campaign.resign();
+        }
+        if time_including_suspend().saturating_sub(started) >= STEADY_TIME {
+            self.unhealthy = None;
+        }
         match ending {
             Ending::Finished => {
                 let _ = timeout(RESIGN_TIME_MAX, campaign.finished()).await;
@@ -201,7 +228,8 @@ impl Wrapper {
                     Some(StepDown::Unhealthy(reason)) if self.args.exit_on_loss => Err(Failure::running(
                         format!("resigned from {election}, because the health check failed: {reason}"),
                     )),
-                    Some(StepDown::Unhealthy(_) | StepDown::Drained) => Ok(None),
+                    Some(StepDown::Unhealthy(_)) => Ok(self.pause_after_failed_check().await),
+                    Some(StepDown::Drained) => Ok(None),
                 }
             }
             Ending::Lost(reason) => {
@@ -216,6 +244,19 @@ impl Wrapper {
                 Err(Failure::running("killed the command, because its supervisor failed"))
             }
         }
+    }
+
+    /// Waits before the next campaign, unless this is the first failure. Returns the exit status after a stop signal.
+    async fn pause_after_failed_check(&mut self) -> Option<u8> {
+        let Some(backoff) = &mut self.unhealthy else {
+            self.unhealthy = Some(Backoff::new(UNHEALTHY_PAUSE.0, UNHEALTHY_PAUSE.1));
+            return None;
+        };
+        let pause = backoff.next_delay();
+        print_line(&format!(
+            "coterie: campaigning again in {pause:?}, because the health check keeps failing"
+        ));
+        self.signals.unless_stopped(sleep(pause)).await.is_none().then_some(0)
     }
 
     fn launcher(&self, member: MemberId, token: u64) -> std::io::Result<Command> {

@@ -1,7 +1,7 @@
 //! Tests of the HTTP API and the hooks.
 
 pub(crate) mod backend;
-mod candidates;
+pub(crate) mod candidates;
 mod elections;
 mod foreign_files;
 mod hooks;

@@ -135,8 +135,14 @@ fn to_error(rejection: Rejection) -> Error {
 /// This member's candidacy in a shard group, returned by [`ShardGroup::join`]. It is a stream of the shards that the seeds
 /// grant.
 ///
-/// The candidacy outlasts lost shards: after a removal, a lapsed lease or a drain, it gets new ones. Dropping it withdraws
-/// without waiting. It keeps the member running, as a clone of the [`LocalMember`] does.
+/// The candidacy outlasts lost shards: after a removal, a lapsed lease or a drain, it gets new ones. If the group has
+/// another number of shards by then, or a limit is reached, the member warns and keeps retrying.
+///
+/// Dropping it withdraws within 50 ms, without waiting. That counts as a failure if a panic drops it, or if the member is
+/// dropped with it, as when `main` returns an error. The seeds show a group whose last candidate has failed as an outage.
+/// To end on purpose, call [`withdraw`](Self::withdraw) or [`LocalMember::leave`].
+///
+/// It keeps the member running, as a clone of the [`LocalMember`] does.
 #[derive(Debug)]
 #[must_use = "dropping a `Candidacy` withdraws it"]
 pub struct Candidacy {
@@ -167,7 +173,7 @@ impl Candidacy {
     /// # Errors
     ///
     /// - [`Error::Ended`] if this member leaves or stops first.
-    /// - An error of [`ShardGroup::join`], if the seeds rejected the candidacy when it started again after a loss or a drain.
+    /// - [`Error::NotAllowed`] if the member has rejoined with a token that does not allow the group.
     ///
     /// # Cancellation
     ///

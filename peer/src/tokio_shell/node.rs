@@ -4,6 +4,7 @@ mod activity;
 mod campaigns;
 mod candidacies;
 mod change_policy;
+mod dropped;
 mod effects;
 mod handle;
 mod inbound;

@@ -100,6 +100,11 @@ impl Candidate {
         &self.client.id
     }
 
+    /// Returns the next line other than a heartbeat, or `None` at the end of the stream or after the deadline.
+    pub fn next_line(&self) -> Option<Line> {
+        self.lines.recv_timeout(DEADLINE).ok()
+    }
+
     /// Returns the next line other than a heartbeat, which must be of the kind `event`.
     #[track_caller]
     pub fn expect(&self, event: &str) -> Line {

@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod failures;
 mod maintenance;
 
 use std::fs::File;

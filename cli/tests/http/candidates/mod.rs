@@ -1,5 +1,6 @@
 //! Campaigns and shard groups over HTTP. `leases` tests that two clients never overlap.
 
+pub(crate) mod failures;
 mod leases;
 mod limits;
 mod pools;
@@ -155,7 +156,7 @@ fn http_client_gets_every_shard_of_the_largest_group() {
     assert_eq!(shards_of(&lines).len(), 16_384);
     assert!(!owner.renew().unwrap().is_zero());
     owner.close();
-    wait_until("the end of the group", || json(peer, "/v1/shard-groups/jobs")["shards"] == 0);
+    wait_until("the outage", || json(peer, "/v1/shard-groups/jobs")["unowned"] == 16_384);
 }
 
 #[test]

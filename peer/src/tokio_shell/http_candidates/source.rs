@@ -34,6 +34,20 @@ pub(super) enum Ending {
 }
 
 impl Ending {
+    /// Returns whether neither the client nor an operator has asked for this end.
+    pub(super) fn is_failure(&self) -> bool {
+        match self {
+            Ending::Expired(_)
+            | Ending::Closed
+            | Ending::Lost(LossReason::Removed | LossReason::LeaseLapsed | LossReason::ClusterChanged) => {
+                true
+            }
+            Ending::Withdrawn
+            | Ending::Rejected(_)
+            | Ending::Lost(LossReason::Resigned | LossReason::Left | LossReason::Drained) => false,
+        }
+    }
+
     /// Returns the name in the stream and in the event log.
     pub(super) fn reason(&self) -> String {
         match self {
@@ -104,7 +118,14 @@ impl Source {
                     return Err(rejection);
                 }
                 let handle = Some(handle);
-                Ok(Source::Election(Campaign { elections, name, handle, held: None, is_drained: false }))
+                Ok(Source::Election(Campaign {
+                    elections,
+                    name,
+                    handle,
+                    held: None,
+                    is_drained: false,
+                    has_failed: false,
+                }))
             }
             CandidateTarget::ShardGroup { name, shards } => {
                 let handle = peer.candidacies().join(name, shards);
@@ -143,7 +164,8 @@ impl Source {
     pub(super) fn release(&mut self, holding: Holding) {
         match self {
             Source::Election(campaign) => {
-                (campaign.handle, campaign.held, campaign.is_drained) = (None, None, false);
+                campaign.end();
+                (campaign.held, campaign.is_drained) = (None, false);
             }
             Source::ShardGroup(candidacy) => {
                 // The watcher has the other reference to the shard.
@@ -159,6 +181,14 @@ impl Source {
             Source::ShardGroup(candidacy) => candidacy.handle.withdraw(),
         }
     }
+
+    /// Like `withdraw`, and makes the end of the candidate a failure.
+    pub(super) fn fail(&mut self) {
+        match self {
+            Source::Election(campaign) => campaign.has_failed = !campaign.is_drained,
+            Source::ShardGroup(candidacy) => candidacy.handle.fail(),
+        }
+    }
 }
 
 /// The successive campaigns of one candidate.
@@ -172,9 +202,25 @@ pub(super) struct Campaign {
     held: Option<Holding>,
     /// Whether the drain of that leadership is passed to the client.
     is_drained: bool,
+    has_failed: bool,
+}
+
+impl Drop for Campaign {
+    fn drop(&mut self) {
+        self.end();
+    }
 }
 
 impl Campaign {
+    /// Ends the current campaign, which lets the successor start.
+    fn end(&mut self) {
+        match self.handle.take() {
+            Some(handle) if self.has_failed => handle.fail(),
+            Some(handle) => handle.resign(),
+            None => {}
+        }
+    }
+
     async fn next(&mut self) -> Change {
         loop {
             let handle =

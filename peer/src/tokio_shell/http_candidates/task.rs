@@ -232,7 +232,11 @@ impl Candidate {
 
     /// Keeps what the client holds, until it has released that or its last renewal within a lease has run out.
     async fn finish(mut self, ending: &Ending, log_line: EventLine) {
-        self.source.withdraw();
+        if ending.is_failure() && !self.is_stopping {
+            self.source.fail();
+        } else {
+            self.source.withdraw();
+        }
         if matches!(ending, Ending::Expired(_)) {
             self.slot.table.expired.fetch_add(1, Ordering::Relaxed);
         }

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::activity::ActiveUntil;
+use super::dropped::Dropped;
 use crate::core::{CampaignId, CampaignState, Input, LossReason};
 
 /// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most three.
@@ -20,6 +21,9 @@ enum Request {
     Start(CampaignId, String, Published),
     LeaseExpired(CampaignId),
     Resign(CampaignId),
+    Fail(CampaignId),
+    /// The application has dropped a leadership without resigning.
+    Dropped(CampaignId),
 }
 
 /// What the node publishes about one campaign.
@@ -77,7 +81,7 @@ impl Elections {
     }
 }
 
-/// One campaign of this peer. Dropping it resigns.
+/// One campaign of this peer. Dropping it resigns, and during a panic that is a failure.
 #[derive(Debug)]
 pub struct CampaignHandle {
     id: CampaignId,
@@ -155,8 +159,18 @@ impl CampaignHandle {
     /// Ends the campaign. From now on [`state`](Self::state) does not return `Leading`. Stop the leader's work first,
     /// even if the leadership is already lost.
     pub fn resign(&self) {
+        self.end(Request::Resign(self.id));
+    }
+
+    /// Like [`resign`](Self::resign), and reports to the seeds that the work has failed. Only the first end counts.
+    #[doc(hidden)]
+    pub fn fail(&self) {
+        self.end(Request::Fail(self.id));
+    }
+
+    fn end(&self, request: Request) {
         if !self.has_resigned.swap(true, Ordering::AcqRel) {
-            let _ = self.requests.send(Request::Resign(self.id));
+            let _ = self.requests.send(request);
         }
     }
 
@@ -180,7 +194,13 @@ impl CampaignHandle {
 
 impl Drop for CampaignHandle {
     fn drop(&mut self) {
-        self.resign();
+        if std::thread::panicking() {
+            self.fail();
+        } else if matches!(self.state(), CampaignState::Leading { .. }) {
+            self.end(Request::Dropped(self.id));
+        } else {
+            self.resign();
+        }
     }
 }
 
@@ -188,6 +208,9 @@ impl Drop for CampaignHandle {
 #[derive(Debug)]
 pub(super) struct CampaignTable {
     requests: mpsc::UnboundedReceiver<Request>,
+    /// A new campaign that waits until the dropped ones have ended.
+    next_request: Option<Request>,
+    dropped: Dropped<CampaignId>,
     states: BTreeMap<CampaignId, Published>,
     leaders: watch::Sender<KnownLeaders>,
     lease: ActiveUntil,
@@ -203,28 +226,71 @@ impl CampaignTable {
         let elections =
             Elections { requests: sender, last_id: Arc::default(), leaders: receiver, lease: lease.clone() };
         (
-            CampaignTable { requests, states: BTreeMap::new(), leaders, lease, drain_timers: JoinSet::new() },
+            CampaignTable {
+                requests,
+                next_request: None,
+                dropped: Dropped::new(),
+                states: BTreeMap::new(),
+                leaders,
+                lease,
+                drain_timers: JoinSet::new(),
+            },
             elections,
         )
     }
 
     /// Waits for the next request of a handle.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        let request = tokio::select! {
-            biased;
-            Some(Ok(id)) = self.drain_timers.join_next() => Request::Resign(id),
-            request = self.requests.recv() => request?,
-        };
+        loop {
+            let request = match self.next_request.take() {
+                Some(request) => request,
+                None => tokio::select! {
+                    biased;
+                    Some(Ok(id)) = self.drain_timers.join_next() => Request::Resign(id),
+                    Some(id) = self.dropped.next() => Request::Resign(id),
+                    request = self.requests.recv() => request?,
+                },
+            };
+            if let Some(input) = self.handle_request(request) {
+                return Some(input);
+            }
+        }
+    }
+
+    /// Takes the requests that are queued now, without any delay.
+    pub(super) fn take_queued(&mut self) -> Vec<Input> {
+        let (mut inputs, mut queued) = (Vec::new(), 0..self.requests.len());
+        while let Some(request) =
+            self.next_request.take().or_else(|| queued.next().and_then(|_| self.requests.try_recv().ok()))
+        {
+            inputs.extend(self.handle_request(request));
+        }
+        inputs.extend(std::iter::from_fn(|| self.dropped.pop()).map(Input::Resign));
+        inputs
+    }
+
+    fn handle_request(&mut self, request: Request) -> Option<Input> {
+        if matches!(request, Request::Start(..))
+            && let Some(id) = self.dropped.pop()
+        {
+            self.next_request = Some(request);
+            return Some(Input::Resign(id));
+        }
+        if let Request::Resign(id) | Request::Fail(id) = request {
+            // Wake the tasks that wait for the loss. They read the resignation from their handle.
+            self.states.get(&id).inspect(|published| published.state.send_modify(|_| {}));
+        }
         Some(match request {
             Request::Start(id, election, state) => {
                 self.states.insert(id, state);
                 Input::Campaign(id, election)
             }
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
-            Request::Resign(id) => {
-                // Wake the tasks that wait for the loss. They read the resignation from their handle.
-                self.states.get(&id).inspect(|published| published.state.send_modify(|_| {}));
-                Input::Resign(id)
+            Request::Resign(id) => Input::Resign(id),
+            Request::Fail(id) => Input::FailCampaign(id),
+            Request::Dropped(id) => {
+                self.dropped.push(id);
+                return None;
             }
         })
     }
@@ -270,6 +336,10 @@ impl CampaignTable {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::pin::pin;
+    use std::task::Poll;
+
     use coterie_common::{Address, Incarnation, MemberId};
 
     use super::*;
@@ -289,6 +359,25 @@ mod tests {
         assert!(table.requests.is_empty());
         drop(campaign);
         assert_eq!(table.next().await, Some(Input::Resign(id)));
+    }
+
+    #[tokio::test]
+    async fn dropped_leadership_resigns_after_a_delay_or_before_the_next_campaign() {
+        let (mut table, elections) = CampaignTable::new(ActiveUntil::default());
+        let member =
+            MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
+        for campaigns_again in [false, true] {
+            let campaign = elections.campaign("jobs".to_owned());
+            let Some(Input::Campaign(id, _)) = table.next().await else { panic!("no campaign started") };
+            table.set_state(id, CampaignState::Leading { member, token: 6, needs_lease: false });
+            drop(campaign);
+            let _next = campaigns_again.then(|| elections.campaign("jobs".to_owned()));
+            let at_once = poll_fn(|cx| Poll::Ready(pin!(table.next()).poll(cx))).await;
+            assert_eq!(at_once.is_ready(), campaigns_again);
+            let input = if let Poll::Ready(input) = at_once { input } else { table.next().await };
+            assert_eq!(input, Some(Input::Resign(id)));
+        }
+        assert!(matches!(table.take_queued()[..], [Input::Campaign(..), Input::Resign(_)]));
     }
 
     #[tokio::test]

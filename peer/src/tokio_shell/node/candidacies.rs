@@ -9,6 +9,7 @@ use coterie_common::Rejection;
 use tokio::sync::{mpsc, watch};
 
 use super::activity::ActiveUntil;
+use super::dropped::Dropped;
 use super::shard_handle::{Requests, ShardHandle, ShardState};
 use crate::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input};
 
@@ -32,6 +33,8 @@ pub enum CandidacyState {
 struct Offers {
     shards: BTreeMap<u32, ShardHandle>,
     is_closed: bool,
+    /// Whether the next withdrawal is only the drop of an accepted candidacy's handle.
+    is_dropped: bool,
     waker: Option<Waker>,
 }
 
@@ -93,7 +96,7 @@ impl Candidacies {
     }
 }
 
-/// One candidacy of this peer. Dropping it withdraws.
+/// One candidacy of this peer. Dropping it withdraws, and during a panic that is a failure.
 #[derive(Debug)]
 pub struct CandidacyHandle {
     id: CandidacyId,
@@ -140,6 +143,11 @@ impl CandidacyHandle {
         let _ = self.requests.send((self.id, CandidacyRequest::Withdraw));
     }
 
+    /// Like [`withdraw`](Self::withdraw), and reports to the seeds that the work has failed. Only the first end counts.
+    pub(crate) fn fail(&self) {
+        let _ = self.requests.send((self.id, CandidacyRequest::Fail));
+    }
+
     /// Waits until the state is final, and returns it.
     pub async fn ended(&self) -> CandidacyState {
         let _ = self.state.clone().wait_for(|_| false).await;
@@ -149,6 +157,10 @@ impl CandidacyHandle {
 
 impl Drop for CandidacyHandle {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            return self.fail();
+        }
+        lock(&self.offers).is_dropped = self.state() == CandidacyState::Joined;
         self.withdraw();
     }
 }
@@ -158,8 +170,9 @@ impl Drop for CandidacyHandle {
 pub(super) struct CandidacyTable {
     started: mpsc::UnboundedReceiver<(CandidacyId, Published)>,
     requests: (Requests, mpsc::UnboundedReceiver<(CandidacyId, CandidacyRequest)>),
-    /// A request that was read while releases were being merged.
+    /// A request that was read while releases were being merged, or that waits until the dropped candidacies have ended.
     next_request: Option<(CandidacyId, CandidacyRequest)>,
+    dropped: Dropped<CandidacyId>,
     candidacies: BTreeMap<CandidacyId, Published>,
     lease: ActiveUntil,
 }
@@ -171,18 +184,62 @@ impl CandidacyTable {
         let requests = mpsc::unbounded_channel();
         let handle = Candidacies { started: sender, requests: requests.0.clone(), last_id: Arc::default() };
         (
-            CandidacyTable { started, requests, next_request: None, candidacies: BTreeMap::new(), lease },
+            CandidacyTable {
+                started,
+                requests,
+                next_request: None,
+                dropped: Dropped::new(),
+                candidacies: BTreeMap::new(),
+                lease,
+            },
             handle,
         )
     }
 
     /// Waits for the next request of a handle. Releases that follow each other become one input.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        let (id, mut request) = match self.next_request.take() {
-            Some(request) => request,
-            None => self.requests.1.recv().await?,
-        };
+        loop {
+            let (id, request) = match self.next_request.take() {
+                Some(request) => request,
+                None => tokio::select! {
+                    biased;
+                    Some(id) = self.dropped.next() => (id, CandidacyRequest::Withdraw),
+                    request = self.requests.1.recv() => request?,
+                },
+            };
+            if let Some(input) = self.handle_request(id, request) {
+                return Some(input);
+            }
+        }
+    }
+
+    /// Takes the requests that are queued now, without any delay.
+    pub(super) fn take_queued(&mut self) -> Vec<Input> {
+        let (mut inputs, mut queued) = (Vec::new(), 0..self.requests.1.len());
+        while let Some((id, request)) =
+            self.next_request.take().or_else(|| queued.next().and_then(|_| self.requests.1.try_recv().ok()))
+        {
+            inputs.extend(self.handle_request(id, request));
+        }
+        let dropped = std::iter::from_fn(|| self.dropped.pop());
+        inputs.extend(dropped.map(|id| Input::Candidacy(id, CandidacyRequest::Withdraw)));
+        inputs
+    }
+
+    fn handle_request(&mut self, id: CandidacyId, mut request: CandidacyRequest) -> Option<Input> {
         self.candidacies.extend(std::iter::from_fn(|| self.started.try_recv().ok()));
+        if matches!(request, CandidacyRequest::Join { .. })
+            && let Some(dropped) = self.dropped.pop()
+        {
+            self.next_request = Some((id, request));
+            return Some(Input::Candidacy(dropped, CandidacyRequest::Withdraw));
+        }
+        if request == CandidacyRequest::Withdraw
+            && self.candidacies.get(&id).is_some_and(|it| std::mem::take(&mut lock(&it.offers).is_dropped))
+        {
+            self.dropped.push(id);
+            return None;
+        }
         if let CandidacyRequest::Release(shards) = &mut request {
             while self.next_request.is_none() {
                 match self.requests.1.try_recv() {

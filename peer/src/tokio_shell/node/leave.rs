@@ -30,6 +30,10 @@ impl Node {
         while let Ok(content) = self.app.broadcasts.1.try_recv() {
             self.step(Input::Broadcast(content));
         }
+        // A failure that is still queued must precede the stop, which would end its work on purpose.
+        for input in [self.campaigns.take_queued(), self.candidacies.take_queued()].concat() {
+            self.step(input);
+        }
         self.step(Input::Stop);
     }
 

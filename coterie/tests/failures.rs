@@ -1,0 +1,90 @@
+//! Which ends of a worker the seeds show as an outage, and what happens to work that keeps failing.
+
+use coterie::testing::TestCluster;
+use coterie::{Candidacy, Leadership, LocalMember};
+use coterie_common::net::Authenticator;
+use coterie_common::net::observer::Observer;
+use coterie_test_support::{eventually, with_deadline};
+
+const JOBS: &str = "jobs";
+
+async fn member(cluster: &TestCluster) -> LocalMember {
+    with_deadline("joining", cluster.join().into_future()).await.unwrap()
+}
+
+/// Makes `member` the only leader and the only candidate for shards.
+async fn work(member: &LocalMember) -> (Leadership, Candidacy) {
+    let leadership = with_deadline("the leadership", member.election(JOBS).campaign()).await.unwrap();
+    (leadership, with_deadline("the candidacy", member.shard_group(JOBS, 1).join()).await.unwrap())
+}
+
+/// Waits until the election and the group have no candidate, and both are or both are not shown as an outage.
+async fn wait_for_end(cluster: &TestCluster, is_outage: bool) {
+    let address = cluster.seeds[0].address().to_string();
+    let mut seed = Observer::open(&Authenticator::default(), &address).await.unwrap();
+    eventually("the end of the work", async || {
+        let groups = seed.shard_groups().await.unwrap();
+        let unowned: Vec<_> = groups.iter().map(|it| (it.candidates.len(), it.unowned)).collect();
+        let found = (unowned, seed.failures().stopped_elections.clone());
+        let expected = if is_outage { (vec![(0, 1)], vec![JOBS.to_owned()]) } else { Default::default() };
+        if found == expected { Ok(()) } else { Err(found) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn panic_is_an_outage_even_if_the_member_then_leaves() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    let handles = work(&member).await;
+    let task = tokio::spawn(async move {
+        let _handles = handles;
+        panic!("the work failed");
+    });
+    assert!(task.await.unwrap_err().is_panic());
+    with_deadline("the leave", member.leave()).await;
+    wait_for_end(&cluster, true).await;
+}
+
+#[tokio::test]
+async fn early_return_that_drops_the_member_is_an_outage() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    drop((work(&member).await, member));
+    wait_for_end(&cluster, true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ends_on_purpose_are_no_outage() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    let election = member.election(JOBS);
+    let mut leaders = election.watch();
+    drop(work(&member).await);
+    wait_for_end(&cluster, false).await;
+    with_deadline("a vacancy", async {
+        while election.leader().is_some() {
+            leaders.next().await;
+        }
+    })
+    .await;
+    wait_for_end(&cluster, false).await;
+
+    let (leadership, candidacy) = work(&member).await;
+    with_deadline("the resignation", leadership.resign()).await.unwrap();
+    with_deadline("the withdrawal", candidacy.withdraw()).await.unwrap();
+    wait_for_end(&cluster, false).await;
+
+    drop(work(&member).await);
+    with_deadline("the leave", member.leave()).await;
+    wait_for_end(&cluster, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_candidacy_ends_before_the_next_one_starts() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    for shards in 1..=3 {
+        drop(with_deadline("the candidacy", member.shard_group(JOBS, shards).join()).await.unwrap());
+    }
+}

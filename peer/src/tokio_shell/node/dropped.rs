@@ -1,0 +1,44 @@
+//! Delays the end of a leadership or a candidacy whose handle the application has merely dropped.
+//!
+//! A `main` function that returns an error drops that handle, and then the member. If the seeds committed the resignation
+//! in between, they would take the failure for an end on purpose. With the delay, they see the death of a candidate.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{Sleep, sleep};
+
+/// The delay (a guess). It covers the shutdown of the application's runtime, whose tasks can keep the member running.
+const DELAY: Duration = Duration::from_millis(50);
+
+/// The IDs of the dropped handles. The owner ends them early if the application goes on to start another, or to leave.
+#[derive(Debug)]
+pub(super) struct Dropped<Id> {
+    ids: VecDeque<Id>,
+    /// The delay since the last drop.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<Id> Dropped<Id> {
+    pub(super) fn new() -> Self {
+        Dropped { ids: VecDeque::new(), timer: None }
+    }
+
+    pub(super) fn push(&mut self, id: Id) {
+        self.ids.push_back(id);
+        self.timer = Some(Box::pin(sleep(DELAY)));
+    }
+
+    /// Takes the oldest ID without waiting for the delay.
+    pub(super) fn pop(&mut self) -> Option<Id> {
+        self.ids.pop_front()
+    }
+
+    /// Waits for the delay, and takes the oldest ID. Returns `None` at once if there is none.
+    pub(super) async fn next(&mut self) -> Option<Id> {
+        self.ids.front()?;
+        self.timer.as_mut()?.await;
+        self.pop()
+    }
+}
