@@ -12,6 +12,9 @@ public class Leader {
     static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     static final Duration TIMEOUT = Duration.ofSeconds(2);
     static volatile long deadline, wallDeadline; // The monotonic clock stops while the host is suspended.
+    static volatile ScheduledExecutorService worker;
+    static volatile Future<?> work;
+    static volatile String candidate;
 
     /** Makes a request, and throws unless the status is 2xx. The timeout may be null. */
     static Stream<String> send(String method, String url, Duration timeout) throws IOException, InterruptedException {
@@ -44,17 +47,31 @@ public class Leader {
         }
     }
 
+    /** Stops the work, and then deletes the candidate. A stream that closes without a deletion reports a failure. */
+    static synchronized void end() {
+        if (candidate == null) return;
+        boolean hasFailed = work != null && work.isDone();
+        try {
+            worker.shutdown();
+            worker.awaitTermination(1, TimeUnit.DAYS); // The successor starts as soon as the candidate is deleted.
+            if (!hasFailed) send("DELETE", candidate, TIMEOUT).close();
+        } catch (IOException | InterruptedException ignored) {
+            // The candidate is already gone, or it expires.
+        }
+        candidate = null;
+    }
+
     /** Runs one candidate until it ends, and returns or throws the cause. */
     static String campaign(String peer, String store) throws IOException, InterruptedException, ExecutionException {
         // The stream has no timeout. From Java 26 on, a timeout also covers the body, and would end the candidate.
         var stream = send("POST", peer + "/v1/elections/writer/candidates", null);
-        var worker = Executors.newSingleThreadScheduledExecutor();
-        Future<?> work = null;
-        String candidate = null;
+        worker = Executors.newSingleThreadScheduledExecutor();
+        work = null;
         deadline = System.nanoTime();
         try {
             for (var lines = stream.iterator(); lines.hasNext(); ) {
                 var line = lines.next();
+                if (worker.isShutdown()) return "stopped";
                 if (work != null && work.isDone()) work.get(); // Throws the exception that has ended the work.
                 var event = field(line, "event");
                 if (event.equals("waiting")) {
@@ -79,18 +96,14 @@ public class Leader {
             }
             return "the peer closed the stream";
         } finally {
-            worker.shutdown();
-            worker.awaitTermination(1, TimeUnit.DAYS); // The successor starts as soon as the candidate is deleted.
-            try (stream) {
-                if (candidate != null) send("DELETE", candidate, TIMEOUT).close();
-            } catch (IOException ignored) {
-                // The candidate is already gone, or it expires.
-            }
+            end();
+            stream.close();
         }
     }
 
     public static void main(String[] args) throws InterruptedException {
         if (args.length != 2) throw new IllegalArgumentException("usage: java Leader.java PEER_URL STORE_ADDRESS");
+        Runtime.getRuntime().addShutdownHook(new Thread(Leader::end)); // It runs after SIGINT and SIGTERM.
         for (; ; Thread.sleep(1000)) {
             try {
                 System.out.println("ended: " + campaign(args[0], args[1]));

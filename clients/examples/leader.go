@@ -11,8 +11,10 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -53,14 +55,39 @@ func write(token uint64) {
 	io.Copy(os.Stdout, store)
 }
 
-// campaign runs one candidate until it ends, and returns the cause.
-func campaign() string {
+type event struct {
+	Event, Candidate, Reason string
+	Token                    uint64
+}
+
+// read returns the lines of a stream. The channel closes when the stream ends.
+func read(ctx context.Context, stream io.Reader) <-chan event {
+	lines := make(chan event)
+	go func() {
+		defer close(lines)
+		for decoder := json.NewDecoder(stream); ; {
+			var line event
+			if decoder.Decode(&line) != nil {
+				return
+			}
+			select {
+			case lines <- line:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return lines
+}
+
+// campaign runs one candidate until it ends or ctx is done, and returns the cause.
+func campaign(ctx context.Context) string {
 	stream := send("POST", "/v1/elections/writer/candidates")
 	defer stream.Close()
 	var candidate string
 	var deadline atomic.Pointer[time.Time]
 	var worker sync.WaitGroup
-	work, stop := context.WithCancel(context.Background())
+	work, stop := context.WithCancel(ctx)
 	defer func() {
 		stop()
 		worker.Wait() // The successor starts as soon as the candidate is deleted.
@@ -68,15 +95,16 @@ func campaign() string {
 			send("DELETE", candidate).Close()
 		}
 	}()
-	for lines := json.NewDecoder(stream); ; {
-		var line struct {
-			Event, Candidate, Reason string
-			Token                    uint64
-		}
-		if lines.Decode(&line) != nil {
-			return "no stream from the peer"
+	for lines := read(work, stream); ; {
+		var line event
+		select {
+		case line = <-lines:
+		case <-ctx.Done():
+			return "stopped"
 		}
 		switch line.Event {
+		case "":
+			return "no stream from the peer"
 		case "waiting":
 			candidate = "/v1/candidates/" + line.Candidate
 			fmt.Println("waiting")
@@ -94,7 +122,7 @@ func campaign() string {
 		case "leading":
 			fmt.Println("leading with token", line.Token)
 			worker.Add(1)
-			go func() { // A panic in the work ends the process, and with it the candidate.
+			go func() { // A panic in the work ends the process. The broken stream reports the failure.
 				defer worker.Done()
 				for ; work.Err() == nil; time.Sleep(100 * time.Millisecond) {
 					// The monotonic clock stops while the host is suspended. Round(0) selects the wall clock.
@@ -113,7 +141,13 @@ func main() {
 	if len(os.Args) != 3 {
 		log.Fatal("usage: leader PEER_URL STORE_ADDRESS")
 	}
-	for ; ; time.Sleep(time.Second) {
-		fmt.Println("ended:", campaign())
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // A second signal ends the process at once.
+	for ctx.Err() == nil {
+		fmt.Println("ended:", campaign(ctx))
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+		}
 	}
 }

@@ -33,6 +33,8 @@ async function write(token) {
   await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));
 }
 
+let end = async () => {}; // Ends the current candidate.
+
 /** Runs one candidate until it ends, and returns or throws the cause. */
 async function campaign() {
   const stream = new AbortController();
@@ -44,6 +46,13 @@ async function campaign() {
       if (isValid()) await write(token);
     }
   }
+  end = async () => {
+    hasEnded = true;
+    await worker; // The successor starts as soon as the candidate is deleted.
+    // A stream that closes without a deletion reports a failure.
+    if (candidate && !failure) await send('DELETE', candidate).catch(() => {});
+    stream.abort();
+  };
   try {
     for await (const line of lines(await send('POST', '/v1/elections/writer/candidates', stream.signal))) {
       if (failure) throw failure;
@@ -64,13 +73,11 @@ async function campaign() {
     }
     return 'the peer closed the stream';
   } finally {
-    hasEnded = true;
-    await worker; // The successor starts as soon as the candidate is deleted.
-    if (candidate) await send('DELETE', candidate).catch(() => {});
-    stream.abort();
+    await end();
   }
 }
 
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => end().then(() => process.exit()));
 for (; ; await sleep(1000)) {
   console.log('ended:', await campaign().catch((error) => (error.cause ?? error).message));
 }

@@ -34,6 +34,8 @@ async function write(store, token) {
   await text(socket).then((reply) => console.log(reply.trim()), (error) => console.error(error.message));
 }
 
+let end = async () => {}; // Ends the current candidate.
+
 /** Runs one candidate until it ends, and throws the cause. */
 async function campaign() {
   const stream = new AbortController();
@@ -53,7 +55,7 @@ async function campaign() {
   }
 
   async function work(line, stop) {
-    while (!stop.aborted) {
+    while (!stop.aborted && !hasEnded) {
       if (isValid()) await write(stores[line.shard], line.token);
       await sleep(100, null, { signal: stop }).catch(() => {});
     }
@@ -63,6 +65,14 @@ async function campaign() {
     await releasing;
   }
 
+  end = async () => {
+    hasEnded = true;
+    for (const { stop } of workers.values()) stop.abort();
+    for (const { done } of workers.values()) await done;
+    // All work has stopped, so a successor need not wait. A stream that closes without a deletion reports a failure.
+    if (candidate && !failure) await send('DELETE', candidate).catch(() => {});
+    stream.abort();
+  };
   try {
     const path = `/v1/shard-groups/writers/candidates?shards=${stores.length}`;
     for await (const line of lines(await send('POST', path, null, stream.signal))) {
@@ -86,15 +96,11 @@ async function campaign() {
       }
     }
   } finally {
-    hasEnded = true;
-    for (const { stop } of workers.values()) stop.abort();
-    for (const { done } of workers.values()) await done;
-    // All work has stopped, so a successor need not wait.
-    if (candidate) await send('DELETE', candidate).catch(() => {});
-    stream.abort();
+    await end();
   }
 }
 
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => end().then(() => process.exit()));
 for (; ; await sleep(1000)) {
   await campaign().catch((error) => console.log('ended:', (error.cause ?? error).message));
 }

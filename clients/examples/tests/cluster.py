@@ -122,7 +122,7 @@ class HttpCandidate(Candidate):
 
     def __init__(self, cluster, name, command, stores):
         peer, self.url = cluster.start_peer()
-        self.token = cluster.token or ""
+        self.peer, self.token = peer, cluster.token or ""
         arguments = [self.url, *(store.address for store in stores)]
         super().__init__(name, cluster.run(name, [*command, *arguments], PEER_TOKEN=self.token))
         self.faults |= {

@@ -73,6 +73,18 @@ def test_failed_work_is_reported_and_the_standby_takes_over(tmp_path, name):
         HttpCandidate(cluster, "Node", ["node", standby], [store])
         wait_until("the standby's writes", store.settled)
         failing.process.wait_for_output("the work failed")
+        failing.peer.wait_for_output("HTTP_CANDIDATE_ENDED.* candidate=1 .*reason=closed")
+
+
+@every_example
+def test_stop_signal_withdraws_the_candidate(tmp_path, name):
+    command = build(tmp_path, name, (EXAMPLES / name).read_text())
+    with Cluster(tmp_path, has_leases=False) as cluster:
+        candidate = HttpCandidate(cluster, name, command, [Store(cluster)])
+        candidate.process.wait_for_output("^stored with token")
+        candidate.process.child.terminate()
+        assert candidate.peer.wait_for_output(r"HTTP_CANDIDATE_ENDED.* reason=(\w+) ")[1] == "withdrawn"
+        wait_until("the exit", lambda: candidate.process.child.poll() is not None)
 
 
 @every_example
