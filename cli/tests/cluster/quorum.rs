@@ -1,6 +1,15 @@
 //! Deaths, leaders and owners while the seeds have no quorum.
 
-use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::time::Duration;
+
+use coterie_common::codec::{decode, encode};
+use coterie_common::frame::Frames;
+use coterie_common::message::SessionMessage;
+use coterie_common::{Address, Message, Wire};
+
+use crate::common::{ClusterLogs, TestCluster, run, succeed, wait_until};
 
 /// Kills two seeds and then a peer, restarts one seed, and checks that the peer's death is then confirmed everywhere.
 fn assert_death_waits_for_quorum(cluster: &mut TestCluster, lost: [usize; 2]) {
@@ -87,4 +96,43 @@ fn leaders_and_owners_are_unconfirmed_without_a_quorum() {
 
     cluster.start(1);
     wait_for_text("doctor", &confirmed);
+}
+
+/// Copies the messages of `seed` to `client`, and marks each status as out of sync.
+fn copy_as_stale(mut seed: TcpStream, mut client: TcpStream) -> io::Result<()> {
+    let (sender, mut frames, mut bytes) = (Address::from(seed.peer_addr()?), Frames::default(), [0; 4096]);
+    while let count @ 1.. = seed.read(&mut bytes)? {
+        frames.buffer().extend_from_slice(&bytes[..count]);
+        while let Some(frame) = frames.next_frame().unwrap() {
+            let Some(mut message) = decode(&frame).unwrap().message else { continue };
+            if let Message::Session(SessionMessage::Status(status)) = &mut message {
+                status.stale_for = Some(Duration::from_secs(9));
+            }
+            client.write_all(&encode(&message, Wire::Native, sender))?;
+        }
+    }
+    Ok(())
+}
+
+/// A relay stands for a seed that the operator reaches, but that is cut off from the other seeds.
+#[test]
+fn top_prefers_a_seed_with_a_quorum() {
+    let cluster = TestCluster::form_with_long_timeouts(1, 1, &["--campaign", "cron"]);
+    let seed = cluster.socket(0);
+    let listener = TcpListener::bind((cluster.ip, 0)).unwrap();
+    let stale = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let mut server = TcpStream::connect(seed).unwrap();
+            let (from, to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || copy_as_stale(from, to));
+            std::thread::spawn(move || {
+                io::copy(&mut client, &mut server).and(server.shutdown(Shutdown::Both))
+            });
+        }
+    });
+    let alone = || succeed(&["top", "--seed", &stale]);
+    wait_until("the unconfirmed leader", || alone().starts_with("NO QUORUM"));
+    let text = succeed(&["top", "--seeds", &stale]);
+    assert!(text.starts_with("epoch ") && text.contains(&format!(" {}\n", cluster.address(1))), "{text}");
 }
