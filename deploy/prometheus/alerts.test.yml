@@ -288,7 +288,7 @@ tests:
   - name: a leader loses the grant of one seed, and then that of a second
     interval: 1m
     input_series:
-      - series: 'coterie_led{job="coterie", instance="s1"}'
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
         values: 1x8
       - series: 'coterie_election_leader_active{job="coterie", instance="s1", election="jobs"}'
         values: 0x8
@@ -304,6 +304,67 @@ tests:
         eval_time: 6m
         exp_samples:
           - labels: '{alertname="CoterieElectionBlocked"}'
+            value: 1
+
+  - name: an election stops, and only a seed that is cut off keeps its series
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x8
+      - series: 'coterie_ready{job="coterie", instance="s2"}'
+        values: 1x4 0x3
+      - series: 'coterie_election_leader_active{job="coterie", instance="s1", election="cron"}'
+        values: 1 1 0 0 0 stale
+      - series: 'coterie_election_leader_active{job="coterie", instance="s2", election="cron"}'
+        values: 1 1 0x6
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - labels: '{alertname="CoterieElectionBlocked"}'
+            value: 1
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: []
+
+  - name: a candidate fails once, and later keeps failing between its attempts
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x25
+      - series: 'coterie_shard_group_candidates_failing{job="coterie", instance="s1", group="jobs"}'
+        values: 0 1 0x6 1 1 0 1 1 0 1 1 0x8
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="CoterieShardCandidateFailing"}'
+            value: 1
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a crashed member is unreachable briefly, and another stays so
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x12
+      - series: 'coterie_members_unreachable{job="coterie", instance="s1"}'
+        values: 0 1 0 0 1x8
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="CoterieMemberUnreachable"}'
             value: 1
 
   - name: shards lose their owner briefly, and then for good

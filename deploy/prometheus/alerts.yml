@@ -129,15 +129,16 @@ groups:
           runbook: docs/operate/alerts.md#coterieserviceunavailable
 
       # A lease needs the grants of a majority. Without a quorum, CoterieNoLeader reports the cause once.
+      # A seed that is cut off keeps the series of elections that have ended, so a ready seed must have the series too.
       - alert: CoterieElectionBlocked
         expr: |
           avg by (job, election) (coterie_election_leader_active) <= 0.5
-          and on (job) max by (job) (coterie_led) == 1
+          and on (job, election) (coterie_election_leader_active and on (job, instance) coterie_ready == 1)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The election {{ $labels.election }} of {{ $labels.job }} has candidates, but no acting leader."
+          summary: "The election {{ $labels.election }} of {{ $labels.job }} has no acting leader."
           runbook: docs/operate/alerts.md#coterieelectionblocked
 
       - alert: CoterieShardsUnowned
@@ -159,6 +160,29 @@ groups:
         annotations:
           summary: "A release in the shard group {{ $labels.group }} of {{ $labels.job }} has waited for {{ $value }} s."
           runbook: docs/operate/alerts.md#coterieshardreleasehangs
+
+      # A candidate declines nothing while it tries its shards again, so the range bridges each attempt.
+      - alert: CoterieShardCandidateFailing
+        expr: |
+          min by (job, group) (
+            max_over_time(coterie_shard_group_candidates_failing[2m]) and on (job, instance) coterie_ready == 1
+          ) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The work of {{ $value }} candidates in the shard group {{ $labels.group }} of {{ $labels.job }} is failing."
+          runbook: docs/operate/alerts.md#coterieshardcandidatefailing
+
+      # After a crash, a member is unreachable only until its lease ends.
+      - alert: CoterieMemberUnreachable
+        expr: min by (job) (coterie_members_unreachable and on (job, instance) coterie_ready == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} members of {{ $labels.job }} are unreachable, and their removal waits for their leases."
+          runbook: docs/operate/alerts.md#coteriememberunreachable
 
       # The latest expiry of each name and kind counts, so a replacement ends the alert. Members can keep an expired token for
       # ever, so the alert also ends a day after the expiry.

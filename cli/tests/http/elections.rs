@@ -101,7 +101,10 @@ fn long_polls_and_metrics_follow_an_election() {
     assert!(next["leader"]["token"].as_u64() > Some(token) && next["leader"]["name"].is_null(), "{next}");
     assert_eq!(http_request(nodes[1], &conditional, "").0, 200);
     wait_for_leading(&cluster, second, 1);
-    assert_eq!(election_series(nodes[0]), seed_series(&cluster, second));
+    // The only candidate of `mail` has died, so that election keeps a series.
+    let mut series = seed_series(&cluster, second).to_vec();
+    series.insert(1, r#"coterie_election_leader_active{election="mail"} 0"#.to_owned());
+    assert_eq!(election_series(nodes[0]), series);
 
     // A restarted seed has the leaders as soon as it has the view.
     cluster.stop(0);

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::metrics::{
     capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
+    unreachable_gauge,
 };
 use super::node::Handle;
 use super::token_use::{request_tokens, token_gauges};
@@ -67,14 +68,19 @@ impl coterie_integrations::NodeApi for SeedApi {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;
             let mut metrics = metrics(&status, session.cluster_version());
-            metrics.push(leader_active_gauge(&leaders, &session.outages().leaders_without_grant));
+            metrics.push(leader_active_gauge(
+                &leaders,
+                &session.outages().leaders_without_grant,
+                session.failures(),
+            ));
+            metrics.push(unreachable_gauge(session.failures()));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
             if let Ok(Some(capacity)) = session.capacity().await {
                 metrics.extend(capacity_gauges(&capacity));
             }
             if let Ok(groups) = session.shard_groups().await {
-                metrics.extend(shard_group_gauges(&groups));
+                metrics.extend(shard_group_gauges(&groups, session.failures()));
             }
             if auth.is_secure()
                 && session.supports(Version::FIFTH)

@@ -1,6 +1,6 @@
 //! The metrics that a seed exports.
 
-use coterie_common::message::{Capacity, ResourceUse, SeedStatus};
+use coterie_common::message::{Capacity, Failures, ResourceUse, SeedStatus};
 use coterie_common::metric::{Metric, Metrics};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
@@ -71,7 +71,11 @@ pub(super) fn service_gauges(catalog: &Catalog, lost: &[String]) -> [Metric; 4] 
 }
 
 /// Returns the gauges of the shard groups. Each has at most `SHARD_GROUPS_MAX` series.
-pub(super) fn shard_group_gauges(groups: &[GroupSummary]) -> [Metric; 5] {
+pub(super) fn shard_group_gauges(groups: &[GroupSummary], failures: &Failures) -> [Metric; 6] {
+    let failing = groups.iter().map(|it| {
+        let candidates = failures.of_group(&it.name).map_or(0, |own| own.candidates.len());
+        (vec![("group", it.name.clone())], candidates as u64)
+    });
     let family = |name, help, read: fn(&GroupSummary) -> u64| {
         Metric::gauge_family(name, help, groups.iter().map(|it| (vec![("group", it.name.clone())], read(it))))
     };
@@ -95,18 +99,37 @@ pub(super) fn shard_group_gauges(groups: &[GroupSummary]) -> [Metric; 5] {
         family("shard_group_candidates", "Number of candidates in the `group`", |it| {
             it.candidates.len() as u64
         }),
+        Metric::gauge_family(
+            "shard_group_candidates_failing",
+            "Number of candidates in the `group` that decline a shard, because its work has failed repeatedly",
+            failing,
+        ),
     ]
 }
 
-/// Returns the gauge that shows, for each election, whether this seed lets its leader act.
-pub(super) fn leader_active_gauge(leaders: &Leaders, without_grant: &[String]) -> Metric {
-    let help = "0 if the leader of the election in the label `election` needs a lease and holds no grant from this \
-                seed, otherwise 1";
-    let series = leaders
-        .elections
-        .keys()
-        .map(|name| (vec![("election", name.clone())], u64::from(!without_grant.contains(name))));
+/// Returns the gauge that shows, for each election, whether a leader acts. A stopped election keeps its series, so that
+/// an alert can fire.
+pub(super) fn leader_active_gauge(
+    leaders: &Leaders,
+    without_grant: &[String],
+    failures: &Failures,
+) -> Metric {
+    let help = "0 if the election in the label `election` has stopped, or its leader is unreachable, or its leader needs \
+                a lease and holds no grant from this seed; otherwise 1";
+    let led = leaders.elections.iter().map(|(name, leader)| {
+        (name, !without_grant.contains(name) && !failures.unreachable.contains(&leader.member))
+    });
+    // The leaders and the failures are read at different times, so both may name an election.
+    let stopped = failures.stopped_elections.iter().filter(|name| !leaders.elections.contains_key(*name));
+    let series = led.chain(stopped.map(|name| (name, false)));
+    let series = series.map(|(name, is_active)| (vec![("election", name.clone())], u64::from(is_active)));
     Metric::gauge_family("election_leader_active", help, series)
+}
+
+/// Returns the gauge that counts the unreachable members.
+pub(super) fn unreachable_gauge(failures: &Failures) -> Metric {
+    let help = "Number of members that a majority of the seeds has failed to reach, and whose removal waits for a lease";
+    Metric::gauge("members_unreachable", help, failures.unreachable.len() as u64)
 }
 
 /// Returns the gauges that show how full the view and the catalog are, and how many members read the catalog.
@@ -163,17 +186,19 @@ pub(super) fn metrics(status: &SeedStatus, cluster_version: Version) -> Vec<Metr
 pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let status = core.status();
     let node = Metric::node_gauges(status.epoch, status.members, core.passes_health_check());
-    let (leaders, outages) = (core.registry().leaders(), core.outages());
+    let (leaders, outages, failures) = (core.registry().leaders(), core.outages(), core.failures());
     let others = [
         Metric::build_info(Build::own(max_version)),
         election_leader_gauge(&leaders),
-        leader_active_gauge(&leaders, &outages.leaders_without_grant),
+        leader_active_gauge(&leaders, &outages.leaders_without_grant, &failures),
+        unreachable_gauge(&failures),
     ];
     let mut catalog = Catalog::default();
     catalog.merge(&core.registry().whole_catalog().unwrap_or_default(), |_| true);
     let services =
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
-    let groups = core.serves_view().then(|| shard_group_gauges(&core.shard_groups())).into_iter().flatten();
+    let groups =
+        core.serves_view().then(|| shard_group_gauges(&core.shard_groups(), &failures)).into_iter().flatten();
     let tokens = token_gauges(&core.tokens(), status.metrics.clock);
     metrics(&status, core.registry().version())
         .into_iter()
@@ -197,11 +222,12 @@ pub fn metric_catalog() -> Vec<Metric> {
         Counter::ALL.iter().map(|counter| Metric::counter(counter.name(), counter.description(), 0));
     let gauges = GAUGES.map(|(name, help, _)| Metric::gauge(name, help, 0));
     let histograms = HISTOGRAMS.map(|name| Metric::histogram(name, Histogram::default()));
-    let leaders = Leaders::default();
+    let (leaders, failures) = (Leaders::default(), Failures::default());
     let others = [
         cluster_version_gauge(Version(0)),
         election_leader_gauge(&leaders),
-        leader_active_gauge(&leaders, &[]),
+        leader_active_gauge(&leaders, &[], &failures),
+        unreachable_gauge(&failures),
     ];
     counters
         .chain(gauges)
@@ -209,16 +235,35 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(others)
         .chain(capacity_gauges(&Capacity::default()))
         .chain(service_gauges(&Catalog::default(), &[]))
-        .chain(shard_group_gauges(&[]))
+        .chain(shard_group_gauges(&[], &failures))
         .chain(token_gauges(&[], Timestamp::default()))
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Address, Advertisement, Incarnation, MemberId, Service};
+    use coterie_common::{Address, Advertisement, Campaign, Epoch, Incarnation, MemberId, Service};
 
     use super::*;
+
+    #[test]
+    fn stopped_election_and_unreachable_leader_are_inactive() {
+        let member = |port| MemberId {
+            address: Address::new([10, 0, 0, 1].into(), port),
+            incarnation: Incarnation(1),
+        };
+        let led =
+            |name: &str, port| (name.to_owned(), Campaign { member: member(port), number: 1, token: 2 });
+        let leaders = Leaders { epoch: Epoch(2), elections: [led("a", 1), led("b", 2)].into() };
+        let stopped_elections = ["a", "c"].map(str::to_owned).into();
+        let failures = Failures { unreachable: vec![member(2)], stopped_elections, shard_groups: Vec::new() };
+        let text = Metrics::from_iter([leader_active_gauge(&leaders, &[], &failures)]).to_string();
+        let series = text.lines().filter_map(|line| line.strip_prefix("coterie_election_leader_active"));
+        assert_eq!(
+            Vec::from_iter(series),
+            [r#"{election="a"} 1"#, r#"{election="b"} 0"#, r#"{election="c"} 0"#]
+        );
+    }
 
     #[test]
     fn series_are_bounded_and_include_the_outage() {
