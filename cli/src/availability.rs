@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::{Outages, SeedStatus};
+use coterie_common::message::{Failures, Outages, SeedStatus};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Address, Availability, Catalog, Leaders};
 
+use crate::group_state::GroupState;
 use crate::seed_client::staleness_warning;
-
-/// The state of a leader or an owner while no quorum is known. Its work may have stopped or may continue, because seeds
-/// that are only cut off from each other still renew leases.
-pub(crate) const UNCONFIRMED: &str = "unconfirmed without a quorum";
+use crate::wording::{UNCONFIRMED, describe_unreachable};
 
 /// The maximum number of services, of elections and of shard groups in the text of `status` and `doctor`.
 const LISTED_MAX: usize = 20;
@@ -19,8 +17,12 @@ const LISTED_MAX: usize = 20;
 pub(crate) struct Workload {
     catalog: Catalog,
     lost_services: Vec<String>,
+    /// The members that the seeds cannot reach, and whose removal waits for a lease.
+    pub(crate) unreachable: Vec<Address>,
+    /// The elections whose last candidate has failed.
+    pub(crate) stopped_elections: Vec<String>,
     pub(crate) elections: Vec<ElectionState>,
-    pub(crate) groups: Vec<GroupSummary>,
+    pub(crate) groups: Vec<GroupState>,
     /// Whether the seed that served the leaders and the groups is in sync with a quorum.
     pub(crate) is_confirmed: bool,
 }
@@ -29,40 +31,62 @@ pub(crate) struct Workload {
 pub(crate) struct ElectionState {
     pub(crate) election: String,
     pub(crate) leader: Address,
-    /// False if the leader needs a lease and has none, so that no candidate acts.
+    /// False if the leader is unreachable, or needs a lease and has none.
     pub(crate) is_active: bool,
+    pub(crate) is_unreachable: bool,
 }
 
-/// One line about a service, an election or a shard group.
+/// One line about a service, an election, a shard group or the unreachable members.
 pub(crate) struct Line {
     pub(crate) is_outage: bool,
+    /// Whether the line is about unreachable members or failing candidates, whose work others may have taken over.
+    pub(crate) is_warning: bool,
     /// Whether the line is about leaders or owners that no quorum confirms.
     pub(crate) is_unconfirmed: bool,
     pub(crate) text: String,
 }
 
+impl Line {
+    fn new(is_outage: bool, text: String) -> Self {
+        Line { is_outage, is_warning: false, is_unconfirmed: false, text }
+    }
+}
+
 impl Workload {
-    /// Combines one seed's catalog, leaders and groups with the `reports` of the seeds that answered. A leader counts as
-    /// active if a majority of those seeds has granted it a lease.
+    /// Combines one seed's catalog, leaders, groups and failures with the `reports` of the seeds that answered. A leader
+    /// counts as active if it is not unreachable, and a majority of those seeds has granted it a lease.
     pub(crate) fn new(
         catalog: Catalog,
         leaders: &Leaders,
-        mut groups: Vec<GroupSummary>,
+        groups: Vec<GroupSummary>,
+        failures: &Failures,
         reports: &[Outages],
         is_confirmed: bool,
     ) -> Self {
-        groups.sort_by_key(|group| group_outage(group).is_none());
+        let mut groups: Vec<GroupState> =
+            groups.into_iter().map(|it| GroupState::new(it, failures)).collect();
+        groups.sort_by_key(|group| (group.outage().is_none(), !group.has_failing_candidate()));
         let states = leaders.elections.iter().map(|(election, leader)| {
             let denials = reports.iter().filter(|it| it.leaders_without_grant.contains(election)).count();
-            let is_active = denials == 0 || 2 * denials < reports.len();
-            ElectionState { election: election.clone(), leader: leader.member.address, is_active }
+            let is_unreachable = failures.unreachable.contains(&leader.member);
+            let is_active = !is_unreachable && (denials == 0 || 2 * denials < reports.len());
+            ElectionState {
+                election: election.clone(),
+                leader: leader.member.address,
+                is_active,
+                is_unreachable,
+            }
         });
         let mut elections: Vec<ElectionState> = states.collect();
         elections.sort_by_key(|state| state.is_active);
         let lost: BTreeSet<&String> = reports.iter().flat_map(|it| &it.lost_services).collect();
+        // The failures are read after the leaders, so a leader may have failed in between.
+        let stopped = failures.stopped_elections.iter().filter(|name| !leaders.elections.contains_key(*name));
         Workload {
             catalog,
             lost_services: lost.into_iter().cloned().collect(),
+            unreachable: failures.unreachable.iter().map(|member| member.address).collect(),
+            stopped_elections: stopped.cloned().collect(),
             elections,
             groups,
             is_confirmed,
@@ -73,80 +97,54 @@ impl Workload {
         self.catalog.availability(&self.lost_services)
     }
 
-    /// Describes the services, the elections and the groups. `grantors` names the seeds whose grants a leader lacks.
+    /// Describes the unreachable members, the services, the elections and the groups. `grantors` names the seeds whose
+    /// grants a leader lacks.
     pub(crate) fn describe(&self, grantors: &str) -> Vec<Line> {
-        let services = self.services().into_iter().map(|Availability { service, available, total }| Line {
-            is_outage: available == 0,
-            is_unconfirmed: false,
-            text: match total {
+        let unreachable = describe_unreachable(&self.unreachable)
+            .map(|text| Line { is_warning: true, ..Line::new(false, text) });
+        let services = self.services().into_iter().map(|Availability { service, available, total }| {
+            let text = match total {
                 0 => format!("service {service}: its last instance has died"),
                 _ => format!("service {service}: {available} of {total} instances available"),
-            },
+            };
+            Line::new(available == 0, text)
         });
-        let elections = self.elections.iter().map(|ElectionState { election, leader, is_active }| Line {
-            is_outage: self.is_confirmed && !is_active,
-            is_unconfirmed: !self.is_confirmed,
-            text: if !self.is_confirmed {
-                format!("election {election}: {leader} is {UNCONFIRMED}")
-            } else if *is_active {
-                format!("election {election}: {leader} leads")
-            } else {
-                format!("election {election}: {leader} is first, but has no lease from {grantors}")
-            },
+        let stopped = self.stopped_elections.iter().map(|election| {
+            Line::new(true, format!("election {election}: stopped, because its last candidate has failed"))
         });
+        let elections =
+            self.elections.iter().map(|ElectionState { election, leader, is_active, is_unreachable }| {
+                let text = if !self.is_confirmed {
+                    format!("election {election}: {leader} is {UNCONFIRMED}")
+                } else if *is_active {
+                    format!("election {election}: {leader} leads")
+                } else if *is_unreachable {
+                    format!("election {election}: {leader} is first, but is unreachable")
+                } else {
+                    format!("election {election}: {leader} is first, but has no lease from {grantors}")
+                };
+                Line {
+                    is_unconfirmed: !self.is_confirmed,
+                    ..Line::new(self.is_confirmed && !is_active, text)
+                }
+            });
         let groups = self.groups.iter().map(|group| Line {
-            is_outage: group_outage(group).is_some(),
+            is_outage: group.outage().is_some(),
+            is_warning: group.has_failing_candidate(),
             is_unconfirmed: !self.is_confirmed,
-            text: format!("shard group {}: {}", group.name, self.describe_group(group)),
+            text: format!("shard group {}: {}", group.summary.name, group.describe(self.is_confirmed)),
         });
-        let mut lines = limited(services.collect(), "services", "services");
-        lines.extend(limited(elections.collect(), "elections", "elections"));
+        let mut lines = Vec::from_iter(unreachable);
+        lines.extend(limited(services.collect(), "services", "services"));
+        lines.extend(limited(stopped.chain(elections).collect(), "elections", "elections"));
         lines.extend(limited(groups.collect(), "shard groups", "shards"));
         lines
-    }
-
-    /// Describes the outage of `group`, or else its owners.
-    pub(crate) fn describe_group(&self, group: &GroupSummary) -> String {
-        match group_outage(group) {
-            Some(outage) if self.is_confirmed || group.unowned == group.shards => outage,
-            Some(outage) => format!("{outage}; owners are {UNCONFIRMED}"),
-            None if self.is_confirmed => group_state(group),
-            None => format!("owners are {UNCONFIRMED}"),
-        }
     }
 }
 
 /// Returns a warning if the seed is out of sync with the cluster. `holders` is `leaders` or `owners`.
 pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<String> {
     staleness_warning(status).map(|warning| format!("{warning}; {holders} are {UNCONFIRMED}"))
-}
-
-/// Returns `count` with `noun` in the singular or the plural.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Describes the shards and the candidates of a group.
-fn group_state(group: &GroupSummary) -> String {
-    let state = format!(
-        "{} on {}",
-        counted(group.shards as usize, "shard"),
-        counted(group.candidates.len(), "candidate")
-    );
-    match group.releasing() {
-        0 => state,
-        releasing => format!("{state}, {releasing} moving"),
-    }
-}
-
-/// Describes a group's shards without an owner and its oldest hanging release. Returns `None` if it has neither.
-pub(crate) fn group_outage(group: &GroupSummary) -> Option<String> {
-    let unowned = (group.unowned > 0)
-        .then(|| format!("no owner for {} of {}", group.unowned, counted(group.shards as usize, "shard")));
-    let hanging = group.hanging().map(|it| {
-        format!("a release by {} has hung for {} s", it.id.member.address, it.releasing_for.as_secs())
-    });
-    unowned.into_iter().chain(hanging).reduce(|first, second| format!("{first}, and {second}"))
 }
 
 /// Replaces the lines beyond the limit with their count. `command` lists them all.
@@ -157,7 +155,8 @@ fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
         let is_unconfirmed = rest.iter().any(|line| line.is_unconfirmed);
         let state = if is_unconfirmed { UNCONFIRMED.to_owned() } else { format!("{outages} in an outage") };
         let text = format!("{} more {kind}, {state}; see `coterie {command}`", rest.len());
-        lines.push(Line { is_outage: outages > 0, is_unconfirmed, text });
+        let is_warning = rest.iter().any(|line| line.is_warning);
+        lines.push(Line { is_outage: outages > 0, is_warning, is_unconfirmed, text });
     }
     lines
 }
@@ -182,9 +181,39 @@ mod tests {
         for (denials, seeds, expected) in [(0, 0, true), (1, 3, true), (1, 2, false), (2, 3, false)] {
             let mut reports = vec![Outages::default(); seeds];
             reports[..denials].iter_mut().for_each(|it| it.leaders_without_grant.push("jobs".to_owned()));
-            let workload = Workload::new(Catalog::default(), &leaders, Vec::new(), &reports, true);
+            let workload =
+                Workload::new(Catalog::default(), &leaders, Vec::new(), &Failures::default(), &reports, true);
             assert_eq!(workload.elections[0].is_active, expected, "{denials} of {seeds}");
         }
+    }
+
+    #[test]
+    fn stopped_elections_and_unreachable_leaders_are_outages() {
+        let campaign = Campaign { member: member(), number: 1, token: 2 };
+        let leaders = Leaders { epoch: Epoch(2), elections: [("jobs".to_owned(), campaign)].into() };
+        let describe = |unreachable, is_confirmed| {
+            let stopped_elections = ["jobs", "mail"].map(str::to_owned).into();
+            let failures =
+                Failures { unreachable: vec![unreachable], stopped_elections, shard_groups: Vec::new() };
+            let work = Workload::new(Catalog::default(), &leaders, Vec::new(), &failures, &[], is_confirmed);
+            Vec::from_iter(work.describe("").into_iter().map(|it| (it.is_outage, it.is_warning, it.text)))
+        };
+        let expected = |is_outage, text: &str| {
+            let member = "member 10.0.0.1:1 is unreachable; its removal waits for its lease";
+            let stopped = "election mail: stopped, because its last candidate has failed";
+            [(false, true, member), (true, false, stopped), (is_outage, false, text)]
+                .map(|it| (it.0, it.1, it.2.to_owned()))
+        };
+        assert_eq!(
+            describe(member(), true),
+            expected(true, "election jobs: 10.0.0.1:1 is first, but is unreachable")
+        );
+        assert_eq!(
+            describe(member(), false),
+            expected(false, "election jobs: 10.0.0.1:1 is unconfirmed without a quorum")
+        );
+        let other = MemberId { incarnation: Incarnation(7), ..member() };
+        assert_eq!(describe(other, true), expected(false, "election jobs: 10.0.0.1:1 leads"));
     }
 
     #[test]
@@ -199,7 +228,15 @@ mod tests {
             candidates: Vec::new(),
         });
         let report = Outages { leaders_without_grant: vec!["e0".to_owned()], lost_services: Vec::new() };
-        let lines = Workload::new(Catalog::default(), &leaders, groups.into(), &[report], false).describe("");
+        let lines = Workload::new(
+            Catalog::default(),
+            &leaders,
+            groups.into(),
+            &Failures::default(),
+            &[report],
+            false,
+        )
+        .describe("");
         assert!(lines.iter().all(|line| line.is_unconfirmed));
         let shown = lines[..2].iter().chain(&lines[LISTED_MAX..]);
         assert_eq!(
@@ -234,7 +271,9 @@ mod tests {
             }
         };
         let groups = vec![group("a", 0, 29), group("b", 0, 30), group("c", 3, 0), group("d", 3, 31)];
-        let lines = Workload::new(Catalog::default(), &Leaders::default(), groups, &[], true).describe("");
+        let lines =
+            Workload::new(Catalog::default(), &Leaders::default(), groups, &Failures::default(), &[], true)
+                .describe("");
         assert_eq!(
             Vec::from_iter(lines.iter().map(|line| (line.is_outage, line.text.as_str()))),
             [
@@ -254,7 +293,8 @@ mod tests {
         let services = (10..35).map(|port| (format!("s{port}"), Service { port, is_healthy: port != 34 }));
         let mut catalog = Catalog::default();
         catalog.set(member(), Some(Advertisement { services: services.collect(), is_draining: false }));
-        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &[], true).describe("");
+        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &Failures::default(), &[], true)
+            .describe("");
         assert_eq!(lines[0].text, "service s34: 0 of 1 instances available");
         assert_eq!(lines[LISTED_MAX].text, "5 more services, 0 in an outage; see `coterie services`");
         assert_eq!(lines.iter().filter(|line| line.is_outage).count(), 1);

@@ -105,8 +105,9 @@ pub enum Command {
     /// List the members
     ///
     /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
-    /// The table marks a member in maintenance mode as `draining`. If the seed is out of sync with the cluster, a
-    /// warning on stderr says for how long.
+    /// The table marks a member in maintenance mode as `draining`, and one that the seeds cannot reach as
+    /// `unreachable` while its removal waits for its lease. If the seed is out of sync with the cluster, a warning on
+    /// stderr says for how long.
     #[command(after_help = "Example:\n  coterie members --tag role=cache --format json")]
     Members(MembersArgs),
     /// List the instances of services
@@ -119,8 +120,11 @@ pub enum Command {
     /// List the leaders of the elections
     ///
     /// Prints one line per election that has a leader: the leader's address, incarnation and fencing token, and its
-    /// `name` tag if it has one. A named election without a candidate has `leader=none`, which is not an error. If the
-    /// seed is out of sync with the cluster, a warning on stderr says for how long.
+    /// `name` tag if it has one. A named election without a candidate has `leader=none`, which is not an error.
+    ///
+    /// The text also lists an election whose last candidate has failed, as `stopped`. It marks a leader that the seeds
+    /// cannot reach as `unreachable`. If the seed is out of sync with the cluster, a warning on stderr says for how
+    /// long.
     #[command(after_help = "Example:\n  coterie elections scheduler --format json")]
     Elections(ElectionsArgs),
     /// List the shard groups, their candidates, or the owners of their shards
@@ -128,6 +132,9 @@ pub enum Command {
     /// Prints one line per group: its numbers of shards, candidates, shards without an owner, and shards that wait for
     /// their release. With GROUP, adds one line per candidate. The word `hanging` marks a release that has waited for
     /// 30 seconds. With --owners, --shard or --key, prints one line per shard: its owner and its fencing token.
+    ///
+    /// The word `failing` marks work that fails repeatedly, `unreachable` a member that the seeds cannot reach, and
+    /// `stopped` a group whose last candidate has failed.
     ///
     /// A group that does not exist is not an error. If the seed is out of sync with the cluster, a warning on stderr
     /// says for how long.

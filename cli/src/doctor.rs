@@ -74,11 +74,11 @@ pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
             Err(text) => format!("FAIL  {text}"),
         })?;
     }
-    if let Some((Snapshot { catalog, leaders, status, .. }, groups)) = snapshot {
-        for line in Workload::new(catalog, &leaders, groups, &outages, status.stale_for.is_none())
+    if let Some((Snapshot { catalog, leaders, failures, status, .. }, groups)) = snapshot {
+        for line in Workload::new(catalog, &leaders, groups, &failures, &outages, status.stale_for.is_none())
             .describe("a majority of the seeds that were asked")
         {
-            let mark = if line.is_outage || line.is_unconfirmed { "WARN" } else { "ok  " };
+            let mark = if line.is_outage || line.is_warning || line.is_unconfirmed { "WARN" } else { "ok  " };
             print(&format!("{mark}  {}", line.text))?;
         }
     }

@@ -1,10 +1,11 @@
 //! `coterie elections`: lists the leaders of the elections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use coterie_common::election::{InvalidName, check_name};
-use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::message::{Failures, SeedStatus, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
@@ -12,11 +13,12 @@ use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
 
 use crate::availability::unconfirmed_warning;
 use crate::seed_client::{AnySeed, print};
+use crate::wording::mark;
 
 /// Command-line options of `coterie elections`.
 #[derive(Args, Debug)]
 pub struct ElectionsArgs {
-    /// Show only this election [default: all that have a leader]
+    /// Show only this election [default: all that have a leader or have stopped]
     #[arg(value_name = "NAME", value_parser = parse_name)]
     name: Option<String>,
     #[command(flatten)]
@@ -47,6 +49,7 @@ pub(crate) fn parse_name(name: &str) -> Result<String, InvalidName> {
 struct Answer {
     view: View,
     leaders: Arc<Leaders>,
+    failures: Failures,
     status: SeedStatus,
     cluster_version: Version,
 }
@@ -54,7 +57,7 @@ struct Answer {
 /// Prints the leaders that one seed knows.
 pub async fn elections(args: ElectionsArgs) -> Result<(), Failure> {
     let ElectionsArgs { name, seed, linearizable, format } = args;
-    let Answer { view, leaders, status, cluster_version } =
+    let Answer { view, leaders, failures, status, cluster_version } =
         seed.query(async |session| fetch(session, linearizable).await).await?;
     if let Some(warning) = unconfirmed_warning(&status, "leaders") {
         diagnostics::print_line(&warning);
@@ -62,15 +65,12 @@ pub async fn elections(args: ElectionsArgs) -> Result<(), Failure> {
     if let Some(reason) = elections_unsupported(cluster_version) {
         return Err(Failure::running(reason));
     }
-    let line = |name: &String| format_election(name, &leaders, &view);
+    let line = |name: &String| format_election(name, &leaders, &failures, &view);
+    let names: BTreeSet<&String> = leaders.elections.keys().chain(&failures.stopped_elections).collect();
     let output = match (format, &name) {
         (ElectionsFormat::Text, Some(name)) => Ok(line(name)),
-        (ElectionsFormat::Text, None) if leaders.elections.is_empty() => {
-            Ok("no election has a leader".to_owned())
-        }
-        (ElectionsFormat::Text, None) => {
-            Ok(leaders.elections.keys().map(line).collect::<Vec<_>>().join("\n"))
-        }
+        (ElectionsFormat::Text, None) if names.is_empty() => Ok("no election has a leader".to_owned()),
+        (ElectionsFormat::Text, None) => Ok(names.into_iter().map(line).collect::<Vec<_>>().join("\n")),
         (ElectionsFormat::Json, Some(name)) => {
             serde_json::to_string(&ElectionJson::new(name, &leaders, &view))
         }
@@ -100,17 +100,23 @@ async fn fetch(mut session: Observer, linearizable: bool) -> Result<Answer, Fail
     Ok(Answer {
         view,
         leaders: leaders.unwrap_or_default(),
+        failures: session.failures().clone(),
         status,
         cluster_version: session.cluster_version(),
     })
 }
 
-fn format_election(election: &str, leaders: &Leaders, view: &View) -> String {
+fn format_election(election: &str, leaders: &Leaders, failures: &Failures, view: &View) -> String {
     let Some(&Campaign { member, token, .. }) = leaders.elections.get(election) else {
-        return format!("{election} leader=none");
+        let stopped = mark(failures.stopped_elections.iter().any(|it| it == election), "stopped");
+        return format!("{election} leader=none{stopped}");
     };
+    let unreachable = mark(failures.unreachable.contains(&member), "unreachable");
     let name = format_name_tag(view, member);
-    format!("{election} leader={} incarnation={} token={token}{name}", member.address, member.incarnation)
+    format!(
+        "{election} leader={} incarnation={} token={token}{unreachable}{name}",
+        member.address, member.incarnation
+    )
 }
 
 /// Returns ` name=VALUE` for the `name` tag of `member`, or an empty string if it has none.

@@ -9,8 +9,8 @@ use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Backoff, Instant, MemberId};
 use tokio::time::sleep;
 
-use crate::availability::counted;
 use crate::seed_client::{AnySeed, print};
+use crate::wording::counted;
 
 /// The initial and maximum delay between two queries. Each query may go to another seed, so the wait survives a seed.
 const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));

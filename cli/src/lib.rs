@@ -11,6 +11,7 @@ pub mod doctor;
 pub mod elections;
 mod evidence;
 pub mod explain;
+mod group_state;
 mod hand_over;
 pub mod keygen;
 pub mod lead;
@@ -36,6 +37,7 @@ pub mod up;
 pub mod versions;
 mod wait_notice;
 pub mod watch;
+mod wording;
 
 // Linking this crate resets the state that the unit tests inherit.
 #[cfg(test)]

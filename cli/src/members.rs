@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::snapshot::{Snapshot, fetch};
 use crate::versions::{describe, survey_all};
+use crate::wording::mark;
 
 /// Command-line options of `coterie members`.
 #[derive(Args, Debug)]
@@ -91,7 +92,7 @@ pub(crate) fn tags_cell(tags: &Tags) -> String {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, versions, format } = args;
-    let Snapshot { roster: Roster { epoch, mut members }, catalog, status, .. } =
+    let Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. } =
         fetch(&seed, linearizable).await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
@@ -111,10 +112,13 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 let MemberId { address, incarnation } = member.id;
                 let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
                 let tags = format_tags(&member.tags);
-                // Every tag has an equals sign, so none can imitate this word.
+                // Every tag has an equals sign, so none can imitate these words.
                 let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
-                let draining = if is_draining { " draining" } else { "" };
-                format!("{address} incarnation={incarnation} degree={degree}{build}{draining}{tags}")
+                let draining = mark(is_draining, "draining");
+                let unreachable = mark(failures.unreachable.contains(&member.id), "unreachable");
+                format!(
+                    "{address} incarnation={incarnation} degree={degree}{build}{draining}{unreachable}{tags}"
+                )
             });
             let head = format!("epoch {epoch}, {} members", members.len());
             [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")

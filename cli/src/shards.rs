@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{Failures, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::record::{Topic, TopicContent, TopicState};
@@ -16,8 +16,10 @@ use serde::Serialize;
 
 use crate::availability::unconfirmed_warning;
 use crate::elections::format_name_tag;
+use crate::group_state::GroupState;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::observe;
+use crate::wording::mark;
 
 /// Command-line options of `coterie shards`.
 #[derive(Args, Debug)]
@@ -66,50 +68,50 @@ pub async fn shards(args: ShardsArgs) -> Result<(), Failure> {
     let is_json = json || format == ShardsFormat::Json;
     let output = match group {
         Some(name) if owners || shard.is_some() || key.is_some() => {
-            let (view, state) =
+            let (view, failures, state) =
                 fetch(&seed, linearizable, async |session| subscribe(session, &name).await).await?;
             let TopicContent::ShardGroup(table) = &state.content;
             let shards = ShardSelection { shard, key }.shards(&name, table).map_err(Failure::running)?;
             if is_json {
                 to_json(&ShardOwnersJson::new(&name, &state, &shards, &view))?
             } else {
-                format_owners(&name, table, &shards, &view)
+                format_owners(&name, table, &shards, &failures, &view)
             }
         }
         group => {
-            let (view, groups) =
+            let (view, failures, groups) =
                 fetch(&seed, linearizable, async |session| session.shard_groups().await).await?;
             match group {
-                Some(name) if is_json => to_json(&ShardGroupJson::new(&name, &groups, &view))?,
-                Some(name) => format_candidates(&name, &groups, &view),
-                None if is_json => to_json(&ShardGroupsJson::new(&groups, &view))?,
+                Some(name) if is_json => to_json(&ShardGroupJson::new(&name, &groups, &failures, &view))?,
+                Some(name) => format_candidates(&name, &groups, &failures, &view),
+                None if is_json => to_json(&ShardGroupsJson::new(&groups, &failures, &view))?,
                 None if groups.is_empty() => "the cluster has no shard group".to_owned(),
-                None => groups.iter().map(format_group).collect::<Vec<_>>().join("\n"),
+                None => groups.iter().map(|it| format_group(it, &failures)).collect::<Vec<_>>().join("\n"),
             }
         }
     };
     print(&output).map(drop)
 }
 
-/// Returns the view and the result of `read` from the first seed that serves both. Fails if the cluster is too old.
+/// Returns the view, the failures and the result of `read` from the first seed that serves all. Fails if the cluster is too old.
 async fn fetch<T>(
     seed: &AnySeed,
     linearizable: bool,
     read: impl AsyncFn(&mut Observer) -> Result<T, Failure>,
-) -> Result<(View, T), Failure> {
+) -> Result<(View, Failures, T), Failure> {
     let query = async |mut session| {
         let snapshot = observe(&mut session, linearizable).await?;
         let answer = match shard_groups_unsupported(snapshot.cluster_version) {
             Some(reason) => Err(Failure::running(reason)),
             None => Ok(read(&mut session).await?),
         };
-        Ok((snapshot, answer))
+        Ok((snapshot, session.failures().clone(), answer))
     };
-    let (snapshot, answer) = seed.query(query).await?;
+    let (snapshot, failures, answer) = seed.query(query).await?;
     if let Some(warning) = unconfirmed_warning(&snapshot.status, "owners") {
         diagnostics::print_line(&warning);
     }
-    Ok((snapshot.roster.view(), answer?))
+    Ok((snapshot.roster.view(), failures, answer?))
 }
 
 /// Returns the first push of the topic of `group`.
@@ -131,42 +133,65 @@ fn format_absent(name: &str) -> String {
     format!("shard group {name} does not exist; its first candidate creates it")
 }
 
-fn format_group(group: &GroupSummary) -> String {
+fn format_group(group: &GroupSummary, failures: &Failures) -> String {
     let GroupSummary { name, epoch, shards, unowned, candidates } = group;
-    let hanging = if group.hanging().is_some() { " hanging" } else { "" };
+    let state = GroupState::new(group.clone(), failures);
+    let marks = [
+        mark(group.hanging().is_some(), "hanging"),
+        mark(state.has_failing_candidate(), "failing"),
+        mark(!state.unreachable_owners.is_empty(), "unreachable"),
+        mark(candidates.is_empty(), "stopped"),
+    ]
+    .concat();
     let (candidates, releasing) = (candidates.len(), group.releasing());
     format!(
-        "{name} shards={shards} candidates={candidates} unowned={unowned} releasing={releasing} epoch={epoch}{hanging}"
+        "{name} shards={shards} candidates={candidates} unowned={unowned} releasing={releasing} epoch={epoch}{marks}"
     )
 }
 
-fn format_candidates(name: &str, groups: &[GroupSummary], view: &View) -> String {
+fn format_candidates(name: &str, groups: &[GroupSummary], failures: &Failures, view: &View) -> String {
     let Some(group) = groups.iter().find(|group| group.name == name) else { return format_absent(name) };
+    let failing = failures.of_group(name).map_or(&[][..], |it| &it.candidates);
     let lines = group.candidates.iter().map(|candidate| {
         let CandidateSummary { id, owned, releasing, releasing_for, is_withdrawing } = *candidate;
         let MemberId { address, incarnation } = id.member;
-        let age = if releasing > 0 { format!(" releasing_for={}s", releasing_for.as_secs()) } else { String::new() };
-        let hanging = if candidate.is_hanging() { " hanging" } else { "" };
-        let withdrawing = if is_withdrawing { " withdrawing" } else { "" };
+        let age = if releasing > 0 {
+            format!(" releasing_for={}s", releasing_for.as_secs())
+        } else {
+            String::new()
+        };
+        let declined = failing.iter().find(|(other, _)| *other == id);
+        let marks = [
+            mark(candidate.is_hanging(), "hanging"),
+            mark(is_withdrawing, "withdrawing"),
+            declined.map(|(_, shards)| format!(" failing={shards}")).unwrap_or_default(),
+            mark(failures.unreachable.contains(&id.member), "unreachable"),
+        ]
+        .concat();
         let name = format_name_tag(view, id.member);
-        format!("{address} incarnation={incarnation} owned={owned} releasing={releasing}{age}{hanging}{withdrawing}{name}")
+        format!("{address} incarnation={incarnation} owned={owned} releasing={releasing}{age}{marks}{name}")
     });
-    [format_group(group)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
+    [format_group(group, failures)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
 }
 
-fn format_owners(name: &str, table: &ShardTable, shards: &[u32], view: &View) -> String {
+fn format_owners(name: &str, table: &ShardTable, shards: &[u32], failures: &Failures, view: &View) -> String {
     if table.count() == 0 {
         return format_absent(name);
     }
+    let failing = failures.of_group(name).map_or(&[][..], |it| &it.unowned);
     let line = |shard: &u32| {
         let Some(&Owner { candidate, token, is_release_requested }) = table.owner(*shard) else {
-            return format!("{name} shard={shard} owner=none");
+            return format!(
+                "{name} shard={shard} owner=none{}",
+                mark(failing.binary_search(shard).is_ok(), "failing")
+            );
         };
         let MemberId { address, incarnation } = candidate.member;
-        let releasing = if is_release_requested { " releasing" } else { "" };
+        let releasing = mark(is_release_requested, "releasing");
+        let unreachable = mark(failures.unreachable.contains(&candidate.member), "unreachable");
         let tag = format_name_tag(view, candidate.member);
         format!(
-            "{name} shard={shard} owner={address} incarnation={incarnation} token={token}{releasing}{tag}"
+            "{name} shard={shard} owner={address} incarnation={incarnation} token={token}{releasing}{unreachable}{tag}"
         )
     };
     shards.iter().map(line).collect::<Vec<_>>().join("\n")

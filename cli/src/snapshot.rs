@@ -1,8 +1,8 @@
-//! Reads one seed's members, services, leaders, shard groups and status.
+//! Reads one seed's members, services, leaders, shard groups, failures and status.
 
 use std::sync::Arc;
 
-use coterie_common::message::{Roster, SeedStatus, SessionMessage};
+use coterie_common::message::{Failures, Roster, SeedStatus, SessionMessage};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::shard_group::GroupSummary;
@@ -16,6 +16,7 @@ pub(crate) struct Snapshot {
     /// The services at the roster's epoch.
     pub(crate) catalog: Catalog,
     pub(crate) leaders: Arc<Leaders>,
+    pub(crate) failures: Failures,
     pub(crate) status: SeedStatus,
     pub(crate) cluster_version: Version,
 }
@@ -29,7 +30,10 @@ pub(crate) async fn fetch(seed: &AnySeed, linearizable: bool) -> Result<Snapshot
 pub(crate) async fn observe_with_groups(
     session: &mut Observer,
 ) -> Result<(Snapshot, Vec<GroupSummary>), Failure> {
-    Ok((observe(session, false).await?, session.shard_groups().await?))
+    let snapshot = observe(session, false).await?;
+    let groups = session.shard_groups().await?;
+    // These failures match the groups.
+    Ok((Snapshot { failures: session.failures().clone(), ..snapshot }, groups))
 }
 
 /// Requests a snapshot. The seed then pushes later changes on `session`, and `leaders` is the last that it has sent.
@@ -64,5 +68,6 @@ pub(crate) async fn observe(session: &mut Observer, linearizable: bool) -> Resul
         _ => None,
     };
     let status = session.request(SessionMessage::StatusRequest, is_status).await?;
-    Ok(Snapshot { roster, catalog, leaders, status, cluster_version: session.cluster_version() })
+    let failures = session.failures().clone();
+    Ok(Snapshot { roster, catalog, leaders, failures, status, cluster_version: session.cluster_version() })
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use coterie_common::message::{Capacity, ClusterId, SeedStatus};
 use coterie_common::net::Failure;
-use coterie_common::shard_group::GroupSummary;
 use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};
 
 use crate::availability::{ElectionState, Workload};
+use crate::group_state::GroupState;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::observe_with_groups;
 use crate::versions::{print_status_lines, survey_seeds};
@@ -50,14 +50,26 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let snapshot = observe_with_groups(&mut session).await.ok();
     drop(session);
     let work = snapshot.map(|(it, groups)| {
-        Workload::new(it.catalog, &it.leaders, groups, &[outages], it.status.stale_for.is_none())
+        Workload::new(
+            it.catalog,
+            &it.leaders,
+            groups,
+            &it.failures,
+            &[outages],
+            it.status.stale_for.is_none(),
+        )
     });
     match format {
         StatusFormat::Text => {
             // The survey waits for seeds that hang, so print the rest first.
             print_text(&status)?;
             for line in work.iter().flat_map(|work| work.describe("this seed")) {
-                print(&format!("{}{}", line.text, if line.is_outage { " (OUTAGE)" } else { "" }))?;
+                let mark = match (line.is_outage, line.is_warning) {
+                    (true, _) => " (OUTAGE)",
+                    (false, true) => " (WARNING)",
+                    (false, false) => "",
+                };
+                print(&format!("{}{mark}", line.text))?;
             }
             if let Some(capacity) = &capacity {
                 print(&describe_capacity(capacity))?;
@@ -69,6 +81,8 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             let mut json = to_json(&status, &survey_seeds(&seed, &status).await?);
             json["services"] = work.as_ref().map(services_json).into();
             json["elections"] = work.as_ref().map(|work| elections_json(&work.elections)).into();
+            json["stopped_elections"] = work.as_ref().map(|work| work.stopped_elections.clone()).into();
+            json["unreachable"] = work.as_ref().map(unreachable_json).into();
             json["shard_groups"] = work.as_ref().map(|work| groups_json(&work.groups)).into();
             json["capacity"] = capacity.as_ref().map(capacity_json).into();
             json["large_views"] = capacity.map(|capacity| capacity.has_large_views).into();
@@ -162,13 +176,18 @@ fn services_json(work: &Workload) -> Value {
         .collect()
 }
 
+fn unreachable_json(work: &Workload) -> Value {
+    work.unreachable.iter().map(ToString::to_string).collect()
+}
+
 fn elections_json(elections: &[ElectionState]) -> Value {
     let json = |it: &ElectionState| json!({ "election": it.election, "leader": it.leader.to_string(), "active": it.is_active });
     elections.iter().map(json).collect()
 }
 
-fn groups_json(groups: &[GroupSummary]) -> Value {
-    let json = |it: &GroupSummary| {
+fn groups_json(groups: &[GroupState]) -> Value {
+    let json = |state: &GroupState| {
+        let it = &state.summary;
         json!({
             "group": it.name,
             "shards": it.shards,
@@ -176,6 +195,9 @@ fn groups_json(groups: &[GroupSummary]) -> Value {
             "unowned": it.unowned,
             "releasing": it.releasing(),
             "hanging": it.hanging().is_some(),
+            "failing_candidates": state.failing_candidates.len(),
+            "failing_shards": state.failing_shards,
+            "unreachable_owners": state.unreachable_owners.len(),
         })
     };
     groups.iter().map(json).collect()

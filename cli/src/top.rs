@@ -12,10 +12,11 @@ use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::availability::{UNCONFIRMED, Workload, group_outage};
+use crate::availability::Workload;
 use crate::screen::{Dashboard, Screen};
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
+use crate::wording::{UNCONFIRMED, describe_unreachable, mark};
 
 /// The interval between queries to the seeds.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,8 +126,8 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
     {
         (snapshot, groups) = current;
     }
-    let Snapshot { roster, catalog, leaders, status, .. } = snapshot;
-    let work = Workload::new(catalog, &leaders, groups, &reports, status.stale_for.is_none());
+    let Snapshot { roster, catalog, leaders, failures, status, .. } = snapshot;
+    let work = Workload::new(catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none());
     let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
     Ok(Overview { at: clock.now(), roster, work, seeds })
 }
@@ -180,12 +181,14 @@ impl Overview {
         }));
         head.extend(self.work_tables(width));
         head.push(String::new());
+        head.extend(describe_unreachable(&self.work.unreachable));
         head.push(format!("{:<width$} {:>incarnation_width$} {:>8}  tags", "member", "incarnation", "links"));
         let rows = self.roster.members.iter().map(|(member, degree)| {
             let address = member.id.address.to_string();
             let incarnation = member.id.incarnation;
             format!(
-                "{address:<width$} {incarnation:>incarnation_width$} {degree:>8} {}",
+                "{address:<width$} {incarnation:>incarnation_width$} {degree:>8} {}{}",
+                mark(self.work.unreachable.contains(&member.id.address), "unreachable"),
                 format_tags(&member.tags)
             )
         });
@@ -198,17 +201,21 @@ impl Overview {
             let outage = if it.available == 0 { ", OUTAGE" } else { "" };
             (it.service, format!("{} of {}{outage}", it.available, it.total))
         });
+        let stopped =
+            self.work.stopped_elections.iter().map(|name| (name.as_str(), "stopped, OUTAGE".to_owned()));
         let elections = self.work.elections.iter().map(|it| {
             let state = match (self.work.is_confirmed, it.is_active) {
                 (false, _) => format!("{} is {UNCONFIRMED}", it.leader),
+                (true, false) if it.is_unreachable => format!("{} is unreachable, OUTAGE", it.leader),
                 (true, false) => format!("{} has no lease, OUTAGE", it.leader),
                 (true, true) => it.leader.to_string(),
             };
             (it.election.as_str(), state)
         });
+        let elections = stopped.chain(elections);
         let groups = self.work.groups.iter().map(|it| {
-            let outage = if group_outage(it).is_some() { ", OUTAGE" } else { "" };
-            (it.name.as_str(), format!("{}{outage}", self.work.describe_group(it)))
+            let outage = if it.outage().is_some() { ", OUTAGE" } else { "" };
+            (it.summary.name.as_str(), format!("{}{outage}", it.describe(self.work.is_confirmed)))
         });
         let mut lines =
             table(("service", "available instances"), "services", &services.collect::<Vec<_>>(), width);
@@ -217,7 +224,7 @@ impl Overview {
         lines
     }
 
-    /// Reports unconfirmed leaders and owners. Otherwise names the first outage, and counts the others.
+    /// Reports unconfirmed leaders and owners. Otherwise names the first outage or else the first warning, and counts the others.
     fn alarm(&self) -> Option<String> {
         let has_holders = !self.work.elections.is_empty() || !self.work.groups.is_empty();
         if has_holders && !self.work.is_confirmed {
@@ -225,19 +232,30 @@ impl Overview {
         }
         let services = self.work.services().into_iter().filter(|it| it.available == 0);
         let services = services.map(|it| format!("service {} has no available instance", it.service));
-        let elections = self.work.elections.iter().filter(|it| !it.is_active);
-        let elections = elections.map(|it| format!("election {} has no acting leader", it.election));
-        let groups = self.work.groups.iter().filter(|it| group_outage(it).is_some()).map(|it| {
-            let problem = if it.unowned > 0 { "shards without an owner" } else { "a hanging release" };
-            format!("shard group {} has {problem}", it.name)
+        let stopped = self.work.stopped_elections.iter().map(|name| format!("election {name} has stopped"));
+        let elections = self.work.elections.iter().filter(|it| !it.is_active).map(|it| {
+            let problem = if it.is_unreachable { "an unreachable leader" } else { "no acting leader" };
+            format!("election {} has {problem}", it.election)
         });
-        let mut outages = services.chain(elections).chain(groups);
-        let first = outages.next()?;
-        Some(match outages.count() {
-            0 => format!("OUTAGE: {first}"),
-            more => format!("OUTAGE: {first}, and {more} more"),
-        })
+        let groups = self.work.groups.iter();
+        let groups =
+            groups.filter_map(|it| Some(format!("shard group {} has {}", it.summary.name, it.outage()?)));
+        let failing = self.work.groups.iter().filter(|it| it.has_failing_candidate());
+        let failing = failing.map(|it| format!("shard group {} has a failing candidate", it.summary.name));
+        let unreachable =
+            self.work.unreachable.iter().map(|member| format!("member {member} is unreachable"));
+        banner("OUTAGE", services.chain(stopped).chain(elections).chain(groups))
+            .or_else(|| banner("WARNING", failing.chain(unreachable)))
     }
+}
+
+/// Names the first of `problems`, and counts the others.
+fn banner(level: &str, mut problems: impl Iterator<Item = String>) -> Option<String> {
+    let first = problems.next()?;
+    Some(match problems.count() {
+        0 => format!("{level}: {first}"),
+        more => format!("{level}: {first}, and {more} more"),
+    })
 }
 
 /// Formats a table of two columns after an empty line, or nothing if it has no rows. `command` lists all rows.

@@ -3,7 +3,7 @@
 use coterie_common::Timestamp;
 use coterie_local_cluster::LogEvent;
 
-use crate::availability::UNCONFIRMED;
+use crate::wording::UNCONFIRMED;
 
 /// The word that names the election's leader at the prompt.
 pub(super) const LEADER: &str = "leader";
@@ -83,6 +83,12 @@ impl Election {
         }
     }
 
+    /// Returns the line that replaces the summary if the leader is one of the `unreachable` peers.
+    pub(super) fn summary_with_unreachable(&self, unreachable: &[&str]) -> Option<String> {
+        let leader = self.leader().filter(|leader| unreachable.contains(leader))?;
+        Some(format!("election {}: {leader} is first, but is unreachable", self.name))
+    }
+
     /// Returns one line that names the leader and the time of its takeover.
     pub(super) fn summary(&self) -> String {
         let Election { name, token, .. } = self;
@@ -112,6 +118,11 @@ mod tests {
         assert_eq!(log(election, "p1", "LEADING election=other token=3"), "election jobs: no peer leads");
         assert_eq!(log(election, "p1", "LEADING election=jobs token=4"), "election jobs: p1 leads (token 4)");
         assert_eq!(election.summary_without_quorum(), "election jobs: p1 is unconfirmed without a quorum");
+        assert_eq!(election.summary_with_unreachable(&["p2"]), None);
+        assert_eq!(
+            election.summary_with_unreachable(&["p1"]).unwrap(),
+            "election jobs: p1 is first, but is unreachable"
+        );
         election.handle_fault(Timestamp::from_micros(0), "p1", "pause");
         election.handle_fault(Timestamp::from_micros(1_000), "p3", "kill");
         assert_eq!(log(election, "s1", "ELECTED election=jobs token=5"), "election jobs: no peer leads");

@@ -6,7 +6,7 @@ use coterie_common::Timestamp;
 use coterie_local_cluster::LogEvent;
 use coterie_peer::tokio_shell::ShardGroupArg;
 
-use crate::availability::{UNCONFIRMED, counted};
+use crate::wording::{UNCONFIRMED, counted};
 
 /// The maximum number of peers that a line names on each side of a move.
 const NAMED_MAX: usize = 3;
@@ -136,6 +136,14 @@ impl ShardGroup {
         }
     }
 
+    /// Returns the line that replaces the summary if one of the `unreachable` peers holds shards.
+    pub(super) fn summary_with_unreachable(&self, unreachable: &[&str]) -> Option<String> {
+        let held: u32 = unreachable.iter().map(|node| self.held_by(node)).sum();
+        let ShardGroupArg { name, shards } = &self.group;
+        let all = counted(*shards as usize, "shard");
+        (held > 0).then(|| format!("shard group {name}: no reachable owner for {held} of {all}"))
+    }
+
     /// Returns one line with the present distribution.
     pub(super) fn summary(&self) -> String {
         let ShardGroupArg { name, shards } = &self.group;
@@ -192,6 +200,11 @@ mod tests {
         assert_eq!(
             group.summary_without_quorum(),
             "shard group jobs: owners are unconfirmed without a quorum"
+        );
+        assert_eq!(group.summary_with_unreachable(&["p3"]), None);
+        assert_eq!(
+            group.summary_with_unreachable(&["p2", "p3"]).unwrap(),
+            "shard group jobs: no reachable owner for 2 of 5 shards"
         );
         group.handle_fault(Timestamp::from_micros(0), "p1", "kill");
         group.handle_gone("p1");

@@ -37,6 +37,8 @@ pub(super) struct Status {
     pub(super) messages: usize,
     /// Whether the cluster has removed the node since it last joined.
     pub(super) is_removed: bool,
+    /// Whether the seeds have marked the node as unreachable since it last joined.
+    is_marked: bool,
     address: String,
 }
 
@@ -56,6 +58,7 @@ impl StatusBoard {
             degree: 0,
             messages: 0,
             is_removed: false,
+            is_marked: false,
             address: record.address.to_string(),
         };
         StatusBoard { nodes: cluster.nodes.iter().map(|node| fresh(&node.record)).collect() }
@@ -69,6 +72,11 @@ impl StatusBoard {
             if let Some(node) = gone.filter(|node| node.state != NodeState::Up) {
                 node.is_removed = true;
             }
+        }
+        if let "MEMBER_UNREACHABLE" | "MEMBER_REACHABLE" = event.event.as_str()
+            && let Some(node) = self.nodes.iter_mut().find(|node| node.address == event.get("peer"))
+        {
+            node.is_marked = event.event == "MEMBER_UNREACHABLE";
         }
         let node = &mut self.nodes[index];
         // Events from before the pause may be read after it. They must not clear the paused state.
@@ -89,6 +97,7 @@ impl StatusBoard {
             "JOINED" => {
                 node.state = NodeState::Up;
                 node.is_removed = false;
+                node.is_marked = false;
             }
             "DECLARED_DEAD" => node.state = NodeState::Starting,
             "LINK_UP" => node.degree += 1,
@@ -134,6 +143,12 @@ impl StatusBoard {
         self.nodes[index].role == Role::Peer && self.is_up(index)
     }
 
+    /// Returns whether the node is unreachable, and its removal waits for its lease. A node that is up does not count,
+    /// because a slow seed may log the mark late.
+    pub(super) fn is_unreachable(&self, index: usize) -> bool {
+        self.nodes[index].is_marked && !self.nodes[index].is_removed && !self.is_up(index)
+    }
+
     pub(super) fn is_up(&self, index: usize) -> bool {
         self.nodes[index].state == NodeState::Up
     }
@@ -157,6 +172,8 @@ pub(super) fn is_notable(event: &LogEvent) -> bool {
             | "DEAD_REPORT"
             | "DEAD_CONFIRMED"
             | "DEAD_REJECTED"
+            | "MEMBER_UNREACHABLE"
+            | "MEMBER_REACHABLE"
             | "SUSPICION_DROPPED"
             | "DECLARED_DEAD"
             | "ACTIVE"

@@ -6,6 +6,7 @@ use super::election::Election;
 use super::shard_group::ShardGroup;
 use super::status::{NodeState, StatusBoard};
 use crate::screen::Dashboard;
+use crate::wording::describe_unreachable;
 use coterie_local_cluster::Cluster;
 
 /// Builds the table. With loopback addresses it fits in 80 columns, so a group's shards replace the messages.
@@ -35,8 +36,15 @@ pub(super) fn table(
         .then(|| format!("NO QUORUM: {up} of {} seeds are running; membership cannot change", seeds.len()));
     let mut head = vec![summary_line(cluster, board, has_quorum)];
     if has_quorum {
-        head.extend(election.map(Election::summary));
-        head.extend(group.map(ShardGroup::summary));
+        let marked = (0..cluster.nodes.len()).filter(|index| board.is_unreachable(*index));
+        let unreachable: Vec<&str> = marked.map(|index| cluster.nodes[index].name.as_str()).collect();
+        head.extend(describe_unreachable(&unreachable));
+        head.extend(
+            election.map(|it| it.summary_with_unreachable(&unreachable).unwrap_or_else(|| it.summary())),
+        );
+        head.extend(
+            group.map(|it| it.summary_with_unreachable(&unreachable).unwrap_or_else(|| it.summary())),
+        );
     } else {
         head.extend(election.map(Election::summary_without_quorum));
         head.extend(group.map(ShardGroup::summary_without_quorum));
@@ -58,7 +66,7 @@ pub(super) fn table(
         let state = if alive || status.state == NodeState::Killed { status.state } else { NodeState::Exited };
         let removed = if status.is_removed && status.state != NodeState::Up { ", removed" } else { "" };
         let is_elected = election.and_then(Election::leader) == Some(&node.name);
-        let leads = if has_quorum && is_elected { ", leads" } else { "" };
+        let leads = if has_quorum && is_elected && !board.is_unreachable(index) { ", leads" } else { "" };
         let state = format!("{}{}", state.as_str(), if removed.is_empty() { leads } else { removed });
         rows.push(format!(
             "{:<4} {:<4} {:<15} {pid:>7} {state:<17} {:>5} {leader:<6} {degree:>6} {count:>8}",

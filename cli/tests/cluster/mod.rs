@@ -1,6 +1,7 @@
 //! Tests of whole clusters of real processes.
 
 mod access;
+pub(crate) mod failures;
 mod leases;
 mod library;
 mod peers;

@@ -3,6 +3,7 @@
 
 mod baseline;
 mod descriptors;
+mod failing_worker;
 mod floods;
 mod framed;
 mod host_limit;

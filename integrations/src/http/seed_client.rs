@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use coterie_common::message::{Evidence, SeedStatus, SessionMessage};
+use coterie_common::message::{Evidence, Failures, SeedStatus, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::failover::Failover;
@@ -100,8 +100,9 @@ impl<'a> SeedClient<'a> {
         Err(unavailable(seeds))
     }
 
-    /// Fetches the shard groups and the cluster version. A seed that is out of sync counts only if no other answers.
-    pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Version), Problem> {
+    /// Fetches the shard groups, the failures and the cluster version. A seed that is out of sync counts only if no other
+    /// answers.
+    pub(crate) async fn shard_groups(self) -> Result<(Vec<GroupSummary>, Failures, Version), Problem> {
         let mut seeds = self.failover().await;
         let mut stale = None;
         while let Some(mut session) = seeds.next_session().await {
@@ -110,7 +111,8 @@ impl<'a> SeedClient<'a> {
                 if status.cluster.is_none() {
                     return Err(session.failure("has not joined a cluster yet"));
                 }
-                Ok((status.stale_for, (session.shard_groups().await?, session.cluster_version())))
+                let groups = session.shard_groups().await?;
+                Ok((status.stale_for, (groups, session.failures().clone(), session.cluster_version())))
             };
             let read = read.await;
             match seeds.check(read) {

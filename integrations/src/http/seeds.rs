@@ -30,6 +30,10 @@ pub(crate) struct SeedsJson {
     /// Deprecated alias of `suspected`.
     #[schema(deprecated)]
     doubted: BTreeSet<String>,
+    /// The addresses of the members that a majority of the seeds has failed to reach, and whose removal waits for a lease.
+    unreachable: Vec<String>,
+    /// The elections whose last candidate has failed within the last hour.
+    stopped_elections: Vec<String>,
     /// All seeds, including those without a vote.
     seeds: Vec<SeedJson>,
     /// The queried seed, if it is waiting to bootstrap a cluster or to be added to one. `seeds` is then empty, and the
@@ -141,10 +145,12 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     let cluster = first.cluster;
     let leader = first.leader.clone();
     let seeds = first.seeds.clone();
+    let first_applied = first.applied;
     let waiting = seeds.is_empty().then(|| {
         let seed = first.seed.clone();
         SeedJson { seed, votes: false, status: Some(SeedStatusJson::new(first, &session)), error: None }
     });
+    let mut newest = (first_applied, session.failures().clone());
     drop(session);
     let auth = &shared.options.auth;
     let queries = seeds.into_iter().map(|(seed, votes)| async move {
@@ -156,6 +162,10 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         let (status, error) = match status {
             Ok((status, session)) => {
                 suspected.extend(status.suspected.iter().map(ToString::to_string));
+                // The failures follow from the log, and a seed that is cut off has old ones.
+                if status.applied >= newest.0 {
+                    newest = (status.applied, session.failures().clone());
+                }
                 (Some(SeedStatusJson::new(status, &session)), None)
             }
             Err(failure) => (None, Some(failure.to_string())),
@@ -163,12 +173,15 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         SeedJson { seed, votes, status, error }
     });
     let seeds = seeds.collect();
+    let (_, failures) = newest;
     Ok(Json(SeedsJson {
         cluster: cluster.map(|cluster| cluster.to_string()),
         cluster_id: cluster.map(coterie_common::message::ClusterId::to_hex),
         leader,
         suspected: suspected.clone(),
         doubted: suspected,
+        unreachable: failures.unreachable.iter().map(|member| member.address.to_string()).collect(),
+        stopped_elections: failures.stopped_elections,
         seeds,
         waiting,
     }))

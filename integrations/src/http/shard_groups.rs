@@ -5,6 +5,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use coterie_common::message::Failures;
 use coterie_common::record::{RecordKind, cluster_too_old};
 use coterie_common::shard_group::{CandidateId, CandidateSummary, GroupSummary, check_group_name};
 use coterie_common::{Version, View};
@@ -22,9 +23,11 @@ pub struct ShardGroupsJson<'a> {
 }
 
 impl<'a> ShardGroupsJson<'a> {
-    /// Describes `groups`, with the names that their candidates have in `view`.
-    pub fn new(groups: &'a [GroupSummary], view: &'a View) -> Self {
-        ShardGroupsJson { groups: groups.iter().map(|group| ShardGroupJson::of(group, view)).collect() }
+    /// Describes `groups` and their `failures`, with the names that their candidates have in `view`.
+    pub fn new(groups: &'a [GroupSummary], failures: &'a Failures, view: &'a View) -> Self {
+        ShardGroupsJson {
+            groups: groups.iter().map(|group| ShardGroupJson::of(group, failures, view)).collect(),
+        }
     }
 }
 
@@ -41,21 +44,25 @@ pub struct ShardGroupJson<'a> {
     unowned: u32,
     /// The number of shards whose release the seeds have requested.
     releasing: u32,
-    /// The candidates, sorted by address.
+    /// The shards that have no owner because their work fails, in ascending order.
+    failing_shards: &'a [u32],
+    /// The candidates, sorted by address. A group that exists has none if its last candidate has failed.
     candidates: Vec<CandidateJson<'a>>,
 }
 
 impl<'a> ShardGroupJson<'a> {
     /// Describes the group `name`, which `groups` may lack.
-    pub fn new(name: &'a str, groups: &'a [GroupSummary], view: &'a View) -> Self {
+    pub fn new(name: &'a str, groups: &'a [GroupSummary], failures: &'a Failures, view: &'a View) -> Self {
         let found = groups.iter().find(|group| group.name == name);
         found.map_or_else(
             || ShardGroupJson { group: name, ..ShardGroupJson::default() },
-            |it| Self::of(it, view),
+            |it| Self::of(it, failures, view),
         )
     }
 
-    fn of(group: &'a GroupSummary, view: &'a View) -> Self {
+    fn of(group: &'a GroupSummary, failures: &'a Failures, view: &'a View) -> Self {
+        let own = failures.of_group(&group.name);
+        let failing = own.map_or(&[][..], |it| &it.candidates);
         let candidate = |it: &CandidateSummary| CandidateJson {
             candidacy: CandidacyJson::new(it.id, view),
             owned: it.owned,
@@ -63,6 +70,8 @@ impl<'a> ShardGroupJson<'a> {
             releasing_seconds: it.releasing_for.as_secs_f64(),
             hanging: it.is_hanging(),
             withdrawing: it.is_withdrawing,
+            failing: failing.iter().find(|(id, _)| *id == it.id).map_or(0, |(_, shards)| *shards),
+            unreachable: failures.unreachable.contains(&it.id.member),
         };
         ShardGroupJson {
             group: &group.name,
@@ -70,6 +79,7 @@ impl<'a> ShardGroupJson<'a> {
             shards: group.shards,
             unowned: group.unowned,
             releasing: group.releasing(),
+            failing_shards: own.map_or(&[], |it| &it.unowned),
             candidates: group.candidates.iter().map(candidate).collect(),
         }
     }
@@ -114,6 +124,10 @@ struct CandidateJson<'a> {
     hanging: bool,
     /// Whether it is handing all its shards over.
     withdrawing: bool,
+    /// The number of shards that it declines for a pause, because their work has failed repeatedly.
+    failing: u32,
+    /// Whether the seeds cannot reach its member. It keeps its shards until its lease ends.
+    unreachable: bool,
 }
 
 /// A shard group's name.
@@ -135,11 +149,13 @@ pub(crate) fn group_name(path: Result<Path<String>, PathRejection>) -> Result<St
     Ok(name)
 }
 
-/// Fetches the groups from a seed. Fails while this node has no view, because the seeds may then lack groups too.
-async fn fetch(shared: &HttpState) -> Result<Vec<GroupSummary>, Problem> {
+/// Fetches the groups and the failures from a seed. Fails while this node has no view, because the seeds may then lack
+/// groups too.
+async fn fetch(shared: &HttpState) -> Result<(Vec<GroupSummary>, Failures), Problem> {
     shared.view()?;
-    let (groups, version) = shared.seeds().shard_groups().await?;
-    shard_groups_unsupported(version).map_or(Ok(groups), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
+    let (groups, failures, version) = shared.seeds().shard_groups().await?;
+    shard_groups_unsupported(version)
+        .map_or(Ok((groups, failures)), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
 }
 
 /// List the shard groups
@@ -152,8 +168,8 @@ async fn fetch(shared: &HttpState) -> Result<Vec<GroupSummary>, Problem> {
     responses((status = 200, description = "The groups", body = ShardGroupsJson), Problem)
 )]
 pub(crate) async fn shard_groups(State(shared): State<HttpState>) -> Result<Response, Problem> {
-    let groups = fetch(&shared).await?;
-    Ok(Json(ShardGroupsJson::new(&groups, &*shared.view()?)).into_response())
+    let (groups, failures) = fetch(&shared).await?;
+    Ok(Json(ShardGroupsJson::new(&groups, &failures, &*shared.view()?)).into_response())
 }
 
 /// Get a shard group and its candidates
@@ -171,6 +187,6 @@ pub(crate) async fn shard_group(
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Response, Problem> {
     let name = group_name(name)?;
-    let groups = fetch(&shared).await?;
-    Ok(Json(ShardGroupJson::new(&name, &groups, &*shared.view()?)).into_response())
+    let (groups, failures) = fetch(&shared).await?;
+    Ok(Json(ShardGroupJson::new(&name, &groups, &failures, &*shared.view()?)).into_response())
 }
