@@ -8,7 +8,7 @@ import tempfile
 
 from browser import d3, serve, wait
 from page_checks import PageCase
-from test_degraded import P1, P2, RECORD_LABELS, S1, S2, S3, STUB, down, not_ready, ready, seed_list, view
+from test_degraded import P1, P2, RECORD_LABELS, S1, S2, S3, STUB, agreement, down, not_ready, ready, seed_list, view
 from test_page import AXE, PROGRAM
 
 
@@ -82,6 +82,33 @@ class ElectionsTest(PageCase):
         self.answer("/health", None)
         sections = self.browser.all("#elections, #shards")
         wait("both lists to be hidden", lambda: not any(section.is_displayed() for section in sections))
+
+    def test_stopped_unreachable_and_failing_work_is_not_shown_as_working(self):
+        self.visit(leaders(("jobs", P1, 1, 20, "p1")))
+        seeds = seed_list(ready(S1), ready(S2), ready(S3))
+        self.answer("/v1/agreement", agreement())
+        owner = {"address": P1, "incarnation": 1, "candidacy": 1, "name": "p1", "owned": 3, "unreachable": True}
+        failing = {"address": P2, "incarnation": 2, "candidacy": 1, "name": "<img src=x>", "owned": 0, "failing": 2}
+        group = {"group": "mail", "epoch": 9, "shards": 4, "unowned": 1, "failing_shards": [3]}
+        self.answer("/v1/shard-groups", {"groups": [group | {"candidates": [owner, failing]}]})
+        self.answer("/v1/seeds", seeds | {"unreachable": [P1], "stopped_elections": ["cron"]})
+        self.browser.execute_script(RECORD_LABELS)
+        self.expect("#agreement", "^election cron has stopped, election jobs has an unreachable leader and 1 more$")
+        self.expect("#elections", "cron: stopped, because its last .* jobs: p1 is first, but is unreachable$")
+        self.expect("#shards", "1 without an owner; unreachable owner p1; failing shard 3; failing candidate <img")
+        self.expect_tab("members", f"{P1} .* unreachable; its removal waits for its lease {P2}")
+        script = "return labels.length > 0 && !labels.some((label) => label.includes('leads'))"
+        wait("no leader's label", lambda: self.browser.execute_script(script))
+        self.assertEqual(self.browser.all("#shards img"), [])
+        self.assert_readable("failures", tabs=["members"])
+
+        candidates = [owner | {"owned": 4, "unreachable": False}, failing]
+        lent = group | {"unowned": 0, "failing_shards": [], "candidates": candidates}
+        self.answer("/v1/shard-groups", {"groups": [lent]})
+        self.answer("/v1/seeds", seeds | {"unreachable": [P2]})
+        self.expect("#agreement", f"; shard group mail has a failing candidate, {P2} is unreachable$")
+        self.assertEqual(self.headline_state(), "behind")
+        self.expect("#elections", "^Elections jobs: p1 leads with token 20$")
 
     def test_many_long_names_leave_room_for_the_panel(self):
         self.visit(leaders(*((f"{number:063}", P1, 1, 2**53 - 1, "n" * 200) for number in range(256))))

@@ -53,7 +53,7 @@ export class Drawing {
   }
 
   /**
-   * What there is to see: `peers` and `seeds`, each with `name`, `label` and `state` (well, suspected, still, dead), and
+   * What there is to see: `peers` and `seeds`, each with `name`, `label` and `state` (well, suspected, unreachable, still, dead), and
    * `epoch` where that is to be seen; which seed `leads`; `links` by name; the names that are `lit`; and `flights`,
    * `from` whom `to` whom, which `part` of the way, and of what `kind`. Of the past no links are known: they only give
    * places. Whoever is missing since the last scene fades, unless `fades` is false; `left` has those who went in order.
@@ -228,8 +228,9 @@ export class Drawing {
     if (peer.state !== 'well') {
       pen.beginPath();
       pen.arc(spot.x, spot.y, spot.radius, 0, 2 * Math.PI);
-      [pen.strokeStyle, pen.lineWidth] = [colour(peer.state === 'suspected' ? 'suspected' : 'peer'), 3];
-      pen.setLineDash(peer.state === 'suspected' ? [4, 3] : []);
+      const isInDoubt = peer.state === 'suspected' || peer.state === 'unreachable';
+      [pen.strokeStyle, pen.lineWidth] = [colour(isInDoubt ? 'suspected' : 'peer'), 3];
+      pen.setLineDash(isInDoubt ? [4, 3] : []);
       pen.stroke();
       pen.setLineDash([]);
     }

@@ -8,6 +8,8 @@ const HIGHLIGHT_MS = 10_000;
 /** How long an election stays in the list after it has lost its last candidate. */
 const VACANT_MS = 60_000;
 
+const STOPPED = 'stopped, because its last candidate has failed';
+
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
 
 export class Elections {
@@ -38,20 +40,33 @@ export class Elections {
     return [...this.#all].filter(([, { leader }]) => leader?.incarnation === incarnation).map(([name]) => name);
   }
 
+  /** Returns the leader of an election, or null. */
+  leaderOf(name) {
+    return this.#all.get(name)?.leader ?? null;
+  }
+
+  /** Returns the names of the elections whose leader has one of `addresses`. */
+  ledFrom(addresses) {
+    return [...this.#all].filter(([, { leader }]) => addresses.includes(leader?.address)).map(([name]) => name);
+  }
+
   /**
-   * Lists the elections, the latest change first. `blocked` has those whose leader lacks its lease. `labelOf` names a
-   * leader, and `select` receives a clicked address. `isConfirmed` is false without a quorum.
+   * Lists the elections, the stopped ones and then the latest change first. `blocked` has those whose leader lacks its
+   * lease, and `unreachable` has addresses. `labelOf` names a leader, and `select` receives a clicked address.
+   * `isConfirmed` is false without a quorum.
    */
-  show({ isHidden, isConfirmed, blocked, labelOf, select }) {
+  show({ isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select }) {
     const section = the('elections');
-    section.hidden = isHidden || this.#all.size === 0;
+    const all = new Map([...stopped.map((name) => [name, { leader: null, former: null, changedAt: null }]), ...this.#all]);
+    section.hidden = isHidden || all.size === 0;
     const row = ([name, { leader, former, changedAt }]) => {
-      let state = ['no leader'];
+      let state = [stopped.includes(name) ? make('span', { className: 'outage' }, STOPPED) : 'no leader'];
       if (leader) {
         const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
         button.dataset.election = name;
         const warn = (text) => [button, make('span', { className: 'outage' }, text)];
         if (!isConfirmed) state = warn(' is unconfirmed without a quorum');
+        else if (unreachable.includes(leader.address)) state = warn(' is first, but is unreachable');
         else if (blocked.includes(name)) state = warn(' is first, but has no lease');
         else state = [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
       }
@@ -60,7 +75,8 @@ export class Elections {
         make('b', {}, name), ': ', ...state,
         change && make('p', { className: 'quiet' }, `${change} ${CLOCK.format(changedAt)}`));
     };
-    const sorted = [...this.#all].sort(([a, one], [b, other]) => other.changedAt - one.changedAt || a.localeCompare(b));
+    const sorted = [...all].sort(([a, one], [b, other]) =>
+      stopped.includes(b) - stopped.includes(a) || other.changedAt - one.changedAt || a.localeCompare(b));
     const focused = document.activeElement?.dataset.election;
     section.querySelector('ul').replaceChildren(...sorted.map(row));
     if (focused) [...section.querySelectorAll('button')].find(({ dataset }) => dataset.election === focused)?.focus();

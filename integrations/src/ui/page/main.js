@@ -6,7 +6,7 @@ import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { pick, takeOrders } from './orders.js';
-import { blockedElections, describeOutages } from './outages.js';
+import { blockedElections, describeOutages, describeWarnings, stoppedElections, unreachableMembers } from './outages.js';
 import { Panel } from './panel.js';
 import { serviceNames } from './services.js';
 import { showShardGroups } from './shards.js';
@@ -87,13 +87,16 @@ const agreement = () => {
   const faults = seedFaults();
   const outages = cluster.hasView ? describeOutages(cluster) : [];
   if (outages.length > 0) return ['outage', firstTwo([...outages, ...faults.values()])];
-  const withFaults = (state, text) =>
-    (faults.size === 0 ? [state, text] : ['behind', `${text}; ${firstTwo([...faults.values()])}`]);
+  const warnings = cluster.hasView ? describeWarnings(cluster) : [];
+  const withFaults = (state, text) => {
+    const problems = [...warnings, ...faults.values()];
+    return problems.length === 0 ? [state, text] : ['behind', `${text}; ${firstTwo(problems)}`];
+  };
   if (cluster.isEmpty) return withFaults('unknown', 'waiting for the first member');
   if (trouble) return withFaults('unknown', `unknown: ${abbreviate(trouble, 120)}`);
   if (!hasSeedStatus() || !agreement) return ['unknown', 'querying the seeds'];
   const { epoch, nodes, behind } = agreement;
-  for (const late of behind.filter(({ address }) => !faults.has(address))) {
+  for (const late of behind.filter(({ address }) => !faults.has(address) && !unreachableMembers(cluster).includes(address))) {
     const fault = late.epoch === null ? 'is not connected' : `is at epoch ${late.epoch}`;
     faults.set(late.address, `${cluster.nameAt(late.address)} ${fault}`);
   }
@@ -167,9 +170,11 @@ const show = () => {
   // The first label of a long DNS name is the part that differs between seeds.
   const withoutDomain = (name) => (name.length > LABEL_LENGTH_MAX ? name.replace(/^([a-z][\w-]*)\..*/i, '$1') : name);
   const doubted = new Set(past === null ? cluster.seeds?.suspected : []);
+  const unreachable = past === null ? unreachableMembers(cluster) : [];
+  const stateOf = ({ address }) => (unreachable.includes(address) ? 'unreachable' : doubted.has(address) ? 'suspected' : 'well');
   const isConfirmed = isWorkConfirmed();
   const leadership = (life) => {
-    const led = past === null && isConfirmed ? cluster.elections.ledBy(life) : [];
+    const led = past === null && isConfirmed && !unreachable.includes(life.address) ? cluster.elections.ledBy(life) : [];
     return led.length === 0 ? '' : ` leads ${led.length === 1 ? abbreviate(led[0], LABEL_LENGTH_MAX) : `${led.length} elections`}`;
   };
   const peers = members.map((life) => ({
@@ -177,7 +182,7 @@ const show = () => {
     label: short(nameOf(life)) + leadership(life),
     fadingLabel: short(nameOf(life)),
     life,
-    state: doubted.has(life.address) ? 'suspected' : 'well',
+    state: stateOf(life),
     isFound: isFound(life),
   }));
   const { leader } = cluster;
@@ -201,7 +206,8 @@ const show = () => {
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
   // Until the first poll of the seeds ends, the page does not know whether they have a quorum.
   const isHidden = past !== null || !(hasSeedStatus() || cluster.seedsError);
-  cluster.elections.show({ isHidden, isConfirmed, blocked: blockedElections(cluster), labelOf, select: choose });
+  const [blocked, stopped] = [blockedElections(cluster), stoppedElections(cluster)];
+  cluster.elections.show({ isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select: choose });
   showShardGroups(isHidden ? [] : cluster.shardGroups, labelOf, isConfirmed);
   showDegrees(past === null && cluster.hasLinks ? members.map(({ address }) => address) : [], links);
 

@@ -5,11 +5,29 @@ import { make, the } from './dom.js';
 /** The maximum number of candidates that the list shows of one group. */
 const CANDIDATES_MAX = 20;
 
+/** The maximum number of candidates that the list names for one problem. */
+const NAMED_CANDIDATES_MAX = 3;
+
+/** The maximum number of failing shards that the list names of one group. */
+const FAILING_SHARDS_MAX = 8;
+
 const counted = (count) => `${count} ${count === 1 ? 'shard' : 'shards'}`;
 
-/** Returns a phrase for each group with shards without an owner or with a hanging release. */
+const isUnreachableOwner = ({ unreachable, owned }) => unreachable && owned > 0;
+
+const isFailing = ({ failing }) => failing > 0;
+
+/** Joins the first `max` of `items`, and counts the rest. */
+const listed = (items, max) => `${items.slice(0, max).join(', ')}${items.length > max ? ` and ${items.length - max} more` : ''}`;
+
+/** Returns a phrase for each group with a candidate that declines shards. */
+export const describeFailingCandidates = (groups) => groups.filter(({ candidates }) => candidates.some(isFailing))
+  .map(({ group }) => `shard group ${group} has a failing candidate`);
+
+/** Returns a phrase for each group with shards without an owner, an unreachable owner or a hanging release. */
 export const describeShardOutages = (groups) => groups.flatMap(({ group, unowned, candidates }) => {
   if (unowned > 0) return [`shard group ${group} has ${counted(unowned)} without an owner`];
+  if (candidates.some(isUnreachableOwner)) return [`shard group ${group} has an unreachable owner`];
   return candidates.some(({ hanging }) => hanging) ? [`shard group ${group} has a hanging release`] : [];
 });
 
@@ -36,7 +54,8 @@ export const describeMoves = (before, after, labelOf) => after.flatMap((group) =
 /** Lists the groups. `labelOf` names a candidate. `isConfirmed` is false without a quorum. */
 export const showShardGroups = (groups, labelOf, isConfirmed) => {
   const outage = (text) => make('span', { className: 'outage' }, text);
-  const row = ({ group, shards, unowned, candidates }) => {
+  const named = (noun, items, max) => items.length > 0 ? outage(`; ${noun}${items.length === 1 ? '' : 's'} ${listed(items, max)}`) : null;
+  const row = ({ group, shards, unowned, failing_shards: failingShards = [], candidates }) => {
     const shares = candidates.slice(0, CANDIDATES_MAX).map((it) => `${labelOf(it)}: ${it.owned}`);
     if (candidates.length > CANDIDATES_MAX) shares.push(`and ${candidates.length - CANDIDATES_MAX} more`);
     const hanging = candidates.find((it) => it.hanging);
@@ -44,6 +63,9 @@ export const showShardGroups = (groups, labelOf, isConfirmed) => {
       unowned > 0 ? outage(`, ${unowned} without an owner`) : null,
       hanging ? outage(`, a release by ${labelOf(hanging)} hangs`) : null,
       !isConfirmed && unowned < shards ? outage('; owners are unconfirmed without a quorum') : null,
+      named('unreachable owner', candidates.filter(isUnreachableOwner).map(labelOf), NAMED_CANDIDATES_MAX),
+      named('failing shard', failingShards, FAILING_SHARDS_MAX),
+      named('failing candidate', candidates.filter(isFailing).map(labelOf), NAMED_CANDIDATES_MAX),
       make('p', { className: 'quiet' }, shares.join(', ') || 'no candidate'));
   };
   the('shards').hidden = groups.length === 0;
