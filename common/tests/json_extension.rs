@@ -49,7 +49,7 @@ fn documented_vectors_are_the_requests_of_a_native_member() {
     let key = SecretKey::from_bytes([1; 32]);
     let vectors = PAGE.split("```vectors\n").nth(1).unwrap().split("```").next().unwrap();
     let lines: Vec<&str> = vectors.lines().collect();
-    assert_eq!(lines.len(), 14);
+    assert_eq!(lines.len(), 18);
     for [bytes, text] in lines.as_chunks().0 {
         let Message::Session(SessionMessage::Own(own)) = request(&serde_json::from_str(text).unwrap()) else {
             panic!("{text} is not a signed request")

@@ -117,5 +117,6 @@ class Member(Features):
     def __enter__(self) -> Member:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._record_exit(error)
         self.leave()

@@ -10,7 +10,7 @@ import weakref
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Literal, Mapping, Optional, Union, overload
 
-from . import detector, resolver, tokens, wire
+from . import detector, failures, resolver, tokens, wire
 from .errors import DeadlineError, ForkedError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
@@ -143,7 +143,7 @@ class Member(Features):
         self._dialling: set[str] = set()
         self.address = ""
         self._view = View()
-        self._lifetime = Lifetime(lambda: self._leave(EXIT_FLUSH_TIMEOUT))
+        self._lifetime = Lifetime(self._leave_at_exit)
         self._changes: Feed[Change] = Feed(self._lifetime.check)
         self._changes_and_updates: Feed[Change] = Feed(self._lifetime.check)
         self._life = 0
@@ -236,6 +236,10 @@ class Member(Features):
 
     close = leave
 
+    async def _leave_at_exit(self) -> None:
+        self._extension.record_exit(failures.uncaught_exception())
+        await self._leave(EXIT_FLUSH_TIMEOUT)
+
     async def _leave(self, flush_timeout: float) -> None:
         if self._lifetime.is_inherited:
             return
@@ -307,7 +311,8 @@ class Member(Features):
     async def __aenter__(self) -> Member:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._extension.record_exit(error)
         await self.leave()
 
     # ---- the tasks ----

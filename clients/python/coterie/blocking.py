@@ -48,6 +48,14 @@ class Features:
             except (StopAsyncIteration, StoppedError):
                 return
 
+    def _record_exit(self, error: object) -> None:
+        """Does not wait, because the thread may be stuck. The thread runs it before any later call."""
+
+        async def record() -> None:
+            self._member._extension.record_exit(error)
+
+        self._thread.wait(record(), 0)
+
     def _hand_over(self) -> None:
         """Waits for the release of the shards while the thread still takes calls, which their work may need."""
         extension = self._member._extension
@@ -192,9 +200,9 @@ class Leadership:
     def __enter__(self) -> Leadership:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object = None, error: object = None, *_: object) -> None:
         with contextlib.suppress(StoppedError):
-            self._member._thread.run(self._leadership.__aexit__())
+            self._member._thread.run(self._leadership.__aexit__(_type, error))
 
 
 class ShardEvents(Iterator[ShardEvent]):

@@ -3,7 +3,9 @@
 The rules are those of the Rust peer, and docs/internals/design/elections.md gives their reasons. The member sends the
 complete set of its campaigns under a rising sequence number. A campaign leads once the seeds name its member ID and its
 number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
-that waits starts again under a new number. `lost_work` delays the update that follows a loss.
+that waits starts again under a new number. `lost_work` delays the update that follows a loss. From cluster
+version 6, an update also lists the numbers that have ended by a failure, which includes an interruption. After repeated
+failures of a leadership, `pauses` delays new campaigns in that election.
 
 Below cluster version 6, the campaigns that one entry adds to an election share a token. The member therefore submits
 them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one
@@ -13,15 +15,18 @@ token.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from . import signing
 from .errors import RejectedError
+from .failures import FailedNumbers
 from .leaders import Leader as Leader
 from .leaders import Leaders
 from .lease import Lease
 from .lost_work import LostWork
+from .pauses import Pauses
 from .view import MemberId
 from .waiting import Resend
 
@@ -38,12 +43,15 @@ class Campaign:
     """The number under which the campaign is in the current set, or None until it can be submitted."""
     leader: Leader | None = None
     """Set when the campaign wins."""
+    elected_at: float = 0.0
     used_token: int | None = None
     """The token with which the member last began to lead the election, while this campaign had its number."""
     needs_lease: bool = False
     loss: str | None = None
     """Why the campaign ended. Any thread may set it when it finds the lease lapsed."""
     error: Exception | None = None
+    has_failed: bool = False
+    """Whether the program ends the campaign by a failure."""
     omitted_from: int = 0
     """The sequence number of the first set without this campaign, once it has resigned."""
 
@@ -63,6 +71,8 @@ class Elections:
         self.leaders = Leaders()
         self.lost = LostWork()
         """The lost leaderships that the program has not resigned."""
+        self.failed = FailedNumbers()
+        self.pauses: Pauses[str] = Pauses("the program has failed as the leader of %s")
         self._needs_lease = False
         self._sequence = 0
         self._resubmitted = 0
@@ -80,15 +90,31 @@ class Elections:
     def resign(self, campaign: Campaign) -> None:
         self.lost.on_stopped(campaign)
         if campaign in self.campaigns:
+            self._note_failure(campaign)
             self._end(campaign, "resigned")
+            if campaign.leader is not None and campaign.loss == "resigned":
+                self._count_resignation(campaign)
             if campaign.number is not None:
                 self._change_set()
                 campaign.omitted_from = self._sequence
+
+    def _count_resignation(self, campaign: Campaign) -> None:
+        if campaign.has_failed:
+            self.pauses.remove_expired(time.monotonic())
+            self.pauses.count_end(campaign.election, time.monotonic())
+        else:
+            self.pauses.restart_count(campaign.election)
+
+    def _note_failure(self, campaign: Campaign) -> None:
+        """Call it before the program ends a campaign, and before the set changes."""
+        if campaign.number is not None and (campaign.has_failed or campaign.loss == "lease_lapsed"):
+            self.failed.add(campaign.number, self._sequence + 1)
 
     def _end(self, campaign: Campaign, reason: str) -> None:
         self.campaigns.remove(campaign)
         campaign.loss = campaign.loss or reason
         if campaign.leader is not None:
+            self.pauses.on_stopped(campaign.election, time.monotonic() - campaign.elected_at)
             _log.info("%s no longer leads %s: %s", campaign.leader.id.address, campaign.election, campaign.loss)
 
     def _change_set(self) -> None:
@@ -129,6 +155,7 @@ class Elections:
 
     def _confirm(self, sequence: int) -> None:
         self.confirmed = max(self.confirmed, sequence)
+        self.failed.confirm(sequence)
         if self.confirmed == self._sequence:
             self.resend.stop()
 
@@ -136,6 +163,8 @@ class Elections:
         if self._submitted():
             self._change_set()
         for campaign in list(self.campaigns):
+            if campaign.number is not None:
+                self.failed.add(campaign.number, self._sequence)
             campaign.number = None
             if campaign.leader is not None:
                 self._end(campaign, reason)
@@ -147,10 +176,14 @@ class Elections:
         self._confirm(self._sequence)
 
     def stop(self) -> None:
-        """Ends every campaign for good. The member's leave ends them at the seeds."""
+        """Ends every campaign for good. The member's leave ends them at the seeds, so only failures need an update."""
         for campaign in list(self.campaigns):
+            self._note_failure(campaign)
             self._end(campaign, "left")
-        self.resend.stop()
+        if self.failed:
+            self._change_set()
+        else:
+            self.resend.stop()
 
     def poll_lease(self, until: float) -> None:
         """Records the end of the lease that the member has just published, or 0.
@@ -188,7 +221,8 @@ class Elections:
         for campaign in self.campaigns:
             if campaign.leader is None and (leader := self._won(campaign, own)):
                 self._on_elected(campaign, leader)
-            if campaign.number is None and not self._has_unconfirmed(campaign.election):
+            is_paused = campaign.election in self.pauses.paused
+            if campaign.number is None and not is_paused and not self._has_unconfirmed(campaign.election):
                 self._change_set()
                 campaign.number, campaign.used_token = self._sequence, None
 
@@ -197,7 +231,8 @@ class Elections:
         if campaign.used_token == leader.token:
             campaign.number = None
             return self._change_set()
-        campaign.needs_lease, campaign.leader = self._needs_lease, leader
+        campaign.needs_lease, campaign.leader, campaign.elected_at = self._needs_lease, leader, time.monotonic()
+        self.pauses.on_started(campaign.election, campaign.elected_at)
         for other in self.campaigns:
             if other.election == campaign.election:
                 other.used_token = leader.token
@@ -212,6 +247,6 @@ class Elections:
         numbers = (it.number for it in self.campaigns if it.election == election and it.number is not None)
         return any(max(number, self._resubmitted) > self.confirmed for number in numbers)
 
-    def request(self, own: MemberId) -> signing.Request:
+    def request(self, own: MemberId, allows_failures: bool) -> signing.Request:
         submitted = {it.number: it.election for it in self.campaigns if it.number is not None}
-        return signing.set_campaigns(own, self._sequence, submitted)
+        return signing.set_campaigns(own, self._sequence, submitted, self.failed.numbers() if allows_failures else ())

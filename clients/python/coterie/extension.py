@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 import secrets
 import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from . import lease, process, signing, tasks, tokens, wire
+from . import failures, lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
 from .elections import Elections
 from .errors import RejectedError, UnsupportedError
@@ -47,6 +48,8 @@ LEASE_BYTES_MAX = 8 << 10
 """The size up to which a frame may be a grant. One that names the largest sets of voters is smaller."""
 
 _UPGRADE = "install a newer release on the seeds and run `coterie upgrade`"
+
+_log = logging.getLogger("coterie")
 
 
 def _key_type() -> type[RunKey] | None:
@@ -84,6 +87,8 @@ class Extension:
         self._timer: asyncio.TimerHandle | None = None
         self._polls_soon = False
         self._leave = Resend()
+        self._report_until = math.inf
+        """Until when the leave waits for the commit of the failures."""
         self._reads_services = False
         self._resets = 0
         """The `resets` of the latest view."""
@@ -224,6 +229,14 @@ class Extension:
         self.elections.on_history_read()
         self.candidacies.sender.on_history_read()
 
+    def record_exit(self, error: object) -> None:
+        """Records the exception, or None, with which the program ends the member. The leave reports a failure."""
+        if failures.is_failure(error):
+            for candidacy in self.candidacies.candidacies:
+                candidacy.record_outcome(has_failed=True)
+            for campaign in self.elections.campaigns:
+                campaign.has_failed = True
+
     def start_hand_over(self) -> float:
         """Requests the release of all shards before a leave, and returns until when the leave waits for them."""
         if self.hand_over_until is None:
@@ -236,6 +249,7 @@ class Extension:
         """Gives up the lease first, because the seeds commit a leave without waiting for its end."""
         if not self.is_leaving:
             self._give_up_roles()
+            self._report_until = time.monotonic() + failures.REPORT_TIMEOUT
             self._leave.start()
             self.poll()
 
@@ -398,7 +412,8 @@ class Extension:
                 self.candidacies.on_unsupported(error)
         else:
             refused = {it["number"]: None if it["reason"] == "ended" else _error(it) for it in message["refused"]}
-            self.candidacies.on_committed(message["sequence"], refused)
+            temporary = {it["number"] for it in message["refused"] if it["reason"] in ("superseded", "limit")}
+            self.candidacies.on_committed(message["sequence"], refused, temporary)
 
     # ---- time ----
 
@@ -445,10 +460,13 @@ class Extension:
         self.lease.update()
         self.candidacies.poll_lease()
         self.elections.poll_lease(self.lease.until)
+        self.elections.pauses.poll(time.monotonic())
+        deadlines.append(self.elections.pauses.due_at)
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
             self._poll_elections(own)
+            deadlines.append(self._poll_last_report())
             deadlines.append(self._poll_requests(own))
             deadlines.append(self._poll_instances(own))
         deadlines += [self._poll_shard_groups(), self.candidacies.lost.deadline(), self.elections.lost.deadline()]
@@ -488,10 +506,30 @@ class Extension:
             text = f"shard groups need cluster version {SHARD_GROUPS.version}; run `coterie upgrade`"
             candidacies.on_unsupported(UnsupportedError(text))
         candidacies.poll(self.own, hands_over=self.services.is_draining or self.hand_over_until is not None)
-        due_at, sessions = math.inf, [session for session in trusted if session.version >= SHARD_GROUPS.version]
+        due_at, for_failures = math.inf, self._sessions_for_failures()
+        sessions = for_failures or [session for session in trusted if session.version >= SHARD_GROUPS.version]
         if self.own is not None and sessions:
-            due_at = candidacies.poll_update(self.own, lambda request, attempt: self._send(request, attempt, sessions))
-        return due_at
+            due_at = candidacies.poll_update(
+                self.own, bool(for_failures), lambda request, attempt: self._send(request, attempt, sessions)
+            )
+        return min(due_at, candidacies.due_at())
+
+    def _sessions_for_failures(self) -> list[PushSession]:
+        """Returns the sessions that accept reports of failures. A seed that lags may not have applied the upgrade."""
+        return [it for it in self.sync.trusted() if min(it.version, it.cluster_version) >= failures.VERSION]
+
+    def _poll_last_report(self) -> float:
+        """Drops the failures that delay the leave, if they cannot be reported in time. Returns when to repeat."""
+        if not self.is_leaving or not (self.elections.failed or self.candidacies.failed):
+            return math.inf
+        if self._sessions_for_failures() or not self.sync.trusted():
+            if time.monotonic() < self._report_until:
+                return self._report_until
+            text = "%s: the seeds did not commit the failure of its work within %g s, so they may show no outage"
+            _log.warning(text, self._host.address, failures.REPORT_TIMEOUT)
+        self.elections.failed.clear()
+        self.candidacies.cancel_update()
+        return math.inf
 
     def awaits_drain(self) -> bool:
         """Returns whether the instances must wait for the commit of a drain, so that they get no requests before it."""
@@ -524,14 +562,20 @@ class Extension:
             (self.tags.resend, lambda: signing.set_tags(own, details[own.address].updated, self.tags.desired)),
             (self.services.resend, lambda: self.services.request(own)),
         ]
+        for_failures = self._sessions_for_failures() if self.elections.failed else []
+        campaigns = (self.elections.resend, lambda: self.elections.request(own, bool(for_failures)))
         if not self.elections.lost:
-            requests.append((self.elections.resend, lambda: self.elections.request(own)))
-        if self.is_leaving:
-            requests = [(self._leave, lambda: signing.leave(own))]
+            requests.append(campaigns)
+        if self.is_leaving and self.elections.failed:
+            # The leave hands a lost leadership on too, so this update need not wait for the lost work.
+            requests = [campaigns]
+        elif self.is_leaving:
+            requests = [] if self.candidacies.failed else [(self._leave, lambda: signing.leave(own))]
         for resend, build in requests:
             if resend.take():
-                self._send(build(), resend.attempts, trusted)
-        return min(self.services.retry_at, *(resend.due_at for resend, _ in requests))
+                sessions = for_failures if for_failures and resend is self.elections.resend else trusted
+                self._send(build(), resend.attempts, sessions)
+        return min([self.services.retry_at, *(resend.due_at for resend, _ in requests)])
 
     def _send(self, request: signing.Request, attempt: int, sessions: Sequence[PushSession]) -> None:
         """Signs a request and sends it to two seeds, because one may have just failed."""

@@ -13,6 +13,7 @@ from .catalog import Catalog, Service
 from .elections import Campaign, Leader
 from .errors import DeadlineError, LeftError, RejectedError, UnsupportedError
 from .extension import Extension
+from .failures import is_failure
 from .instance_checks import check_instance, check_limits
 from .instances import Health, ServiceInstance
 from .options import check_name, check_service, check_tags
@@ -366,6 +367,8 @@ class Election:
         extension, leader = self._member._extension, self.leader()
         if extension.needs_lease and not extension.lease.remaining():
             return f"this member has no lease; check that all seeds run with --lease: {self._member._describe_seeds()}"
+        if leader is None and self.name in extension.elections.pauses.paused:
+            return "this member delays its campaigns, because its leaderships keep failing"
         return f"{leader.id} leads" if leader else self._member._describe_seeds()
 
     def leader(self) -> Leader | None:
@@ -418,9 +421,10 @@ class Leadership:
     async def __aenter__(self) -> Leadership:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        """Resigns without waiting for the seeds, so that it raises nothing."""
+    async def __aexit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        """Resigns without waiting for the seeds, so that it raises nothing. After an error, they record a failure."""
         if not self._member._lifetime.is_inherited:
+            self._campaign.has_failed |= is_failure(error)
             self._member._extension.elections.resign(self._campaign)
             self._member._extension.poll()
 

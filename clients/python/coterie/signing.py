@@ -43,11 +43,15 @@ def set_tags(member: MemberId, after: int, tags: Mapping[str, str]) -> Request:
     return _request("COTERIE_SET_TAGS", 1, member, {"after": after, "tags": dict(tags)}, body)
 
 
-def set_campaigns(member: MemberId, sequence: int, campaigns: Mapping[int, str]) -> Request:
+def set_campaigns(member: MemberId, sequence: int, campaigns: Mapping[int, str], failed: Sequence[int] = ()) -> Request:
+    """The request needs cluster version 6 only if a campaign has `failed`."""
     ordered = sorted(campaigns.items())
     body = _number(sequence) + _list([_number(number) + _text(election) for number, election in ordered])
     listed = [{"number": number, "election": election} for number, election in ordered]
-    return _request("COTERIE_SET_CAMPAIGNS", 2, member, {"sequence": sequence, "campaigns": listed}, body)
+    fields = {"sequence": sequence, "campaigns": listed}
+    if failed:
+        return _request("COTERIE_SET_CAMPAIGNS", 5, member, {**fields, "failed": list(failed)}, body + _numbers(failed))
+    return _request("COTERIE_SET_CAMPAIGNS", 2, member, fields, body)
 
 
 def set_services(member: MemberId, sequence: int, services: Mapping[str, Service], is_draining: bool) -> Request:
@@ -75,6 +79,14 @@ def candidacies(items: Sequence[wire.Json]) -> bytes:
         return head + _list([_number(shard) + _number(token) for shard, token in item["released"]])
 
     return _list([encode(item) for item in items])
+
+
+def failing_candidacies(
+    items: Sequence[wire.Json], declined: Sequence[tuple[int, Sequence[int]]], failed: Sequence[int]
+) -> bytes:
+    """Returns the signed bytes of a record of candidacies with their declined shards and the failed numbers."""
+    pairs = _list([_number(number) + _numbers(shards) for number, shards in declined])
+    return candidacies(items) + pairs + _numbers(failed)
 
 
 def instances(items: Sequence[ServiceInstance]) -> bytes:
@@ -126,6 +138,10 @@ def _number(value: int) -> bytes:
         return bytes([value])
     marker, size = (b"\xfb", 2) if value < 1 << 16 else (b"\xfc", 4) if value < 1 << 32 else (b"\xfd", 8)
     return marker + value.to_bytes(size, "little")
+
+
+def _numbers(values: Sequence[int]) -> bytes:
+    return _list([_number(value) for value in values])
 
 
 def _text(text: str) -> bytes:

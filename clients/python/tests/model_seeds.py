@@ -237,7 +237,8 @@ class Session:
 
     def on_ping(self, nonce):
         log = self.seed.log
-        self.send([("CLUSTER_VERSION", {"version": 5}), ("PONG", {"ready": self.seed.has_quorum})])
+        self.send([("CLUSTER_VERSION", {"version": self.seeds.cluster_version})])
+        self.send([("PONG", {"ready": self.seed.has_quorum})])
         if nonce and log is not None and log.has_leases:
             granted = self.member["incarnation"] if self.member and log.has(self.member) else None
             grant = {"nonce": nonce, "ms": 1000, "granted": granted, "seed": self.seed.number, "voters": [log.seeds]}
@@ -290,7 +291,7 @@ class Seeds:
 
     def __init__(self):
         self.logs, self.running, self.sessions = {"empty": None}, {}, []
-        self.update_count = 0
+        self.update_count, self.cluster_version = 0, 5
 
     def connect(self, address):
         if address not in self.running:

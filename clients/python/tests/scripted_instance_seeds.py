@@ -6,7 +6,16 @@ from model_seeds import Log, Seeds, Session, id_of
 class InstanceLog(Log):
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.instances = {}
+        self.instances, self.unreachable = {}, set()
+
+    def set_unreachable(self, port, is_unreachable):
+        (self.unreachable.add if is_unreachable else self.unreachable.discard)(port)
+        self.update(port)
+
+    def published(self, port):
+        record = self.instances[port]
+        health = {"health": "unhealthy"} if port in self.unreachable else {}
+        return {**record, "instances": [{**it, **health} for it in record["instances"]]}
 
     def set_instances(self, port, sequence, instances):
         if sequence > self.instances.get(port, {}).get("sequence", 0):
@@ -18,7 +27,7 @@ class InstanceLog(Log):
         self.instances.pop(port, None)
 
     def with_instances(self, messages, previous=0):
-        members = [it for port, it in self.instances.items() if self.members[port]["updated"] > previous]
+        members = [self.published(port) for port in self.instances if self.members[port]["updated"] > previous]
         if not members or messages[0][0] == "INSTANCES":
             return messages
         # Each member has a part of its own.
@@ -73,6 +82,8 @@ class InstanceSession(Session):
             answer.update(reason=seeds.failure)
         elif changes and seeds.changes_failure:
             answer.update(reason=seeds.changes_failure)
+        elif changes and request["port"] in self.seed.log.unreachable:
+            answer.update(reason="superseded")
         elif self.seed.log.has(request):
             refused = [number for number, it in enumerate(items) if it["id"] in seeds.refused]
             answer["refused"] = [{"number": it, "reason": "limit", "detail": "cluster is full"} for it in refused]

@@ -24,6 +24,8 @@ class ShardSession(Session):
                 self.push_topic(name=request["name"])
         elif kind == "SET_RECORD":
             self.on_update(request)
+        elif kind == "SET_CAMPAIGNS":
+            self.on_campaigns(request)
         else:
             self.seeds.requests += [(kind, None)] * (kind == "LEAVE")
             super().on_request(request)
@@ -31,8 +33,17 @@ class ShardSession(Session):
     def on_ping(self, nonce):
         super().on_ping(nonce if self.seeds.grants_leases else None)
 
+    def on_campaigns(self, request):
+        assert "failed" not in request or self.seeds.accepts_failures(), "the seed would reject the update"
+        self.seeds.campaigns.append(([it["number"] for it in request["campaigns"]], request.get("failed")))
+        if self.seeds.answers:
+            super().on_request(request)
+
     def on_update(self, request):
-        items = request["record"]["shard_groups"]
+        failing = request["record"].get("failing_shard_groups")
+        assert not failing or self.seeds.accepts_failures(), "the seed would reject the update"
+        items = failing["candidacies"] if failing else request["record"]["shard_groups"]
+        self.seeds.failures.append(failing and (failing["declined"], failing["failed"]))
         self.seeds.updates.append((time.monotonic(), request["sequence"], items))
         if self.seeds.answers:
             refused = [it for it in self.seeds.refused if it["number"] in [item["number"] for item in items]]
@@ -52,6 +63,13 @@ class ShardSeeds(Seeds):
         self.version, self.answers, self.grants_leases = 5, True, True
         self.shards, self.epoch, self.owners, self.refused = 4, 100, {}, []
         self.updates, self.requests = [], []
+        self.failures = []
+        """The declined shards and the failed numbers of each update, or None if it has the plain form."""
+        self.campaigns = []
+        """The numbers and the failed numbers of each update of campaigns."""
+
+    def accepts_failures(self):
+        return min(self.version, self.cluster_version) >= 6
 
     def connect(self, address):
         if address not in self.running:

@@ -81,6 +81,36 @@ class ChangesTest(unittest.TestCase):
             await registering
             self.assertEqual(dict(self.seeds.updates), {2: ["b"], 3: ["a", "b"]})
 
+    async def set_unreachable(self, member, is_unreachable):
+        """Returns the health of the member's instances some time after the change."""
+        self.log.set_unreachable(id_fields(member.id())["port"], is_unreachable)
+        self.seeds.push()
+        await asyncio.sleep(10)
+        return [it.instance.health for it in member.catalog().endpoints("web")]
+
+    @simulated
+    async def test_unreachable_member_sees_its_health_change_and_sends_nothing(self):
+        async with await self.start() as member:
+            own = member.id()
+            self.assertEqual(await self.set_unreachable(member, True), ["unhealthy"])
+            self.assertEqual(await self.set_unreachable(member, False), ["healthy"])
+            for is_unreachable, health in ((True, "unhealthy"), (False, "healthy")):
+                # The member finds the change when it checks the history of a new session.
+                self.seeds.sessions[0].close()
+                self.assertEqual(await self.set_unreachable(member, is_unreachable), [health])
+            self.assertEqual((self.seeds.updates, member.id(), member.view().resets), ([], own, 0))
+
+    @simulated
+    async def test_health_set_while_unreachable_outlasts_the_mark(self):
+        async with await self.start() as member:
+            await member.register(web("b"))
+            await self.set_unreachable(member, True)
+            await member.set_instance_health("a", "unhealthy")
+            await member.register(web("c"))
+            self.assertEqual(await self.set_unreachable(member, False), ["unhealthy", "healthy", "healthy"])
+            # The seeds reject each difference from the marked catalog once.
+            self.assertEqual([ids for _, ids in self.seeds.updates[1:]], [["b"], ["a", "b"], ["b", "c"], list("abc")])
+
     @simulated
     async def test_check_of_a_new_session_waits_for_whole_records(self):
         async with await self.start() as member:

@@ -21,7 +21,7 @@ async def settle():
     await asyncio.sleep(0.01)
 
 
-class RulesTest(unittest.TestCase):
+class ScriptedTest(unittest.TestCase):
     def setUp(self):
         self.seeds = ShardSeeds()
         silence = logging.NullHandler()
@@ -52,6 +52,8 @@ class RulesTest(unittest.TestCase):
     def numbers(self):
         return [item["number"] for item in self.seeds.record()]
 
+
+class RulesTest(ScriptedTest):
     # ---- grants and releases ----
 
     @simulated
@@ -148,11 +150,13 @@ class RulesTest(unittest.TestCase):
 
     @simulated
     async def test_endless_releases_are_paced(self):
+        self.seeds.shards = 1_000
         async with await self.start():
             await self.own()
             end = time.monotonic() + 1
             while time.monotonic() < end:
-                self.seeds.grant([0])
+                # Each shard is released only once, so that none is paused.
+                self.seeds.grant([len(self.seeds.owners)])
                 (await self.candidacy.next(5)).release()
                 await asyncio.sleep(0.002)
             self.assertIn(len(self.seeds.updates), range(60, 68))
@@ -252,9 +256,9 @@ class RulesTest(unittest.TestCase):
             self.assertEqual(await second.lost(5), "lease_lapsed")
             await settle()
             self.assertEqual(self.numbers(), [2])
-            self.seeds.refused = [{"number": 3, "reason": "limit", "detail": "too many groups"}]
+            self.seeds.refused = [{"number": 3, "reason": "not_allowed", "detail": "beyond the scope"}]
             self.play("commit a die=6001")
-            with self.assertRaisesRegex(coterie.RejectedError, "too many groups"):
+            with self.assertRaisesRegex(coterie.RejectedError, "beyond the scope"):
                 await self.candidacy.next(5)
 
     @simulated

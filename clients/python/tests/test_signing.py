@@ -9,9 +9,8 @@ from test_member import ROOT
 from coterie import own_instances, signing
 from coterie.catalog import Service
 from coterie.instances import parse_instance
-from coterie.records import Record
 from coterie.run_key import RunKey
-from coterie.shard_group.table import KIND
+from coterie.shard_group import candidacies
 
 
 def build(message):
@@ -20,16 +19,20 @@ def build(message):
         return signing.set_tags(member, message["after"], dict(reversed(message["tags"].items())))
     if message["type"] == "COTERIE_SET_CAMPAIGNS":
         campaigns = {it["number"]: it["election"] for it in reversed(message["campaigns"])}
-        return signing.set_campaigns(member, message["sequence"], campaigns)
+        return signing.set_campaigns(member, message["sequence"], campaigns, message.get("failed", ()))
     if message["type"] == "COTERIE_SET_SERVICES":
         services = {name: Service(it["port"], it["healthy"]) for name, it in message["services"].items()}
         return signing.set_services(member, message["sequence"], services, message["draining"])
     if message["type"] == "COTERIE_SET_RECORD" and "instances" in message["record"]:
         instances = {it["id"]: parse_instance(it) for it in reversed(message["record"]["instances"])}
         return signing.set_record(member, message["sequence"], own_instances.record(instances))
+    if message["type"] == "COTERIE_SET_RECORD" and "failing_shard_groups" in message["record"]:
+        fields = message["record"]["failing_shard_groups"]
+        record = candidacies.record(fields["candidacies"], fields["declined"], fields["failed"])
+        return signing.set_record(member, message["sequence"], record)
     if message["type"] == "COTERIE_SET_RECORD":
         items = message["record"]["shard_groups"]
-        return signing.set_record(member, message["sequence"], Record(KIND, items, signing.candidacies(items)))
+        return signing.set_record(member, message["sequence"], candidacies.record(items, [], []))
     return signing.leave(member)
 
 

@@ -100,7 +100,7 @@ class Candidacy(AsyncIterator["Shard"]):
     """Iterates over the shards that the seeds grant to this member, until it withdraws or leaves.
 
     The candidacy outlasts lost shards: after a removal, a lapsed lease or a drain, it gets new ones. Leaving the
-    `async with` block withdraws without waiting.
+    `async with` block withdraws without waiting. If an error leaves the block, the seeds record a failure.
     """
 
     def __init__(self, link: MemberLink, candidacy: OwnCandidacy) -> None:
@@ -110,7 +110,8 @@ class Candidacy(AsyncIterator["Shard"]):
     async def next(self, timeout: float | None = None) -> Shard | None:
         """Waits for the next shard. Returns None once the candidacy has ended, and raises `DeadlineError` on a timeout.
 
-        It raises `RejectedError` if the seeds reject the candidacy when it starts again. Cancelling loses no shard.
+        It raises `RejectedError` if the seeds reject the candidacy for good when it starts again. After a refusal of
+        its number of shards, or for a limit, the candidacy keeps retrying instead. Cancelling loses no shard.
         """
         taken: list[HeldShard] = []
 
@@ -145,6 +146,7 @@ class Candidacy(AsyncIterator["Shard"]):
         """
         self._link.lifetime.check()
         candidacy, extension = self._candidacy, self._link.extension
+        candidacy.record_outcome(has_failed=False)
         candidacy.is_ending = True
         extension.poll()
         if not await extension.signal.wait_for(lambda: candidacy.has_ended, timeout):
@@ -157,8 +159,8 @@ class Candidacy(AsyncIterator["Shard"]):
     async def __aenter__(self) -> Candidacy:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        self._link.withdraw(self._candidacy)
+    async def __aexit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._link.withdraw(self._candidacy, error)
 
 
 class Shard(ShardHandle):

@@ -37,7 +37,7 @@ class ShardGroup:
 class Candidacy(Iterator["Shard"]):
     """Iterates over the shards that the seeds grant to this member, until it withdraws or leaves.
 
-    Leaving the `with` block withdraws without waiting.
+    Leaving the `with` block withdraws without waiting. If an error leaves the block, the seeds record a failure.
     """
 
     def __init__(self, member: Features, candidacy: aio.Candidacy) -> None:
@@ -75,8 +75,8 @@ class Candidacy(Iterator["Shard"]):
     def __enter__(self) -> Candidacy:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._candidacy._link.withdraw(self._candidacy._candidacy)
+    def __exit__(self, _type: object = None, error: object = None, *_: object) -> None:
+        self._candidacy._link.withdraw(self._candidacy._candidacy, error)
 
 
 class Shard(ShardHandle):

@@ -5,7 +5,9 @@ shard once the group's topic names its member ID and the candidacy's current num
 until the program releases it, or until an *interruption* ends that number. An interrupted candidacy starts again under
 a new number, so no earlier grant can start work. With leases, a number lives within one unbroken lease.
 
-`lost_work` delays the update that follows a loss.
+`lost_work` delays the update that follows a loss. A candidacy *declines* the shards that `pauses` has paused, and holds
+them back if they are granted anyway. From cluster version 6, an update lists the declined shards, and the numbers that
+have ended by a failure.
 """
 
 from __future__ import annotations
@@ -13,12 +15,12 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
-from .. import lease, signing, wire
+from .. import failures, lease, signing, wire
 from ..errors import LeftError, RejectedError
 from ..lost_work import LostWork
-from ..records import Record, RecordSender
+from ..records import Record, RecordKind, RecordSender
 from ..topics import Topics
 from ..view import MemberId
 from .candidacy import HeldShard, OwnCandidacy, Submission
@@ -30,10 +32,24 @@ CANDIDACIES_MAX = 32
 RELEASES_PER_UPDATE_MAX = 1_024
 """The maximum number of shards that one update releases."""
 
+DECLINED_SHARDS_MAX = 16_384
+"""The maximum number of declined shards that one update lists."""
+
+FAILING = RecordKind("failing_shard_groups", variant=3, version=failures.VERSION)
+"""The form of a record of `KIND` that has failures. The seeds answer it under the name of `KIND`."""
+
 RELEASE_WARNING_AFTER = 30.0
 """Seconds after which a requested release counts as hanging, and causes a warning."""
 
 _log = logging.getLogger("coterie")
+
+
+def record(items: list[wire.Json], declined: list[tuple[int, list[int]]], failed: list[int]) -> Record:
+    """Returns the record of these candidacies. It needs cluster version 6 only if it has a failure."""
+    if not declined and not failed:
+        return Record(KIND, items, signing.candidacies(items))
+    fields = {"candidacies": items, "declined": [list(it) for it in declined], "failed": failed}
+    return Record(FAILING, fields, signing.failing_candidacies(items, declined, failed))
 
 
 class Candidacies:
@@ -45,6 +61,9 @@ class Candidacies:
         """The withdrawn candidacies that the seeds may still hold, each with the first update that omits it."""
         self.lost = LostWork()
         """The lost shards that the program has not released."""
+        self.failed = failures.FailedNumbers()
+        self._has_sent_failures = False
+        """Whether the last update has the form `FAILING`."""
         self._last_number = 0
         self._is_hanging = False
         self.lacks_lease = False
@@ -70,6 +89,9 @@ class Candidacies:
         self.lost.on_stopped(shard)
         if shard.submission.release(shard):
             self.sender.mark_changed()
+            for candidacy in self.candidacies:
+                if candidacy.submission is shard.submission:
+                    candidacy.on_released(shard)
         # No further release is expected, so waiting for the update in flight would only add a commit to the move.
         if not shard.submission.requested:
             self.sender.expedite()
@@ -77,19 +99,25 @@ class Candidacies:
 
     # ---- the seeds ----
 
-    def on_committed(self, sequence: int, refused: Mapping[int, Exception | None]) -> None:
-        """Handles the commit of an update. `refused` maps a number to its error, or to None if the seeds ended it."""
+    def on_committed(self, sequence: int, refused: Mapping[int, Exception | None], temporary: Collection[int]) -> None:
+        """Handles the commit of an update. `refused` maps a number to its error, or to None if the seeds ended it.
+
+        The numbers in `temporary` are refused for a cause that can pass.
+        """
         if not self.sender.confirm(sequence):
             return
+        self.failed.confirm(sequence)
         for candidacy in list(self.candidacies):
             if (number := candidacy.number) is not None and number in refused:
                 if (error := refused[number]) is None:
                     self.interrupt("lease_lapsed")
+                elif number in temporary and candidacy.has_joined and not candidacy.held_count():
+                    candidacy.retry_later(error)
                 else:
                     self._reject(candidacy, error)
         for candidacy in self.candidacies:
             if candidacy.submission is not None and candidacy.submission.listed_from <= sequence:
-                candidacy.has_joined = True
+                candidacy.on_accepted()
         self._finish_ending(sequence)
 
     def on_unsupported(self, error: Exception) -> None:
@@ -122,21 +150,31 @@ class Candidacies:
     def interrupt(self, reason: str) -> None:
         """Loses every shard, and withdraws the candidacies until they can be submitted again."""
         for candidacy in self.candidacies:
-            if candidacy.submission is not None:
+            if (submission := candidacy.submission) is not None:
                 self.sender.mark_changed()
+                is_on_purpose = reason == "left" or submission.is_withdrawing or candidacy.is_ending
+                if candidacy.ends_by_failure(submission) or not is_on_purpose:
+                    self.failed.add(submission.number, self.sender.next_sequence)
                 for shard in candidacy.interrupt(reason):
                     self.lost.on_lost(shard)
+
+    def cancel_update(self) -> None:
+        self.sender.cancel()
+        self.failed.clear()
 
     def on_removed(self, reason: str) -> None:
         """Interrupts the candidacies after the seeds have dropped this member's record, so that no update is needed."""
         self.interrupt(reason)
-        self.sender.cancel()
+        self.cancel_update()
         self._finish_ending(math.inf)
 
     def stop(self) -> None:
-        """Ends every candidacy for good, because the member leaves or exits."""
+        """Ends every candidacy for good, because the member leaves or exits. Only failures still need an update."""
         self.interrupt("left")
-        self.sender.cancel()
+        if self.failed:
+            self.sender.expedite()
+        else:
+            self.sender.cancel()
         self.lost.clear()
         for candidacy in [*self._ending, *self.candidacies]:
             candidacy.finish(LeftError())
@@ -163,8 +201,13 @@ class Candidacies:
             self.interrupt("lease_lapsed")
         is_dispossessed = False
         for candidacy in self.candidacies:
+            submission = candidacy.submission
+            if candidacy.poll_pauses() and submission is not None and self._has_sent_failures:
+                self.sender.mark_changed()
             if candidacy.poll_hand_over(hands_over):
                 self.sender.mark_changed()
+                if submission and candidacy.submission is None and candidacy.ends_by_failure(submission):
+                    self.failed.add(submission.number, self.sender.next_sequence)
             if own is not None:
                 is_dispossessed |= not self._follow(candidacy, own)
                 if not hands_over:
@@ -181,18 +224,23 @@ class Candidacies:
                 candidacy.finish()
         self._warn_of_hanging_release()
 
+    def due_at(self) -> float:
+        """Returns when the next pause of a shard or of a refused candidacy ends."""
+        return min((candidacy.due_at() for candidacy in self.candidacies), default=math.inf)
+
     def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:
         """Returns False if the seeds have taken a shard from the candidacy."""
         state = self._topics.state(candidacy.topic)
         outcome = None if state is None else candidacy.follow(own, state, self._lease if self.lost.has_lease else None)
-        if outcome == "record_changed":
+        # The seeds accept that a candidacy declines a shard only while it is the owner, so it must say so again.
+        if outcome == "record_changed" or (outcome == "held_back" and self._has_sent_failures):
             self.sender.mark_changed()
         return outcome != "dispossessed"
 
     def _submit(self, candidacy: OwnCandidacy) -> None:
         # Without a push from a connected seed, the member cannot know whether it needs a lease.
         may_submit = not self.lacks_lease and self._topics.needs_lease(candidacy.topic) is not None
-        if may_submit and candidacy.submission is None and not candidacy.is_ending:
+        if may_submit and candidacy.submission is None and not candidacy.is_ending and candidacy.retry_at is None:
             self._last_number += 1
             candidacy.submission = Submission(self._last_number, self.sender.next_sequence)
             self.sender.mark_changed()
@@ -208,16 +256,19 @@ class Candidacies:
                     text = "the program has kept shard %d of %s for over %g s since the request to release it"
                     _log.warning(text, shard, candidacy.topic.name, RELEASE_WARNING_AFTER)
 
-    def poll_update(self, own: MemberId, send: Callable[[signing.Request, int], None]) -> float:
+    def poll_update(self, own: MemberId, allows_failures: bool, send: Callable[[signing.Request, int], None]) -> float:
         """Sends the update if it is due, with its attempt number. Returns when the next one is."""
         if self.lost:
             return math.inf
         if time.monotonic() >= self.sender.due_at():
-            attempt, sequence, record = self.sender.take(self._record)
-            send(signing.set_record(own, sequence, record), attempt)
+            if self._has_sent_failures and not allows_failures:
+                self.sender.mark_changed()
+            attempt, sequence, current = self.sender.take(lambda: self._record(allows_failures))
+            self._has_sent_failures = current.kind == FAILING
+            send(signing.set_record(own, sequence, current), attempt)
         return self.sender.due_at()
 
-    def _record(self) -> Record:
+    def _record(self, allows_failures: bool) -> Record:
         items: list[wire.Json] = []
         room = RELEASES_PER_UPDATE_MAX
         for candidacy in self.candidacies:
@@ -225,4 +276,13 @@ class Candidacies:
                 items.append(candidacy.item(candidacy.submission, room))
                 room -= len(items[-1]["released"])
         items.sort(key=lambda item: item["number"])
-        return Record(KIND, items, signing.candidacies(items))
+        return record(items, self._declined(), self.failed.numbers()) if allows_failures else record(items, [], [])
+
+    def _declined(self) -> list[tuple[int, list[int]]]:
+        """Beyond the limit, the seeds grant a declined shard again, and the candidacy holds it back."""
+        declined, room = [], DECLINED_SHARDS_MAX
+        for candidacy in self.candidacies:
+            if candidacy.number is not None and (shards := sorted(candidacy.pauses.paused)[:room]):
+                declined.append((candidacy.number, shards))
+                room -= len(shards)
+        return sorted(declined)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import math
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
@@ -12,9 +13,13 @@ from typing import Literal
 
 from .. import wire
 from ..lease import Lease
+from ..pauses import Pauses
 from ..topics import TopicState
 from ..view import MemberId
 from .table import Table, group_topic
+
+RETRY_DELAY = (0.25, 5.0)
+"""The first and the longest delay, in seconds, before a refused candidacy is submitted again."""
 
 _log = logging.getLogger("coterie")
 
@@ -27,6 +32,8 @@ class Submission:
     listed_from: int
     """The sequence number of the first update that lists this number."""
     is_withdrawing: bool = False
+    was_declining: bool = False
+    """Whether the candidacy declined a shard when the hand-over began."""
     has_lapsed: bool = False
     """Whether a caller has found the lease expired. Any thread may set it."""
     followed: int = 0
@@ -60,6 +67,8 @@ class HeldShard:
     lease: Lease | None
     """The lease on which the ownership depends, if any."""
     is_release_requested: bool = False
+    taken_at: float = math.inf
+    """When the program took the shard."""
     loss: str | None = None
     """Why the ownership ended."""
     wakers: list[Callable[[], None]] = field(default_factory=list)
@@ -81,7 +90,7 @@ class HeldShard:
 
 
 class OwnCandidacy:
-    """Other threads may call `take_offer`. The other methods belong to the event loop."""
+    """Other threads may call `take_offer` and `record_outcome`. The other methods belong to the event loop."""
 
     def __init__(self, group: str, shards: int) -> None:
         self.topic = group_topic(group)
@@ -90,6 +99,8 @@ class OwnCandidacy:
         """Whether the seeds have accepted it under any number."""
         self.is_ending = False
         """Whether the program has withdrawn it."""
+        self.has_failed: bool | None = None
+        """Whether the program ends it by a failure, or None while the program has not ended it."""
         self.has_ended = False
         self.error: Exception | None = None
         """Why it has ended, unless it was withdrawn."""
@@ -97,6 +108,14 @@ class OwnCandidacy:
         """None until it can be submitted, and after an interruption or a hand-over."""
         self.offers: OrderedDict[int, HeldShard] = OrderedDict()
         """The held shards that the program has not taken. The thread that removes one must release it or pass it on."""
+        self.pauses: Pauses[int] = Pauses(f"the program has released shard %s of {group} without a request")
+        """The candidacy declines the paused shards. The counts outlast a number."""
+        self._held_back: dict[int, HeldShard] = {}
+        """The held shards that become offers when their pauses end."""
+        self.retry_at: float | None = None
+        """Until when it is not submitted, after a refusal."""
+        self._retry_delay = 0.0
+        """The last delay since the seeds accepted it, or 0."""
 
     @property
     def number(self) -> int | None:
@@ -108,11 +127,58 @@ class OwnCandidacy:
     def finish(self, error: Exception | None = None) -> None:
         self.error, self.has_ended = error, True
 
+    def record_outcome(self, has_failed: bool) -> None:
+        """Records why the program ends the candidacy. The first call counts."""
+        if self.has_failed is None:
+            self.has_failed = has_failed
+
+    def ends_by_failure(self, submission: Submission) -> bool:
+        """Returns whether the end of `submission` is a failure even without an interruption."""
+        return bool(self.has_failed or self.pauses.paused or submission.was_declining)
+
     def take_offer(self) -> HeldShard | None:
         try:
-            return self.offers.popitem(last=False)[1]
+            shard = self.offers.popitem(last=False)[1]
         except KeyError:
             return None
+        shard.taken_at = time.monotonic()
+        return shard
+
+    def _take_back(self, shard: HeldShard) -> bool:
+        """Keeps a shard from the program. Returns False if the program has already taken it."""
+        return (self.offers.pop(shard.index, None) or self._held_back.pop(shard.index, None)) is not None
+
+    def on_released(self, shard: HeldShard) -> None:
+        """Counts the program's release of a shard that was held under the current number."""
+        now = time.monotonic()
+        self.pauses.on_stopped(shard.index, now - shard.taken_at)
+        if shard.loss == "released" and not shard.is_release_requested and not self.is_ending:
+            self.pauses.count_end(shard.index, now)
+
+    def on_accepted(self) -> None:
+        if self._retry_delay:
+            _log.info("this member is a candidate in shard group %s again", self.topic.name)
+        self.has_joined, self._retry_delay = True, 0.0
+
+    def retry_later(self, error: Exception) -> None:
+        """Ends the current number, which the seeds have refused for a cause that can pass."""
+        if not self._retry_delay:
+            _log.warning("the candidacy in shard group %s is refused, and keeps retrying: %s", self.topic.name, error)
+        self._retry_delay = min(max(2 * self._retry_delay, RETRY_DELAY[0]), RETRY_DELAY[1])
+        self.submission, self.retry_at = None, time.monotonic() + self._retry_delay
+
+    def poll_pauses(self) -> bool:
+        """Ends the pauses that are over, and returns whether the candidacy declines fewer shards."""
+        now = time.monotonic()
+        if self.retry_at is not None and now >= self.retry_at:
+            self.retry_at = None
+        ended = self.pauses.poll(now)
+        self.offers.update({index: self._held_back.pop(index) for index in ended if index in self._held_back})
+        return bool(ended)
+
+    def due_at(self) -> float:
+        """Returns when `poll_pauses` is due."""
+        return min(self.pauses.due_at, math.inf if self.retry_at is None else self.retry_at)
 
     def interrupt(self, reason: str) -> list[HeldShard]:
         """Ends the current number, and returns the lost shards that the program has taken."""
@@ -121,11 +187,12 @@ class OwnCandidacy:
             return []
         held, submission.held, submission.requested = list(submission.held.values()), {}, {}
         for shard in held:
+            self.pauses.on_stopped(shard.index, time.monotonic() - shard.taken_at)
             shard.end(reason)
             shard.wake()
         if held:
             _log.info("%s lost %d shards of %s: %s", held[0].member.address, len(held), self.topic.name, reason)
-        return [shard for shard in held if self.offers.pop(shard.index, None) is None]
+        return [shard for shard in held if not self._take_back(shard)]
 
     def poll_hand_over(self, hands_over: bool) -> bool:
         """Starts a hand-over of all shards if it is due, and ends the number after it. Returns whether that happened.
@@ -137,7 +204,7 @@ class OwnCandidacy:
             return False
         begins = (hands_over or self.is_ending) and not submission.is_withdrawing
         if begins:
-            submission.is_withdrawing = True
+            submission.is_withdrawing, submission.was_declining = True, bool(self.pauses.paused)
             self._request_release(submission, list(submission.held.values()))
         if submission.is_withdrawing and not submission.held:
             self.submission = None
@@ -149,17 +216,18 @@ class OwnCandidacy:
         now, has_released = time.monotonic(), False
         for shard in (it for it in shards if not it.is_release_requested):
             shard.is_release_requested, submission.requested[shard.index] = True, now
-            if self.offers.pop(shard.index, None) is not None:
+            if self._take_back(shard):
                 has_released = submission.release(shard)
             shard.wake()
         return has_released
 
     def follow(
         self, own: MemberId, state: TopicState[Table], lease: Lease | None
-    ) -> Literal["consistent", "record_changed", "dispossessed"]:
+    ) -> Literal["consistent", "record_changed", "held_back", "dispossessed"]:
         """Passes the new grants and requests of the group's topic to the program.
 
-        The result is `dispossessed` if the seeds no longer assign the candidacy a shard that it holds.
+        The result is `dispossessed` if the seeds no longer assign the candidacy a shard that it holds, and `held_back`
+        if they have granted it a paused shard.
         """
         submission = self.submission
         if submission is None or submission.followed == state.epoch:
@@ -189,12 +257,20 @@ class OwnCandidacy:
             else:
                 granted[index] = HeldShard(submission, own, index, grant.token, lease)
         if granted:
-            self.has_joined = True
+            self.on_accepted()
             submission.held.update(granted)
-            self.offers.update(granted)
+            self._offer(granted.values())
             _log.info("%s owns %d more shards of %s", own.address, len(granted), self.topic.name)
         has_releases |= self._request_release(submission, requested)
-        return "record_changed" if has_releases else "consistent"
+        if has_releases:
+            return "record_changed"
+        return "held_back" if any(index in self._held_back for index in granted) else "consistent"
+
+    def _offer(self, shards: Iterable[HeldShard]) -> None:
+        now = time.monotonic()
+        for shard in shards:
+            self.pauses.on_started(shard.index, now)
+            (self._held_back if shard.index in self.pauses.paused else self.offers)[shard.index] = shard
 
     def item(self, submission: Submission, room: int) -> wire.Json:
         """Returns the candidacy's item of the record, with at most `room` releases."""

@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from ..failures import is_failure
 from .candidacy import HeldShard, OwnCandidacy
 
 if TYPE_CHECKING:
@@ -37,7 +38,10 @@ class MemberLink:
         shard.end("released")
         self.post(lambda: self.extension.candidacies.release(shard))
 
-    def withdraw(self, candidacy: OwnCandidacy) -> None:
+    def withdraw(self, candidacy: OwnCandidacy, error: object) -> None:
+        """Withdraws at the end of a `with` block. `error` is the exception that leaves the block, or None."""
+        # A leave may end the candidacy before the event loop makes the change.
+        candidacy.record_outcome(is_failure(error))
         self.post(lambda: setattr(candidacy, "is_ending", True))
 
     def take(self, candidacy: OwnCandidacy) -> HeldShard | None:
@@ -80,7 +84,8 @@ class ShardHandle:
     def release(self) -> None:
         """Gives the shard to its next owner, without waiting. Stop the work first. A repeated call does nothing.
 
-        A shard that is released without a request is granted again, possibly to this member.
+        A shard that is released without a request is granted again, possibly to this member. After five such releases
+        in a row, each within 5 seconds, its work counts as failing, and this candidacy pauses the shard.
         """
         self._link.lifetime.check()
         self._link.release(self._held)

@@ -1,0 +1,99 @@
+"""The rule that pauses work which keeps ending as soon as it starts. peer/src/core/pauses.rs has it for Rust.
+
+The work is a shard that the program releases without a request, or a leadership that fails. A few such ends cause no
+pause, because a program may release a shard on purpose, and a single error needs a quick restart.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Collection, Hashable
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+K = TypeVar("K", bound=Hashable)
+
+ENDS_UNTIL_PAUSE = 5
+"""The number of ends in a row that starts the first pause. Each further one starts the next."""
+
+STEADY_TIME = 5.0
+"""Seconds of work that restart its count. Before the first pause, a gap of this length does so too."""
+
+PAUSE = (1.0, 60.0)
+"""The first and the longest pause, in seconds. Each is twice as long as the one before."""
+
+FORGET_AFTER = 600.0
+"""Seconds for which a count outlasts its pause if the work does not start again."""
+
+WARNING_INTERVAL = 60.0
+"""The minimum seconds between two warnings of one table."""
+
+_log = logging.getLogger("coterie")
+
+
+@dataclass(frozen=True)
+class _Count:
+    ends: int
+    expires_at: float
+    """Work that starts at this time or later has a new count."""
+
+
+class Pauses(Generic[K]):
+    """The counts and pauses of one kind of work, by shard or by election."""
+
+    def __init__(self, warning: str) -> None:
+        self._warning = warning
+        """Describes the failing work. It has a `%s` for the key."""
+        self._warned_at = -math.inf
+        self._counts: dict[K, _Count] = {}
+        self._pause_ends: dict[K, float] = {}
+        self.due_at = math.inf
+        """When the next pause ends."""
+
+    @property
+    def paused(self) -> Collection[K]:
+        """The work whose pause had not ended at the last `poll`."""
+        return self._pause_ends.keys()
+
+    def on_started(self, work: K, now: float) -> None:
+        if work in self._counts and now >= self._counts[work].expires_at:
+            self.restart_count(work)
+
+    def on_stopped(self, work: K, duration: float) -> None:
+        """Records an end of the work, whatever its cause."""
+        if duration >= STEADY_TIME:
+            self.restart_count(work)
+
+    def restart_count(self, work: K) -> None:
+        self._counts.pop(work, None)
+
+    def count_end(self, work: K, now: float) -> None:
+        """Counts an end that the work has caused, after `on_stopped`."""
+        ends = self._counts[work].ends + 1 if work in self._counts else 1
+        if ends < ENDS_UNTIL_PAUSE:
+            self._counts[work] = _Count(ends, now + STEADY_TIME)
+            return
+        pause = min(PAUSE[0] * (1 << min(ends - ENDS_UNTIL_PAUSE, 16)), PAUSE[1])
+        # Pauses end at whole seconds, so that thousands of shards cause at most one update per second.
+        end = self._pause_ends[work] = math.ceil(now + pause)
+        self._counts[work] = _Count(ends, end + FORGET_AFTER)
+        self.due_at = min(self.due_at, end)
+        if now >= self._warned_at + WARNING_INTERVAL:
+            self._warned_at = now
+            text = f"{self._warning} %d times in a row, so it pauses for %g s (%d paused); check the program's errors"
+            _log.warning(text, work, ends, pause, len(self._pause_ends))
+
+    def remove_expired(self, now: float) -> None:
+        """Frees the counts that no end can continue. It is needed only if the keys have no bound."""
+        self._counts = {work: it for work, it in self._counts.items() if now < it.expires_at + STEADY_TIME}
+
+    def poll(self, now: float) -> list[K]:
+        """Ends the pauses that are over, and returns their work."""
+        if now < self.due_at:
+            return []
+        ended = [work for work, end in self._pause_ends.items() if end <= now]
+        for work in ended:
+            del self._pause_ends[work]
+        self.due_at = min(self._pause_ends.values(), default=math.inf)
+        return ended

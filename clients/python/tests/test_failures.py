@@ -1,0 +1,133 @@
+"""Failing and stopped work against real seeds. test_failure_rules.py has the cases that depend on time."""
+
+import asyncio
+import collections
+import contextlib
+import threading
+
+from support import ClusterTest, FaultTest, until, wait_until
+from test_instance_rules import web
+from test_member import DEADLINE
+
+import coterie
+
+UNCAUGHT = """
+import sys, coterie
+member = coterie.join(seeds=sys.argv[2:], timeout=30)
+member.shard_group(sys.argv[1], 1).join(30)
+raise OSError("the work failed")
+"""
+
+
+class BlockingTest(ClusterTest):
+    # The lease is so long that no stall of the machine ends it.
+    seed_options = ("--lease", "60s")
+
+    def ask(self, *command):
+        return self.nodes._ask(*command, "--config", str(self.nodes.config))
+
+    def is_listed(self, group):
+        """Returns whether the peer's seed lists a group, once it has no candidate."""
+
+        def find():
+            return [it for it in self.get("/v1/shard-groups")["groups"] if it["group"] == group]
+
+        wait_until(lambda: not any(it["candidates"] for it in find()), "the end of the candidacy")
+        return bool(find())
+
+    def test_shards_of_a_failing_worker_move_and_return(self):
+        is_broken, grants = threading.Event(), collections.Counter()
+
+        def work(shard):
+            with contextlib.suppress(OSError), shard:
+                while not shard.release_requested(0.01):
+                    if shard.id == sick.id() and is_broken.is_set():
+                        grants[shard.index] += 1
+                        raise OSError
+
+        def take_shards(candidacy):
+            for shard in candidacy:
+                threading.Thread(target=work, args=(shard,)).start()
+
+        sick, healthy = self.join(), self.join()
+        for member in (sick, healthy):
+            threading.Thread(target=take_shards, args=(member.shard_group("moving", 4).join(DEADLINE),)).start()
+        with self.watcher.shard_group("moving", 4).watch(DEADLINE) as watch:
+            wait_until(lambda: len(watch.current().shards_of(healthy.id())) == 2, "the balance")
+            with self.assertLogs("coterie", "WARNING") as logs:
+                is_broken.set()
+                wait_until(lambda: len(watch.current().shards_of(healthy.id())) == 4, "the move")
+            is_broken.clear()
+            wait_until(lambda: len(watch.current().shards_of(sick.id())) == 2, "the return")
+        self.assertRegex(logs.output[0], r"released shard \d of moving without a request 5 times")
+        # Ten grants would need pauses of more than `DEADLINE` in total.
+        self.assertEqual([5 <= count < 10 for count in grants.values()], [True, True])
+
+    def test_group_stays_listed_only_after_an_error(self):
+        for number, (error, is_failure) in enumerate([(OSError, True), (KeyboardInterrupt, False)]):
+            with self.assertRaises(error), self.join().shard_group(f"candidacy-{number}", 1).join(DEADLINE):
+                raise error
+            self.assertEqual(self.is_listed(f"candidacy-{number}"), is_failure)
+            with self.assertRaises(error), self.join() as member:
+                own = member.id()
+                member.shard_group(f"member-{number}", 1).join(DEADLINE)
+                raise error
+            self.assertEqual((self.end_of(own).what, self.is_listed(f"member-{number}")), ("left", is_failure))
+
+    def test_uncaught_exception_is_reported_at_the_exit(self):
+        status, errors = self.start("-c", UNCAUGHT, "uncaught", *self.nodes.seeds).finish()
+        self.assertEqual((status, errors.splitlines()[-1]), (1, "OSError: the work failed"))
+        self.assertTrue(self.is_listed("uncaught"))
+
+    def test_election_stays_listed_only_after_an_error(self):
+        for name, error in (("interrupted", KeyboardInterrupt), ("crashed", OSError)):
+            with self.assertRaises(error), self.join() as member, member.election(name).campaign(DEADLINE):
+                raise error
+        wait_until(lambda: "crashed leader=none" in self.ask("elections"), "the stopped election")
+        self.assertNotIn("interrupted", self.ask("elections"))
+
+
+class AsyncioTest(FaultTest):
+    async def test_accepted_candidacy_returns_after_another_shard_count(self):
+        nodes = self.nodes(1)
+        member, stray = await self.join(nodes.seeds), await self.join(nodes.seeds)
+        candidacy = await member.shard_group("jobs", 1).join(DEADLINE)
+        async with await member.shard_group("jobs", 1).watch(DEADLINE) as watch:
+            await until(lambda: watch.current().shard_owner(0), "the grant")
+            await member.set_draining(True, DEADLINE)
+            await until(lambda: not watch.current().shard_owner(0), "the hand-over")
+        other = await stray.shard_group("jobs", 2).join(DEADLINE)
+        with self.assertLogs("coterie", "WARNING") as logs:
+            await member.set_draining(False, DEADLINE)
+            await until(lambda: logs.output, "the refusal")
+        self.assertIn("has 2 shards, but this member expects 1", logs.output[0])
+        await other.withdraw(DEADLINE)
+        async with await candidacy.next(DEADLINE) as shard:
+            self.assertEqual(shard.id, member.id())
+
+    async def test_unreachable_member_keeps_its_records_and_its_history(self):
+        nodes = self.nodes(1, seed_options=("--lease", "60s"))
+        member, reader = await self.join(nodes.seeds, leases=True), await self.join(nodes.seeds)
+        own, listener = member.id(), member._listener
+        await until(member.is_active, "a lease")
+        for name in "ab":
+            await member.register(web(name), DEADLINE)
+
+        def shows(*health):
+            return all([it.instance.health for it in one.catalog().endpoints("web")] == [*health] for one in both)
+
+        # The member keeps its session, but the probes of the seed are refused.
+        both = (member, reader)
+        listener.close()
+        reader._extension.sync.trusted()[0].connection.say(
+            "COTERIE_REPORT", coterie.signing.id_fields(own), cause="connection_lost"
+        )
+        await until(lambda: shows("unhealthy", "unhealthy"), "the mark")
+        await member.set_instance_health("a", "unhealthy", DEADLINE)
+        sequence = member._extension.instances.shown.sequence
+        host, port = coterie.wire.split(member.address)
+        server = await asyncio.start_server(member._accept, host, port)
+        self.addCleanup(server.close)
+        await until(lambda: shows("unhealthy", "healthy"), "the end of the mark")
+        self.assertEqual((member.id(), member.view().resets, reader.view().resets), (own, 0, 0))
+        self.assertEqual(member._extension.instances.shown.sequence, sequence)
