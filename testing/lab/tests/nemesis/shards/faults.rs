@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::Role;
 use coterie_common::clock::time_including_suspend;
+use coterie_common::{Address, Role};
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
 use rand::SeedableRng;
@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::SHARDS;
+use super::group::Group;
 use super::store::Store;
 use super::worker::{self, KINDS, Kind};
 use crate::clients::random_duration;
@@ -29,6 +30,22 @@ const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of removals after which the nemesis restarts a worker. Its rejoin delay doubles with each, and would reach
 /// [`RECOVERY_TIME_MAX`] at the eighth.
 const REMOVALS_MAX: u32 = 5;
+
+/// The range of the time for which a worker's work keeps failing after the takeover, in milliseconds. It can cover two
+/// retries.
+const FAILURE_MS: std::ops::Range<u64> = 2_000..6_000;
+
+/// The longest pause of a failing shard, with its rounding.
+const PAUSE_MAX: Duration = Duration::from_secs(61);
+
+/// The number of processes that a crash loop starts on new ports.
+const CRASH_LOOP_STARTS: u16 = 4;
+
+/// The time for which each of them runs as a candidate. Several fit into one lease.
+const CRASH_LOOP_RUN_TIME: Duration = Duration::from_millis(200);
+
+/// The interval at which the nemesis reads the writes or the group while it waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A fault that the nemesis can inject. Each is aimed at one worker.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +74,10 @@ enum Fault {
     KillAllSeeds,
     /// Drops all packets between the worker and one seed, and between that seed and the other seeds.
     PartitionSeed,
+    /// Makes the work fail on each of the worker's shards, so that it releases them without a request.
+    FailWork,
+    /// Kills the worker several times, and restarts it under the same name on a new port each time.
+    CrashLoop,
 }
 
 impl Fault {
@@ -67,7 +88,7 @@ impl Fault {
     }
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 14] = [
     Fault::Kill,
     Fault::Pause,
     Fault::Partition,
@@ -80,6 +101,8 @@ const FAULTS: [Fault; 12] = [
     Fault::DrainAndKillSeed,
     Fault::KillAllSeeds,
     Fault::PartitionSeed,
+    Fault::FailWork,
+    Fault::CrashLoop,
 ];
 
 /// The nemesis of one lab, and the workers that it runs there.
@@ -91,6 +114,10 @@ pub(super) struct Nemesis<'a> {
     workers: BTreeMap<usize, (Kind, NodeProcess)>,
     /// The faults that may have removed each worker since its start, by host.
     removals: BTreeMap<usize, u32>,
+    /// The time by which the pauses of all failing shards have ended.
+    pauses_end: Duration,
+    /// Whether the seeds have marked a process of a crash loop as unreachable.
+    has_seen_mark: bool,
     rng: StdRng,
 }
 
@@ -106,6 +133,8 @@ impl<'a> Nemesis<'a> {
             has_leases,
             workers,
             removals: BTreeMap::new(),
+            pauses_end: Duration::ZERO,
+            has_seen_mark: false,
             rng: StdRng::seed_from_u64(number),
         }
     }
@@ -127,7 +156,10 @@ impl<'a> Nemesis<'a> {
                 }
             }
             if time_including_suspend() >= end {
-                return;
+                return assert_eq!(
+                    self.has_seen_mark, self.has_leases,
+                    "the seeds mark members only with leases"
+                );
             }
         }
     }
@@ -164,7 +196,8 @@ impl<'a> Nemesis<'a> {
     /// Waits until the shards are balanced. Panics if they stay unbalanced, or if a node has failed.
     fn wait_for_balance(&mut self) {
         let workers: Vec<String> = self.workers.keys().map(|host| self.address(*host)).collect();
-        let deadline = time_including_suspend() + RECOVERY_TIME_MAX;
+        // A worker gets a shard back only after its pause.
+        let deadline = time_including_suspend().max(self.pauses_end) + RECOVERY_TIME_MAX;
         loop {
             let since = worker::now();
             let balance = self.store.collect(STABLE_TIME).check_balance(since, SHARDS, &workers);
@@ -189,7 +222,7 @@ impl<'a> Nemesis<'a> {
     /// Keeps a fault until other workers write to all shards of the worker on `host`, and a little longer.
     fn hold_until_takeover(&mut self, host: usize) {
         let (address, deadline) = (self.address(host), time_including_suspend() + RECOVERY_TIME_MAX);
-        while self.store.collect(Duration::from_millis(20)).is_last_writer(&address) {
+        while self.store.collect(POLL_INTERVAL).is_last_writer(&address) {
             assert!(time_including_suspend() < deadline, "no other worker took the shards of {address}");
         }
         self.hold();
@@ -263,6 +296,72 @@ impl<'a> Nemesis<'a> {
                 self.partition(seed, &rest);
                 self.hold();
             }
+            Fault::FailWork => self.fail_work(host),
+            Fault::CrashLoop => self.crash_loop(host),
+        }
+    }
+
+    /// Checks that the shards of a failing worker reach the others, and that it retries them only after pauses.
+    fn fail_work(&mut self, host: usize) {
+        let name = self.address(host);
+        let path = worker::failure_path(self.lab.path(), &name);
+        std::fs::write(&path, "").unwrap();
+        let since = worker::now();
+        self.hold_until_takeover(host);
+        self.store.collect(random_duration(&mut self.rng, FAILURE_MS));
+        let until = worker::now();
+        std::fs::remove_file(&path).unwrap();
+        self.pauses_end = time_including_suspend() + PAUSE_MAX;
+        self.store.collect(STABLE_TIME).check_pauses(&name, since, until).unwrap();
+    }
+
+    /// Checks that the dead and the running processes of one worker together keep at most one share.
+    fn crash_loop(&mut self, host: usize) {
+        let (kind, usual) = (self.workers[&host].0, self.lab.hosts[host].address);
+        let mut addresses = vec![usual];
+        for start in 1..=CRASH_LOOP_STARTS {
+            self.kill_and_await_detection(host, &addresses);
+            let address = Address::new(usual.ip(), usual.port() + 100 * start);
+            addresses.push(address);
+            *self.process(host) = worker::start_at(self.lab, host, kind, address);
+            self.watch_share(&addresses, |group| group.has_candidate(address));
+            let end = time_including_suspend() + CRASH_LOOP_RUN_TIME;
+            self.watch_share(&addresses, |_| time_including_suspend() >= end);
+        }
+        self.kill_and_await_detection(host, &addresses);
+        self.restart_worker(host);
+    }
+
+    /// Kills the process at the last of `addresses`. Until the seeds have marked or removed it, they cannot tell it from
+    /// a live namesake, which has a share of its own.
+    fn kill_and_await_detection(&mut self, host: usize, addresses: &[Address]) {
+        let address = *addresses.last().unwrap();
+        self.process(host).kill();
+        let group =
+            self.watch_share(addresses, |it| it.is_unreachable(address) || !it.has_candidate(address));
+        self.has_seen_mark |= group.is_unreachable(address);
+    }
+
+    /// Reads the group until it `is_wanted`. Panics if the processes at `addresses` ever keep more than one share.
+    fn watch_share(&mut self, addresses: &[Address], is_wanted: impl Fn(&Group) -> bool) -> Group {
+        let share = SHARDS.div_ceil(KINDS.len() as u32);
+        let deadline = time_including_suspend() + RECOVERY_TIME_MAX;
+        loop {
+            let group = Group::read(self.lab);
+            assert!(
+                time_including_suspend() < deadline,
+                "the crash loop of {addresses:?} is stuck at {group:?}"
+            );
+            if let Some(group) = group {
+                assert!(
+                    group.kept_by(addresses) <= share,
+                    "{addresses:?} keep over {share} shards: {group:?}"
+                );
+                if is_wanted(&group) {
+                    return group;
+                }
+            }
+            self.store.collect(POLL_INTERVAL);
         }
     }
 

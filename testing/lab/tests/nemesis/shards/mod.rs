@@ -4,6 +4,7 @@
 //! network fault affects the store, so a former owner can always reach it.
 
 mod faults;
+mod group;
 mod record;
 mod record_tests;
 mod store;

@@ -5,11 +5,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
+
+/// The number of quick releases of a shard after which a member pauses it for a second. Each further pause doubles.
+const RELEASES_UNTIL_PAUSE: u32 = 5;
 
 /// An owner's write. Its times are nanoseconds on the boot-time clock, which all processes share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Write {
-    /// The worker's address.
+    /// The worker's name.
     pub(super) worker: String,
     pub(super) shard: u32,
     pub(super) token: u64,
@@ -137,6 +141,24 @@ impl Record {
         }
         match has_released.into_iter().find(|(_, has_released)| !has_released) {
             Some((worker, _)) => Err(format!("{worker} released no shard on request")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that `worker`, whose work has failed from the time `since` until the time `until`, took no shard more often
+    /// than its pauses allow.
+    pub(super) fn check_pauses(&self, worker: &str, since: u64, until: u64) -> Result<(), String> {
+        let time = Duration::from_nanos(until - since);
+        // The first `n` pauses take at least `2^n - 1` seconds.
+        let limit = (RELEASES_UNTIL_PAUSE + (time.as_secs() + 1).ilog2()) as usize;
+        let mut tenures = self.tenures();
+        tenures.retain(|it| it.first.worker == worker && (since..until).contains(&it.first.taken_at));
+        match tenures.chunk_by(|one, next| one.first.shard == next.first.shard).find(|it| it.len() > limit) {
+            Some(all) => Err(format!(
+                "{worker} took failing shard {} {} times in {time:?}",
+                all[0].first.shard,
+                all.len()
+            )),
             None => Ok(()),
         }
     }

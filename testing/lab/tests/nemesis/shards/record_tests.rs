@@ -69,6 +69,21 @@ fn worker_without_a_planned_move_is_caught() {
 }
 
 #[test]
+fn failing_worker_without_growing_pauses_is_caught() {
+    const SECOND: u64 = 1_000_000_000;
+    let check = |grants: u64, seconds: u64| {
+        let of = |worker, shard| (0..grants).map(move |it| write(worker, shard, it, 10 + it, 10 + it));
+        let others = (0..20).map(|it| write("b", 0, 100 + it, 50 + it, 50 + it));
+        let writes = of("a", 0).chain(of("a", 1)).chain(others).chain([write("a", 0, 99, 9, 9)]);
+        record(writes).check_pauses("a", 10, 10 + seconds * SECOND)
+    };
+    for (allowed, seconds) in [(6, 1), (6, 2), (7, 3), (8, 7)] {
+        assert_eq!(check(allowed, seconds), Ok(()));
+        assert_fails(check(allowed + 1, seconds), "a took failing shard 0");
+    }
+}
+
+#[test]
 fn balance_needs_one_accepted_owner_per_shard_and_even_counts() {
     let check = |owners: &[&str], last: Option<Write>| {
         let writes = (0..).zip(owners).map(|(shard, worker)| write(worker, shard, 5, 9, 20));

@@ -1,9 +1,10 @@
 """A Python worker of the shard group. worker.rs explains the writes and the orders.
 
-    worker.py PythonThreads|PythonAsyncio ADDRESS SHARDS SEED_LIST STORE ORDER
+    worker.py PythonThreads|PythonAsyncio NAME ADDRESS SHARDS SEED_LIST STORE ORDER FAILURE
 """
 
 import asyncio
+import contextlib
 import json
 import logging
 import socket
@@ -18,8 +19,12 @@ import coterie.aio
 WORK_TIME = 0.02
 ORDER_INTERVAL = 0.05
 
-kind, address, shard_count, seed_list, store_path, order_path = sys.argv[1:]
+kind, name, address, shard_count, seed_list, store_path, order_path, failure_path = sys.argv[1:]
 store = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+
+
+class WorkError(Exception):
+    """The failure that the nemesis has ordered."""
 
 
 def now():
@@ -37,12 +42,14 @@ def writes(shard, joined_at, taken_at):
         releases, before = shard.is_release_requested(), now()
         if not shard.is_owner():
             return
-        yield json.dumps([address, shard.index, shard.token, joined_at, taken_at, before, now(), releases]).encode()
+        yield json.dumps([name, shard.index, shard.token, joined_at, taken_at, before, now(), releases]).encode()
+        if Path(failure_path).exists():
+            raise WorkError
 
 
 def run_threads():
     def work(shard, *times):
-        with shard:
+        with contextlib.suppress(WorkError), shard:
             for write in writes(shard, *times):
                 time.sleep(WORK_TIME)
                 store.sendto(write, store_path)
@@ -56,7 +63,7 @@ def run_threads():
             time.sleep(ORDER_INTERVAL)
         return current
 
-    with coterie.join(address, seeds=Path(seed_list), fast_detection=True) as member:
+    with coterie.join(address, seeds=Path(seed_list), tags={"name": name}, fast_detection=True) as member:
         while True:
             joined_at = now()
             candidacy = member.shard_group("jobs", int(shard_count)).join()
@@ -75,10 +82,11 @@ async def run_asyncio():
     tasks = []
 
     async def work(shard, *times):
-        async with shard:
-            for write in writes(shard, *times):
-                await asyncio.sleep(WORK_TIME)
-                store.sendto(write, store_path)
+        with contextlib.suppress(WorkError):
+            async with shard:
+                for write in writes(shard, *times):
+                    await asyncio.sleep(WORK_TIME)
+                    store.sendto(write, store_path)
 
     async def take_shards(candidacy, joined_at):
         async for shard in candidacy:
@@ -89,7 +97,7 @@ async def run_asyncio():
             await asyncio.sleep(ORDER_INTERVAL)
         return current
 
-    async with await coterie.aio.join(address, seeds=Path(seed_list)) as member:
+    async with await coterie.aio.join(address, seeds=Path(seed_list), tags={"name": name}) as member:
         while True:
             joined_at = now()
             candidacy = await member.shard_group("jobs", int(shard_count)).join()

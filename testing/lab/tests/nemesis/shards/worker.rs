@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie::{Candidacy, LocalMember, Shard};
+use coterie_common::Address;
 use coterie_common::clock::time_including_suspend;
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
@@ -17,8 +18,9 @@ use super::SHARDS;
 use super::record::Write;
 use super::store::socket_path;
 
-/// The variables that give a Rust worker its address and the lab's directory.
-const ADDRESS: &str = "COTERIE_NEMESIS_WORKER";
+/// The variables that give a Rust worker its name, its address and the lab's directory.
+const NAME: &str = "COTERIE_NEMESIS_WORKER";
+const ADDRESS: &str = "COTERIE_NEMESIS_ADDRESS";
 const DIRECTORY: &str = "COTERIE_NEMESIS_DIRECTORY";
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nemesis/shards/worker.py");
@@ -43,18 +45,25 @@ pub(super) const KINDS: [Kind; 4] = [Kind::Rust, Kind::Rust, Kind::PythonThreads
 
 /// Starts a worker on a host of the lab.
 pub(super) fn start(lab: &Lab, host: usize, kind: Kind) -> NodeProcess {
-    let (address, directory) = (lab.hosts[host].address.to_string(), lab.path());
+    start_at(lab, host, kind, lab.hosts[host].address)
+}
+
+/// Starts a worker that listens at `address`. Its name is always the usual address of its host.
+pub(super) fn start_at(lab: &Lab, host: usize, kind: Kind, address: Address) -> NodeProcess {
+    let (name, address, directory) = (lab.hosts[host].address.to_string(), address.to_string(), lab.path());
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &format!("{}-{}", lab.name(), lab.hosts[host].name)]);
     match kind {
         Kind::Rust => command
             .arg(std::env::current_exe().unwrap())
             .args(["--exact", "shards::worker::worker_process", "--nocapture"])
+            .env(NAME, &name)
             .env(ADDRESS, &address)
             .env(DIRECTORY, directory),
         Kind::PythonThreads | Kind::PythonAsyncio => command
-            .args(["python3", "-B", SCRIPT, &format!("{kind:?}"), &address, &SHARDS.to_string()])
-            .args([seed_list_path(directory), socket_path(directory), order_path(directory, &address)])
+            .args(["python3", "-B", SCRIPT, &format!("{kind:?}"), &name, &address, &SHARDS.to_string()])
+            .args([seed_list_path(directory), socket_path(directory)])
+            .args([order_path(directory, &name), failure_path(directory, &name)])
             .env("PYTHONPATH", PYTHON_CLIENT),
     };
     let output = File::options().create(true).append(true).open(output_path(lab, host)).unwrap();
@@ -67,8 +76,13 @@ pub(super) fn output_path(lab: &Lab, host: usize) -> PathBuf {
 }
 
 /// Returns the file that orders a worker to `drain`, `withdraw` or `leave`. The order lasts until the file is emptied.
-pub(super) fn order_path(directory: &Path, address: &str) -> PathBuf {
-    directory.join(format!("worker-{address}.order"))
+pub(super) fn order_path(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("worker-{name}.order"))
+}
+
+/// Returns the file that makes a worker's work fail after each write, for as long as the file exists.
+pub(super) fn failure_path(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("worker-{name}.fails"))
 }
 
 /// Returns the time for the fields of a [`Write`].
@@ -79,10 +93,10 @@ pub(super) fn now() -> u64 {
 /// The main function of a Rust worker. It does nothing in an ordinary run of the tests.
 #[test]
 fn worker_process() {
-    let (Ok(address), Some(directory)) = (std::env::var(ADDRESS), std::env::var_os(DIRECTORY)) else {
+    let (Ok(name), Some(directory)) = (std::env::var(NAME), std::env::var_os(DIRECTORY)) else {
         return;
     };
-    let worker = Worker { address, directory: directory.into() };
+    let worker = Worker { name, address: std::env::var(ADDRESS).unwrap(), directory: directory.into() };
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(worker.run());
 }
 
@@ -94,14 +108,16 @@ async fn set_draining(member: &LocalMember, is_draining: bool) {
 
 #[derive(Clone)]
 struct Worker {
+    name: String,
     address: String,
     directory: PathBuf,
 }
 
 impl Worker {
     async fn run(&self) {
-        let log = self.directory.join(format!("worker-{}.log", self.address)).display().to_string();
+        let log = self.directory.join(format!("worker-{}.log", self.name)).display().to_string();
         let join = coterie::join(self.address.clone()).seed_list(seed_list_path(&self.directory));
+        let join = join.tag("name", &self.name);
         let member = join.log_file(log).timeout(Duration::from_secs(600)).await.expect("the worker joins");
         loop {
             let joined_at = now();
@@ -123,8 +139,7 @@ impl Worker {
 
     async fn wait_for_order(&self, is_wanted: fn(&str) -> bool) -> String {
         loop {
-            let order =
-                std::fs::read_to_string(order_path(&self.directory, &self.address)).unwrap_or_default();
+            let order = std::fs::read_to_string(order_path(&self.directory, &self.name)).unwrap_or_default();
             if is_wanted(&order) {
                 return order;
             }
@@ -149,7 +164,7 @@ impl Worker {
         }
     }
 
-    /// Writes until the shard is lost, or once more after its release is requested.
+    /// Writes until the shard is lost or the work fails, or once more after its release is requested.
     async fn work(self, shard: Shard, joined_at: u64, taken_at: u64) {
         let socket = UnixDatagram::unbound().unwrap();
         loop {
@@ -157,12 +172,12 @@ impl Worker {
             if !shard.is_owner() {
                 return;
             }
-            let (after, worker, token) = (now(), self.address.clone(), shard.token());
+            let (after, worker, token) = (now(), self.name.clone(), shard.token());
             let write =
                 Write { worker, shard: shard.index(), token, joined_at, taken_at, before, after, releases };
             tokio::time::sleep(WORK_TIME).await;
             socket.send_to(&write.encode(), socket_path(&self.directory)).expect("the store runs");
-            if releases {
+            if releases || failure_path(&self.directory, &self.name).exists() {
                 return;
             }
         }
