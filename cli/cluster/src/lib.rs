@@ -141,7 +141,9 @@ impl Cluster {
         if !self.directory.token_path().exists() {
             return Ok(None);
         }
-        Ok(Some(std::fs::read_to_string(self.directory.http_token_path()?)?.trim().to_owned()))
+        // During a rotation, the file has two secrets.
+        let secrets = std::fs::read_to_string(self.directory.http_token_path()?)?;
+        Ok(secrets.trim().split(['\r', '\n']).next().map(|secret| secret.trim().to_owned()))
     }
 
     /// Records the HTTP address that a node has logged.
