@@ -101,7 +101,7 @@ pub use service::{
     differing_ids, differing_instances, find_instance,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
-pub use token::{Restriction, Rights, Token, TokenId, TokenSummary};
+pub use token::{Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};
 pub use version::{Build, Version, VersionRange};
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use warnings::Warnings;

@@ -507,3 +507,10 @@ pub const ALL_SCOPE_BYTES_MAX: usize = 2 << 20;
 
 /// The number of tokens without a member that the registry keeps. It evicts the one that expires first.
 pub const IDLE_TOKENS_KEPT: usize = 256;
+
+/// The number of addresses for which the registry keeps a renewed token: twice the member limit. Beyond it, the registry
+/// evicts the record of a former member.
+pub const RENEWALS_KEPT: usize = 2 * MEMBERS_MAX;
+
+/// The maximum number of open ballots on renewed tokens. A ballot takes one round trip, and further members retry.
+pub const RENEWAL_BALLOTS_MAX: usize = 256;

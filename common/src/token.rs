@@ -13,7 +13,9 @@ use crate::binary::{from_bytes, to_bytes};
 use crate::election::check_name;
 use crate::limits::SCOPE_BYTES_MAX;
 use crate::log_event::{hex, unhex};
-use crate::{Address, Amounts, PublicKey, Scope, SecretKey, Signature, Timestamp, Version};
+use crate::{
+    Address, Amounts, PublicKey, RejectReason, Rejection, Scope, SecretKey, Signature, Timestamp, Version,
+};
 
 /// A join token, written in hexadecimal.
 ///
@@ -107,6 +109,18 @@ pub struct TokenSummary {
     pub usage: Amounts,
     /// When a client that is not a member last presented the token to the answering seed.
     pub last_read: Option<Timestamp>,
+    /// The renewals that concern the token. They have a message of their own, which needs version 6.
+    #[serde(skip)]
+    pub renewals: TokenRenewals,
+}
+
+/// The current members that have changed to a token, or from it, since their admission.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRenewals {
+    /// The members of other tokens that have presented this one.
+    pub incoming: Vec<Address>,
+    /// The number of this token's members that have presented another.
+    pub outgoing: usize,
 }
 
 /// An identifier of a token that cannot be used as the token. IDs are ordered by expiry.
@@ -164,6 +178,12 @@ impl Token {
     pub fn has_valid_signature(&self) -> bool {
         let signed = signed_bytes(self.number, self.until, self.uses, self.restriction.as_deref());
         self.seed.has_signed(&signed, &self.signature)
+    }
+
+    /// Returns the rejection of this token after its expiry.
+    pub fn expiry_rejection(&self) -> Rejection {
+        let detail = format!("the token expired at {}; create a new one with `coterie token`", self.until);
+        Rejection::new(RejectReason::NotAllowed, detail)
     }
 
     /// Returns the token's ID, which is safe to log.

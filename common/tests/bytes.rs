@@ -15,9 +15,10 @@ use coterie_common::message::{
     DeathReport, DirectoryState, Evidence, Expired, ForwardedRequest, Head, History, Joiner, JurorVote,
     Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
     MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity,
-    RegisterProposal, Registration, Relay, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
-    SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, ViewDigest, Vote, VoteReply,
+    RegisterProposal, Registration, Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse,
+    Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics,
+    SeedRecord, SeedStatus, SessionMessage, SharedRoster, SoftState, Span, Stages, Subject, SyncMessage,
+    TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -30,7 +31,7 @@ use coterie_common::{
     Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, InstanceChanges,
     Leaders, Member, MemberId, MemberInstanceChanges, MemberInstances, Message, Past, RejectReason,
     Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service, ServiceInstance,
-    ServiceUpdate, Timestamp, Token, TokenSummary, Version, VersionRange, Wire,
+    ServiceUpdate, Timestamp, Token, TokenRenewals, TokenSummary, Version, VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -552,6 +553,7 @@ fn tokens() -> [Message; 5] {
         members: vec![at(6001)],
         usage: Amounts::default(),
         last_read: Some(Timestamp::from_micros(4)),
+        renewals: TokenRenewals::default(),
     };
     [
         SessionMessage::Scope(scope),
@@ -689,7 +691,29 @@ fn sixth_version() -> Vec<Message> {
         .into_iter()
         .chain(syncs.map(LinkMessage::Sync).map(Message::Link))
         .chain(instances.map(Message::Session))
+        .chain(renewals())
         .collect()
+}
+
+fn renewals() -> Vec<Message> {
+    let (key, member, sequence) = (SecretKey::from_bytes([7; 32]), id(6001), 2);
+    let token = Token::signed(&key, 9, Timestamp::from_micros(5), 3);
+    let summaries = vec![(token.id(), TokenRenewals { incoming: vec![at(6001)], outgoing: 4 })];
+    let renewal = Box::new(Renewal::new(&key, member, sequence, token));
+    let vote = Some(Box::new(renewal.vote(ClusterId([0xab; 16]), &key)));
+    let session = [
+        RenewalMessage::Present(renewal.clone()),
+        RenewalMessage::Answer { sequence, result: Ok(()) },
+        RenewalMessage::Summaries(summaries),
+    ];
+    let mesh = [
+        RenewalBallotMessage::Request(renewal.clone()),
+        RenewalBallotMessage::Proposal(renewal),
+        RenewalBallotMessage::Vote { member, sequence, vote },
+        RenewalBallotMessage::Answer { member, sequence, result: Ok(()) },
+    ];
+    let session = session.map(SessionMessage::Renewal).map(Message::Session);
+    session.into_iter().chain(mesh.map(MeshMessage::Renewal).map(Message::Mesh)).collect()
 }
 
 /// Version 6 is not released, so its file may still change.

@@ -98,8 +98,9 @@ impl Join {
 
     /// Takes the join token from `file`, instead of from [`token`](Self::token).
     ///
-    /// The member reads the file again whenever it needs the token, so a renewed token needs no restart. If the file is
-    /// missing or invalid then, the member keeps its token. If it is at first, the join fails with [`Error::Usage`].
+    /// The member reads the file every 2 s and presents a new token to the seeds, so a renewal needs no restart. If the
+    /// file is missing or invalid then, the member keeps its token. If it is at first, the join fails with
+    /// [`Error::Usage`].
     pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.core.token_file = Some(file.into());
         self

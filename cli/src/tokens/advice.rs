@@ -134,7 +134,7 @@ fn summarize(token: &ListedToken) -> String {
 }
 
 fn holders(token: &ListedToken) -> String {
-    match token.summary.members.len() {
+    match token.summary.members.len() + token.summary.renewals.incoming.len() {
         0 if token.summary.last_read.is_some() => "used for reads".to_owned(),
         1 => "1 member".to_owned(),
         count => format!("{count} members"),

@@ -1,6 +1,6 @@
 //! The table, the details and the JSON that `coterie tokens` prints.
 
-use coterie_common::{Timestamp, Token, Value};
+use coterie_common::{Address, Timestamp, Token, TokenRenewals, Value};
 use serde_json::json;
 
 use super::describe::{
@@ -13,7 +13,8 @@ const HEADINGS: [&str; 8] = ["ID", "NAME", "RIGHTS", "STATE", "EXPIRES", "USES",
 /// The number of characters that the table shows of a name.
 const NAME_WIDTH_MAX: usize = 16;
 
-/// Formats one row for each token. Indented lines summarise a scope, the fullest quota and the last read.
+/// Formats one row for each token. Indented lines summarise a scope, the fullest quota, the renewals and
+/// the last read.
 pub(super) fn table(tokens: &[&ListedToken]) -> String {
     let rows: Vec<_> = tokens.iter().map(|token| cells(token)).collect();
     let headings = HEADINGS.map(str::to_owned);
@@ -62,7 +63,11 @@ fn notes(token: &ListedToken) -> Vec<String> {
     let held: Vec<_> = held.into_iter().map(|(quota, _)| token.format_quota(quota)).collect();
     let usage = (!held.is_empty()).then(|| format!("usage: {}", held.join(" ")));
     let last_read = token.summary.last_read.map(|at| format!("last read: {}", last_read(token, at)));
-    [scope, usage, last_read].into_iter().flatten().collect()
+    let TokenRenewals { incoming, outgoing } = &token.summary.renewals;
+    let incoming =
+        (!incoming.is_empty()).then(|| format!("members that have renewed to it: {}", incoming.len()));
+    let outgoing = (*outgoing > 0).then(|| format!("members that have renewed to another token: {outgoing}"));
+    [scope, usage, incoming, outgoing, last_read].into_iter().flatten().collect()
 }
 
 /// Formats the age of a read. The seed's clock may be ahead of this host's.
@@ -116,7 +121,10 @@ pub(super) fn details(token: &ListedToken) -> String {
         fields.add("rights", "unknown: the seeds have recorded only the ID");
     }
     if !token.is_read_only() {
-        fields.add_list("members", &members(token));
+        fields.add_list("members", &texts(&summary.members));
+    }
+    if !summary.renewals.incoming.is_empty() {
+        fields.add_list("renewed by", &texts(&summary.renewals.incoming));
     }
     if let Some(at) = summary.last_read {
         fields.add("last read", format_args!("{} ({})", rfc3339(at), last_read(token, at)));
@@ -124,8 +132,8 @@ pub(super) fn details(token: &ListedToken) -> String {
     fields.to_string()
 }
 
-fn members(token: &ListedToken) -> Vec<String> {
-    token.summary.members.iter().map(ToString::to_string).collect()
+fn texts(addresses: &[Address]) -> Vec<String> {
+    addresses.iter().map(ToString::to_string).collect()
 }
 
 pub(super) fn json(tokens: &[&ListedToken], warnings: &[String]) -> serde_json::Value {
@@ -148,7 +156,8 @@ fn token_json(token: &ListedToken) -> serde_json::Value {
     json["reusable"] = json!(summary.uses.map(|uses| uses == Token::REUSABLE));
     json["uses"] = json!(summary.uses.filter(|uses| *uses != Token::REUSABLE));
     json["used"] = json!(summary.used);
-    json["members"] = json!(members(token));
+    json["members"] = json!(texts(&summary.members));
+    json["renewed_by"] = json!(texts(&summary.renewals.incoming));
     json["last_read"] = json!(summary.last_read.map(rfc3339));
     json
 }

@@ -9,4 +9,5 @@ mod quorum;
 pub(crate) mod secure;
 mod seed_changes;
 mod seeds;
+mod token_renewals;
 mod tokens;

@@ -11,12 +11,12 @@ use super::secure::key_of;
 use crate::common::{ClusterLogs, TestCluster, command, wait_until};
 
 /// Runs `coterie` in the cluster's directory. Returns its exit code and its output.
-fn coterie(cluster: &TestCluster, args: &[&str]) -> (Option<i32>, String) {
+pub(super) fn coterie(cluster: &TestCluster, args: &[&str]) -> (Option<i32>, String) {
     let output = command().current_dir(cluster.path()).args(args).output().unwrap();
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-fn expect(cluster: &TestCluster, args: &[&str], code: i32, part: &str) {
+pub(super) fn expect(cluster: &TestCluster, args: &[&str], code: i32, part: &str) {
     let (exited, printed) = coterie(cluster, args);
     assert!(exited == Some(code) && printed.contains(part), "{args:?}: {exited:?}: {printed}");
 }
@@ -29,7 +29,7 @@ fn new_token(cluster: &TestCluster, options: &[&str]) -> String {
     token
 }
 
-fn token_file(cluster: &TestCluster) -> PathBuf {
+pub(super) fn token_file(cluster: &TestCluster) -> PathBuf {
     cluster.path().join("join.token")
 }
 

@@ -36,14 +36,20 @@ fn assert_fails(cluster: &TestCluster, line: &str, code: i32, cause: &str) {
 /// Creates a token with the key of the seed `signer`, and waits until every seed lists a new peer as its member.
 fn join_with(cluster: &mut TestCluster, signer: usize, options: &str) -> Token {
     let key = key_of(cluster, signer);
-    stdout(cluster, &format!("token --key-file {} --to join.token {options}", key.display()));
+    // Each peer has its own file, because a running peer would renew its token from a shared one.
+    let file = cluster.path().join(format!("{}.token", cluster.peers().len()));
+    stdout(cluster, &format!("token --key-file {} --to {} {options}", key.display(), file.display()));
+    let _ = fs::remove_file(cluster.path().join("join.token"));
+    let shared_args = cluster.cluster.layout.peer_args.clone();
+    cluster.cluster.layout.peer_args.push(format!("--token-file={}", file.display()));
     let peer = cluster.add_peer();
+    cluster.cluster.layout.peer_args = shared_args;
     let address = format!("\"{}\"", cluster.address(peer));
     for seed in cluster.seeds() {
         let list = format!("tokens --json --seed {}", cluster.address(seed));
         wait_until("the member in the list", || coterie(cluster, &list).1.contains(&address));
     }
-    read_token(&cluster.path().join("join.token")).unwrap()
+    read_token(&file).unwrap()
 }
 
 fn listed(cluster: &TestCluster, token: &Token) -> Value {

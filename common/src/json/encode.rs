@@ -161,6 +161,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Reports(_)
         | SessionMessage::Outages(_)
         | SessionMessage::Failures(_)
+        | SessionMessage::Renewal(_)
         | SessionMessage::RecordUpdated(_)
         | SessionMessage::Subscribe(_)
         | SessionMessage::Unsubscribe(_)

@@ -191,6 +191,8 @@ pub enum MeshMessage {
     // ---- version 6 ----
     /// The leader's request for a vote on an unreachable member. A seed answers only if its probe succeeds.
     ReachabilityProposal(ReachabilityProposal),
+    /// A step of the ballot on a member's new token.
+    Renewal(super::RenewalBallotMessage),
 }
 
 impl MeshMessage {
@@ -207,7 +209,7 @@ impl MeshMessage {
             | MeshMessage::VotePending { .. }
             | MeshMessage::NoVotePending { .. } => Version::FIRST,
             MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
-            MeshMessage::ReachabilityProposal(_) => Version::SIXTH,
+            MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) => Version::SIXTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),

@@ -318,6 +318,8 @@ pub enum SessionMessage {
     InstanceChanges(Arc<[MemberInstanceChanges]>),
     /// Seed: precedes the answers to `StatusRequest` and `ShardGroupsRequest`, if there is a failure.
     Failures(Box<Failures>),
+    /// Both ends: presents a member's new token, answers that, or completes `Tokens`.
+    Renewal(super::RenewalMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -400,6 +402,7 @@ impl SessionMessage {
             SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) | SessionMessage::Failures(_) => {
                 Version::SIXTH
             }
+            SessionMessage::Renewal(_) => Version::SIXTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

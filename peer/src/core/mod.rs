@@ -194,6 +194,7 @@ impl Peer {
             .elections_deadline()
             .min(self.services_deadline())
             .min(self.instances_deadline())
+            .min(self.token_deadline())
             .min(self.shard_groups_deadline());
         let gossip = if self.membership.id().is_some() { self.gossip.deadline(now) } else { Instant::NEVER };
         own.min(modules).min(gossip).min(demo).min(rejoin).min(warnings).min(requests)

@@ -113,7 +113,7 @@ pub struct MemberArgs {
 
     /// File with the join token for a secure cluster; create one with `coterie token`
     ///
-    /// The peer reads the file again whenever it needs the token, so a renewed token needs no restart.
+    /// The peer reads the file every 2 s and presents a new token to the seeds, so a renewal needs no restart.
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE")]
     #[arg(help_heading = "Security")]
     token_file: Option<PathBuf>,

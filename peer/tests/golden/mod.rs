@@ -131,7 +131,7 @@ impl Player {
             token: words.key("token-file").map(token),
             hand_over_timeout: Config::default().hand_over_timeout,
             token_file: words.key("token-file").map(|_| "join.token".into()),
-            signs: false,
+            signs: words.key("signs").is_some(),
             max_version: version(words.key("max-version").unwrap_or("1")),
             patience: Timeouts::default(),
             join_timeout: words.key("join-timeout").map(duration),

@@ -185,6 +185,10 @@ impl Player {
             SessionMessage::Relay(Relay::Answer { number, is_accepted }) => {
                 format!("relay-{} {number}", if *is_accepted { "accepted" } else { "refused" })
             }
+            SessionMessage::Authorize(_) => "authorize".to_owned(),
+            SessionMessage::Renewal(coterie_common::message::RenewalMessage::Present(renewal)) => {
+                format!("present token={} sequence={}", renewal.token.number, renewal.sequence)
+            }
             SessionMessage::Report(report) => show_report(report),
             SessionMessage::Own(request) => match &request.action {
                 OwnAction::Record(update) if update.record.kind() == RecordKind::ShardGroups => {

@@ -9,8 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Revocation,
-    SeedId, SeedRecord, Stages, Vote,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
+    RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote,
 };
 use coterie_common::{
     Address, Change, Incarnation, KeyChange, MemberId, PublicKey, Rejection, Timestamp, Version,
@@ -111,6 +111,13 @@ pub enum Body {
     // ---- version 6 ----
     /// Marks members as unreachable, or clears their marks. Each record is validated separately.
     Reachability(Vec<ReachabilityRecord>),
+    /// Records a member's new token, so that it readmits the member's address.
+    Renewal {
+        /// The member's request.
+        renewal: Box<Renewal>,
+        /// The yes votes. A token that readmits the address already needs none.
+        votes: RenewalVotes,
+    },
 }
 
 impl Body {
@@ -126,7 +133,7 @@ impl Body {
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
-            Body::Reachability(_) => Version::SIXTH,
+            Body::Reachability(_) | Body::Renewal { .. } => Version::SIXTH,
             Body::Join { joiner, .. } => joiner.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
@@ -262,6 +269,9 @@ impl fmt::Display for Entry {
             Body::Lease(time) => write!(f, "Lease {time:?}"),
             Body::Upgrade(version) => write!(f, "Upgrade to {version}"),
             Body::Reachability(records) => write!(f, "Reachability of {}", records.len()),
+            Body::Renewal { renewal, .. } => {
+                write!(f, "Renewal of {} at {}", renewal.member, renewal.sequence)
+            }
             Body::LargeViews => write!(f, "LargeViews"),
             Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::{Amounts, PublicKey, Restriction, Timestamp, Token, TokenId, TokenSummary};
+use coterie_common::{
+    Amounts, PublicKey, Restriction, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
+};
 
 /// The number of tokens in the record. Beyond it, the seed forgets the token with the oldest read.
 const TOKENS_KEPT: usize = 256;
@@ -52,6 +54,7 @@ impl TokenReaders {
                 members: Vec::new(),
                 usage: Amounts::default(),
                 last_read: None,
+                renewals: TokenRenewals::default(),
             });
             summary.signer = Some(reader.signer);
             summary.uses = Some(reader.uses);

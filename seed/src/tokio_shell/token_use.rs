@@ -1,9 +1,10 @@
 //! Requests a seed's tokens, decides which are in use, and exports their expiry and their quotas as metrics.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{RenewalMessage, SessionMessage};
 use coterie_common::metric::Metric;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
@@ -20,8 +21,12 @@ const TOKENS_WITH_QUOTA_SERIES_MAX: usize = 64;
 
 /// Requests the tokens that a seed knows. The seed must support the fifth version.
 pub async fn request_tokens(session: &mut Observer) -> Result<Vec<TokenSummary>, Failure> {
-    let mut tokens = Vec::new();
+    let (mut tokens, mut renewals) = (Vec::<TokenSummary>::new(), BTreeMap::new());
     let is_complete = |message| match message {
+        SessionMessage::Renewal(RenewalMessage::Summaries(part)) => {
+            renewals.extend(part);
+            None
+        }
         SessionMessage::Tokens(part) if part.is_empty() => Some(()),
         SessionMessage::Tokens(part) => {
             tokens.extend(part);
@@ -30,6 +35,9 @@ pub async fn request_tokens(session: &mut Observer) -> Result<Vec<TokenSummary>,
         _ => None,
     };
     session.request(SessionMessage::TokensRequest, is_complete).await?;
+    for token in &mut tokens {
+        token.renewals = renewals.remove(&token.id).unwrap_or_default();
+    }
     Ok(tokens)
 }
 
@@ -47,6 +55,11 @@ pub fn has_uses_left(token: &TokenSummary) -> bool {
     token.uses.is_none_or(|uses| token.used < uses)
 }
 
+/// Returns the number of members whose last valid token is `token`, whichever token admitted them.
+pub fn holder_count(token: &TokenSummary) -> usize {
+    token.members.len().saturating_sub(token.renewals.outgoing) + token.renewals.incoming.len()
+}
+
 /// Returns whether a workload or a reader depends on the validity of `token` at the time `now`.
 ///
 /// A token readmits its known addresses even after its expiry. The members of one without uses left therefore lose
@@ -55,7 +68,7 @@ pub fn has_uses_left(token: &TokenSummary) -> bool {
 pub fn is_in_use(token: &TokenSummary, now: Timestamp) -> bool {
     let is_read = token.last_read.is_some_and(|at| now.since(at) <= IN_USE_AFTER_READ);
     let admits_more = token.uses.map_or(token.used == 0, |uses| token.used < uses);
-    !token.is_revoked && (is_read || !token.members.is_empty() && admits_more)
+    !token.is_revoked && (is_read || holder_count(token) > 0 && admits_more)
 }
 
 /// Returns the gauges of `tokens`. Above the limits, the tokens nearest to their expiry or to a quota have series.
@@ -116,7 +129,7 @@ fn labels(token: &TokenSummary) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use coterie_common::metric::Metrics;
-    use coterie_common::{Address, Amounts, SecretKey, Token};
+    use coterie_common::{Address, Amounts, SecretKey, Token, TokenRenewals};
 
     use super::*;
 
@@ -136,14 +149,19 @@ mod tests {
             members: vec![Address::new([10, 0, 0, 1].into(), 1)],
             usage: Amounts::default(),
             last_read: None,
+            renewals: TokenRenewals::default(),
         }
     }
 
     #[test]
     fn token_is_in_use_while_its_expiry_has_an_effect() {
         let used_up = TokenSummary { used: 2, ..token(at(200)) };
+        let left = TokenRenewals { outgoing: 1, incoming: Vec::new() };
+        let presented = TokenRenewals { outgoing: 0, incoming: used_up.members.clone() };
         for (token, expected) in [
             (token(at(200)), true),
+            (TokenSummary { renewals: left, ..token(at(200)) }, false),
+            (TokenSummary { renewals: presented, members: Vec::new(), ..token(at(200)) }, true),
             (TokenSummary { is_revoked: true, ..token(at(200)) }, false),
             (TokenSummary { members: Vec::new(), ..token(at(200)) }, false),
             (TokenSummary { last_read: Some(at(75)), ..used_up.clone() }, true),

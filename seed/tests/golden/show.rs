@@ -218,6 +218,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::NoVotePendingAfter { member, number, term, index } => {
             format!("no-vote-pending {member} {number} term={term} after={index}")
         }
+        MeshMessage::Renewal(message) => format!("{message:?}"),
         MeshMessage::LapseProposal(p) => {
             format!(
                 "proposes lapse {} {} sequence={} commit={}",
@@ -286,6 +287,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
         | Body::Secure(_)
         | Body::Revoke(_)
         | Body::Lease(_)
+        | Body::Renewal { .. }
         | Body::LargeViews
         | Body::Upgrade(_) => entry.to_string(),
         Body::Deaths(verdicts) => {

@@ -159,6 +159,7 @@ pub(crate) fn message(stream: &mut Stream<'_>) -> SessionMessage {
                 members: Vec::new(),
                 usage: Amounts::default(),
                 last_read: None,
+                renewals: coterie_common::TokenRenewals::default(),
             }])
         }
     }

@@ -7,6 +7,7 @@ mod lapses;
 mod leases;
 mod recoveries;
 mod released;
+mod renewals;
 mod restores;
 mod services;
 mod shard_groups;

@@ -15,10 +15,10 @@ pub fn read_token(file: &Path) -> Result<Token, Failure> {
     text.trim().parse().map_err(|()| named("invalid join token; create one with `coterie token`"))
 }
 
-/// Reads `file` for a token that may have been renewed. Returns `None` if the file is missing or invalid, as it can be
-/// while it is replaced, or if it is a pipe or a terminal, on which a second read could wait forever.
-pub fn read_token_again(file: &Path) -> Option<Token> {
-    file.is_file().then(|| read_token(file).ok()).flatten()
+/// Reads `file` for a token that may have been renewed. Returns `None` if the file is missing, or if it is a pipe or a
+/// terminal, on which a second read could wait forever. A file can be missing or invalid while it is replaced.
+pub fn read_token_again(file: &Path) -> Result<Option<Token>, Failure> {
+    file.is_file().then(|| read_token(file)).transpose()
 }
 
 /// The token that a long-running command last read from its file.
@@ -30,7 +30,7 @@ impl LastToken {
     pub fn read(&self, file: &Path) -> Result<Token, Failure> {
         let mut last = lock(&self.0);
         let token = match last.take() {
-            Some(old) => read_token_again(file).unwrap_or(old),
+            Some(old) => read_token_again(file).ok().flatten().unwrap_or(old),
             None => read_token(file)?,
         };
         Ok(last.insert(token).clone())

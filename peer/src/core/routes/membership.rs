@@ -34,7 +34,7 @@ impl Peer {
                 let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
                 self.check_admission(seed, incarnation, &roster, services);
                 self.membership.handle_admission(self.cx.now, cluster, incarnation);
-                self.token.handle_admission();
+                self.token.handle_admission(&mut self.cx);
                 self.adopt_scope(scope);
                 self.topics.resubscribe();
                 let is_verified = self.is_replaced_by_admission(roster.epoch);
@@ -72,7 +72,12 @@ impl Peer {
         self.seeds.back_off_registration(&mut self.cx);
     }
 
+    /// Exits after a final rejection, unless the token that last admitted this peer is still to be tried.
     fn give_up(&mut self, rejection: &Rejection) {
+        let Err(rejection) = self.token.fall_back(&mut self.cx, rejection) else {
+            self.seeds.forget_final_rejections();
+            return self.seeds.back_off_registration(&mut self.cx);
+        };
         self.membership.stop();
         let reason = format!("registration of {} rejected: {rejection}", self.cx.me);
         self.cx.emit(Effect::Exit(Err(reason)));
@@ -81,7 +86,7 @@ impl Peer {
     /// Handles a read of the token file. Sends the registration that waited for it, or exits if the file still has a
     /// rejected token.
     pub(super) fn handle_token_read(&mut self, token: Option<Token>) {
-        let outcome = self.token.handle_read(&self.cx, token);
+        let outcome = self.token.handle_read(&mut self.cx, token);
         if outcome.is_renewed {
             self.seeds.forget_final_rejections();
         }
@@ -90,7 +95,10 @@ impl Peer {
         }
         if let Some(rejection) = outcome.rejection {
             self.give_up(&rejection);
-        } else if let Some(seed) = outcome.seed.filter(|seed| self.seeds.is_registering_at(*seed)) {
+        }
+        if let Some(seed) = outcome.seed.filter(|seed| self.seeds.is_registering_at(*seed))
+            && self.membership.is_joining()
+        {
             self.send_registration(seed);
         }
     }

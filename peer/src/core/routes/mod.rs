@@ -17,6 +17,7 @@ mod scope;
 mod seeds;
 mod services;
 mod shard_groups;
+mod token;
 
 use bytes::Bytes;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
@@ -143,6 +144,7 @@ impl Peer {
         self.poll_elections();
         self.poll_services();
         self.poll_instances();
+        self.poll_token();
         self.poll_rejoin();
         // In a large cluster, only a reader learns of joins soon enough to extend its rejoin period.
         self.seeds.set_reads_services(&mut self.cx, self.reads_services || self.rejoin.is_withholding());

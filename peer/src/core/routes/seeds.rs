@@ -147,6 +147,7 @@ impl Peer {
                 if version >= Version::FIFTH {
                     self.instances.handle_upgraded();
                 }
+                self.token.renewal.repeat(self.cx.now);
             }
             SessionMessage::Instances(instances) => self.services.pending(seed).handle_instances(instances),
             SessionMessage::InstanceChanges(changes) => self.services.pending(seed).handle_changes(changes),
@@ -160,6 +161,7 @@ impl Peer {
             SessionMessage::CampaignsUpdated { sequence, result } => {
                 self.elections.handle_answer(&mut self.cx, sequence, result);
             }
+            SessionMessage::Renewal(message) => self.handle_renewal_message(message),
             SessionMessage::Scope(scope) => self.scope.handle_announced(seed, scope),
             SessionMessage::CampaignsRefused { refused, .. } => {
                 self.scope.log_refusals(&mut self.cx, refused.iter().map(|(_, rejection)| rejection));

@@ -143,10 +143,11 @@ impl Node {
     fn read_token(&self) {
         let file = self.options.core.token_file.clone();
         let work = async move {
-            let token = tokio::task::spawn_blocking(move || read_token_again(&file?)).await.ok().flatten();
-            NodeEvent::TokenRead(token.map(Box::new))
+            let read = move || file.map_or(Ok(None), |file| read_token_again(&file));
+            let result = tokio::task::spawn_blocking(read).await.unwrap_or(Ok(None));
+            NodeEvent::TokenRead(result.map(|token| token.map(Box::new)).map_err(|error| error.to_string()))
         };
-        report(self.node_events.0.clone(), work, |_| NodeEvent::TokenRead(None));
+        report(self.node_events.0.clone(), work, |_| NodeEvent::TokenRead(Ok(None)));
     }
 
     pub(super) fn dial(&self, address: Address, wire: Wire) {

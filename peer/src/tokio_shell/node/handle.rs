@@ -102,7 +102,7 @@ pub(super) enum NodeEvent {
     JurorAnswered(Address, LinkMessage),
     Status(oneshot::Sender<PeerStatus>),
     Seeds(oneshot::Sender<Vec<String>>),
-    TokenRead(Option<Box<Token>>),
+    TokenRead(Result<Option<Box<Token>>, String>),
     /// An input from the application.
     Input(Input),
     Own(OwnEvent),

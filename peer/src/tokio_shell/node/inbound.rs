@@ -56,7 +56,9 @@ impl Node {
             NodeEvent::Seeds(reply) => {
                 let _ = reply.send(self.core.seeds());
             }
-            NodeEvent::TokenRead(token) => {
+            NodeEvent::TokenRead(result) => {
+                self.core.note_token_file_error(result.as_ref().err().cloned());
+                let token = result.ok().flatten();
                 if let Some(token) = &token {
                     self.options.core.token = Some(Token::clone(token));
                     self.update_credentials();

@@ -19,6 +19,7 @@ mod own_requests;
 mod pending_removals;
 mod reachability;
 mod registrations;
+mod renewals;
 mod reports;
 mod seed_changes;
 
@@ -55,6 +56,7 @@ pub(crate) struct Leader {
     pub(crate) reachability: ReachabilityBallots,
     pub(crate) pending_removals: PendingRemovals,
     pub(crate) own_requests: OwnRequests,
+    pub(crate) renewals: renewals::Renewals,
     pub(crate) seed_changes: SeedChanges,
 }
 

@@ -58,6 +58,7 @@ impl PendingRemovals {
             | Body::Lease(_)
             | Body::LargeViews
             | Body::Reachability(_)
+            | Body::Renewal { .. }
             | Body::Upgrade(_) => {}
         }
     }

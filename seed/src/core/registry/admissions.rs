@@ -82,26 +82,24 @@ impl Admissions {
             return reject("the token was not signed by a seed of this cluster");
         }
         if token.until < now {
-            return reject(&format!(
-                "the token expired at {}; create a new one with `coterie token`",
-                token.until
-            ));
+            return Err(token.expiry_rejection());
         }
         if self.is_revoked(token.id()) { reject(REVOKED) } else { Ok(()) }
     }
 
-    /// Checks that `token` has already admitted `address`, or has uses left and is not revoked.
-    pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
-        let Some(UsedToken { admitted, is_revoked }) = self.tokens.get(&token.id()) else { return Ok(()) };
-        let may = usize::try_from(token.uses).unwrap_or(usize::MAX);
-        if admitted.contains(&address) || !is_revoked && admitted.len() < may {
+    /// Checks that `token` has already admitted `address`, or has uses left and is not revoked. Renewals have taken
+    /// `renewed` further uses.
+    pub(super) fn check_uses(&self, token: &Token, address: Address, renewed: u32) -> Result<(), Rejection> {
+        let id = token.id();
+        let used = self.used(id).saturating_add(renewed);
+        let is_unused = renewed == 0 && !self.tokens.contains_key(&id);
+        if is_unused || self.has_admitted(id, address) || !self.is_revoked(id) && used < token.uses {
             Ok(())
-        } else if *is_revoked {
+        } else if self.is_revoked(id) {
             reject(REVOKED)
         } else {
             reject(&format!(
-                "the token has reached its use limit ({}); create a new one with `coterie token`",
-                admitted.len()
+                "the token has reached its use limit ({used}); create a new one with `coterie token`"
             ))
         }
     }
@@ -189,7 +187,7 @@ mod tests {
         admissions.add(&one, second);
         admissions.revoke(other.id());
         admissions.ban(first, &BTreeSet::new());
-        let may = |token, address| admissions.check_uses(token, address).is_ok();
+        let may = |token, address| admissions.check_uses(token, address, 0).is_ok();
         assert!(may(&one, second), "an admitted address may rejoin");
         assert!(!may(&one, first) && !may(&one, third) && !may(&other, third));
         assert_eq!(admissions.count, 3);

@@ -20,6 +20,7 @@ use super::capacity::ViewSize;
 use super::elections::Elections;
 use super::known_tokens::KnownTokens;
 use super::records::Records;
+use super::renewed_tokens::RenewedTokens;
 use super::reusable::ReusableTokens;
 use super::sections::{section, take_section};
 use super::services::Services;
@@ -81,6 +82,7 @@ impl Serialize for Registry {
             reusable_tokens,
             bars,
             known_tokens,
+            renewed_tokens,
             services,
             records,
             marks,
@@ -125,6 +127,7 @@ impl Serialize for Registry {
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
                     .chain(section(Marks::SECTION, marks))
                     .chain(section(StoppedElections::SECTION, &elections.stopped))
+                    .chain(renewed_tokens.section())
                     .chain(has_large_views.then(|| (LARGE_VIEWS.to_owned(), Vec::new())))
                     .collect(),
             ),
@@ -193,6 +196,7 @@ impl<'de> Deserialize<'de> for Registry {
                 elections.stopped =
                     take_section(&mut sections, StoppedElections::SECTION).map_err(D::Error::custom)?;
                 let has_large_views = sections.remove(LARGE_VIEWS).is_some();
+                let renewed_tokens = RenewedTokens::take_from(&mut sections).map_err(D::Error::custom)?;
                 Registry {
                     cluster: Some(cluster),
                     version,
@@ -204,6 +208,7 @@ impl<'de> Deserialize<'de> for Registry {
                     known_tokens,
                     marks,
                     records: Records::from_sections(sections).map_err(D::Error::custom)?,
+                    renewed_tokens,
                     ..base
                 }
             }

@@ -24,6 +24,8 @@ mod marks;
 mod reachability;
 mod record_store;
 mod records;
+mod renewals;
+mod renewed_tokens;
 mod reusable;
 mod revocations;
 mod scopes;
@@ -104,6 +106,7 @@ pub struct Registry {
     reusable_tokens: ReusableTokens,
     bars: Bars,
     known_tokens: KnownTokens,
+    renewed_tokens: renewed_tokens::RenewedTokens,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,
@@ -154,6 +157,7 @@ impl Registry {
                 self.join(index, *ballot, joiner, *replaces, votes, &mut changes)
             }
             Body::Own(request) => self.apply_own_request(index, request, &mut changes),
+            Body::Renewal { renewal, votes } => self.apply_renewal(renewal, votes),
             Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
             Body::LargeViews => {
                 self.has_large_views = true;
@@ -268,6 +272,7 @@ impl Registry {
         if let Some(token) = &joiner.token {
             self.record_admission(token, address);
         }
+        self.renewed_tokens.forget_address(address);
         Applied::Joined(id.incarnation)
     }
 
@@ -410,6 +415,7 @@ impl Registry {
         self.ended.add(&member, epoch, ending);
         self.marks.remove_member(member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
+        self.renewed_tokens.remove_member(epoch.0, address);
         Some(member.id)
     }
 

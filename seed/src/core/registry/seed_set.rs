@@ -44,6 +44,7 @@ impl SeedSet<'_> {
             | Body::Revoke(_)
             | Body::Lease(_)
             | Body::LargeViews
+            | Body::Renewal { .. }
             | Body::Lapse { .. }
             | Body::Reachability(_)
             | Body::Upgrade(_) => None,

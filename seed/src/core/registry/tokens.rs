@@ -1,5 +1,5 @@
-//! The rules for join tokens. They combine the records in `admissions`, `reusable`, `bars` and
-//! `known_tokens`.
+//! The rules for join tokens. They combine the records in `admissions`, `reusable`, `bars`,
+//! `known_tokens` and `renewed_tokens`.
 //!
 //! The checks that take a time depend on one seed's clock, so each seed runs them when it votes or answers a client.
 
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use coterie_common::message::{Credentials, Joiner};
 use coterie_common::{
-    Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenSummary, Version,
+    Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
+    Version,
 };
 
 use super::Registry;
@@ -23,7 +24,7 @@ impl Registry {
             return reject("this cluster is secure and requires a token; create one with `coterie token`");
         };
         if self.readmits(token.id(), joiner.address) {
-            return Ok(());
+            return self.renewed_tokens.check_unchanged(token);
         }
         if self.bars.is_withdrawn(token.id(), joiner.address) {
             return reject("the token was revoked for this address; create a new one with `coterie token`");
@@ -37,7 +38,7 @@ impl Registry {
                 self.version()
             ));
         }
-        self.admissions.check_uses(token, joiner.address)
+        self.check_uses(token, joiner.address)
     }
 
     /// Checks that no revocation bars `address` at time `now`.
@@ -80,50 +81,68 @@ impl Registry {
     /// Returns how many tokens the registry records as used or revoked, and how many of them are revoked.
     pub fn token_counts(&self) -> (usize, usize) {
         let mut tokens = self.reusable_tokens.tokens();
-        tokens.extend(self.admissions.tokens());
+        tokens.extend(self.admissions.tokens().chain(self.renewed_tokens.ids()));
         (tokens.len(), tokens.iter().filter(|token| self.admissions.is_revoked(**token)).count())
     }
 
-    /// Returns the tokens that have admitted a member or are revoked, ordered by expiry.
+    /// Returns the tokens that have admitted a member, readmit one or are revoked, ordered by expiry.
     pub fn tokens(&self) -> Vec<TokenSummary> {
         let mut ids = self.reusable_tokens.tokens();
-        ids.extend(self.admissions.tokens().chain(self.known_tokens.ids()));
+        ids.extend(self.admissions.tokens().chain(self.known_tokens.ids()).chain(self.renewed_tokens.ids()));
         // An address may have had several tokens. Later entries name the current one, and overwrite the earlier ones.
         let counted = self.admissions.addresses().filter(|(address, _)| self.at(*address).is_some());
         let recorded = self.reusable_tokens.members().iter().chain(self.known_tokens.members());
         let mut token_of = BTreeMap::new();
         token_of.extend(counted.chain(recorded.map(|(address, token)| (*address, *token))));
+        let mut renewals = BTreeMap::<TokenId, TokenRenewals>::new();
+        for (address, token) in self.renewed_tokens.members() {
+            renewals.entry(token).or_default().incoming.push(address);
+            if let Some(admitting) = token_of.get(&address) {
+                renewals.entry(*admitting).or_default().outgoing += 1;
+            }
+        }
         let mut members = BTreeMap::<TokenId, Vec<Address>>::new();
         token_of.into_iter().for_each(|(address, token)| members.entry(token).or_default().push(address));
         let summary = |id| {
-            let known = self.known_tokens.get(id);
+            let known = self.known_tokens.get(id).map(|it| (it.signer, it.uses, &it.restriction));
+            let known = known.or(self.renewed_tokens.get(id).map(|it| (it.signer, it.uses, &it.restriction)));
+            let is_counted = known.is_some_and(|(_, uses, _)| uses != Token::REUSABLE);
             TokenSummary {
                 id,
-                signer: known.map(|known| known.signer),
-                uses: known.map(|known| known.uses),
-                used: self.admissions.used(id),
-                restriction: known.and_then(|known| known.restriction.clone()),
+                signer: known.map(|(signer, ..)| signer),
+                uses: known.map(|(_, uses, _)| uses),
+                used: self.admissions.used(id) + if is_counted { self.renewed_tokens.used(id) } else { 0 },
+                restriction: known.and_then(|(.., restriction)| restriction.clone()),
                 is_revoked: self.admissions.is_revoked(id),
                 members: members.remove(&id).unwrap_or_default(),
                 usage: self.known_tokens.bounds_of(id).map(|bounds| self.usage(bounds)).unwrap_or_default(),
                 last_read: None,
+                renewals: renewals.remove(&id).unwrap_or_default(),
             }
         };
         ids.into_iter().map(summary).collect()
     }
 
-    /// Returns whether `token` admits `address` at any time, because it has admitted it before.
-    fn readmits(&self, token: TokenId, address: Address) -> bool {
+    /// Returns whether `token` admits `address` at any time, because it has admitted it before or a member there
+    /// has presented it.
+    pub(super) fn readmits(&self, token: TokenId, address: Address) -> bool {
+        self.has_admitted(token, address) || self.renewed_tokens.token_at(address) == Some(token)
+    }
+
+    /// Returns whether `token` readmits `address` because of an earlier join.
+    pub(super) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
         self.reusable_tokens.has_admitted(token, address)
             || self.admissions.has_admitted(token, address) && !self.bars.is_withdrawn(token, address)
     }
 
     /// Checks again, for a join that is being applied, that `token` is not used up or revoked.
     pub(super) fn check_uses(&self, token: &Token, address: Address) -> Result<(), Rejection> {
-        if self.reusable_tokens.has_admitted(token.id(), address) {
-            return Ok(());
+        let id = token.id();
+        if self.reusable_tokens.has_admitted(id, address) || self.renewed_tokens.token_at(address) == Some(id)
+        {
+            return self.renewed_tokens.check_unchanged(token);
         }
-        self.admissions.check_uses(token, address)
+        self.admissions.check_uses(token, address, self.renewed_tokens.used(id))
     }
 
     /// Records that `token` has admitted the member at `address`.
@@ -143,17 +162,21 @@ impl Registry {
     }
 
     /// Stops `token` from admitting new addresses. A reusable token also stops readmitting its former addresses,
-    /// because other processes have them now.
+    /// because other processes have them now. No token keeps an address that has only presented it.
     pub(super) fn revoke_token(&mut self, token: TokenId) {
         self.admissions.revoke(token);
         self.reusable_tokens.forget_former(token);
+        self.renewed_tokens.forget_token(token);
     }
 
     /// Revokes the tokens of the member at `address`. A reusable token that admitted only an earlier member at that
-    /// address stays valid, because it may belong to another workload.
+    /// address stays valid, because it may belong to another workload. So does a token that the member has only
+    /// presented, but it no longer readmits the address.
     pub(super) fn revoke_tokens_of(&mut self, address: Address) {
         let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
         let members = self.members.range(host_range).map(|(address, _)| *address).collect();
+        self.renewed_tokens.forget_address(address);
+        self.admissions.tokens_of(address).for_each(|token| self.renewed_tokens.forget_token(token));
         self.admissions.ban(address, &members);
         if let Some(token) = self.reusable_tokens.forget_address(address) {
             self.revoke_token(token);
@@ -163,6 +186,7 @@ impl Registry {
     /// Keeps the member at `address` from rejoining after time `at`, and leaves its token valid for others.
     pub(super) fn bar(&mut self, address: Address, at: Timestamp) {
         self.reusable_tokens.forget_address(address);
+        self.renewed_tokens.forget_address(address);
         self.bars.add(address, at, &self.admissions);
     }
 }

@@ -24,6 +24,7 @@ impl Seed {
             MeshMessage::Request { number, forwarded } => {
                 self.handle_request(RequestId { seed: from, number }, forwarded);
             }
+            MeshMessage::Renewal(message) => self.handle_renewal_ballot_message(from, message),
             MeshMessage::Reply { number, answer } => self.handle_answer(number, answer),
             MeshMessage::RegisterProposal(proposal) => {
                 self.handle_proposal(from, Proposal::Registration(proposal));

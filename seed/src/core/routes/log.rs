@@ -96,6 +96,7 @@ impl Seed {
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             Body::LargeViews => self.handle_large_views_applied(index, had_large_views),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
+            Body::Renewal { renewal, .. } => self.handle_renewal_applied(index, renewal, outcome.applied),
             Body::Bootstrap { cluster, .. } => {
                 self.handle_cluster_known(*cluster);
                 // Requests may have waited for the bootstrap, and this seed's list may lack some of the seeds.
@@ -340,6 +341,8 @@ impl Seed {
             }
             Body::Reachability(records) => self.leader.reachability.resolve(&records),
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
+            // The member presents its token again.
+            Body::Renewal { .. } => {}
             // Upkeep proposes it again.
             Body::SeedDirectory { .. }
             | Body::SeedKey { .. }

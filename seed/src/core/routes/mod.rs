@@ -17,6 +17,7 @@ mod queries;
 mod reachability;
 mod records;
 mod rejoin;
+mod renewal;
 mod revocation;
 mod seed_set;
 mod session;

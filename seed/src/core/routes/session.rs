@@ -170,6 +170,7 @@ impl Seed {
             SessionMessage::Subscribe(topic) => self.handle_subscribe(id, topic),
             SessionMessage::Unsubscribe(topic) => self.sessions.unsubscribe(id, &topic),
             SessionMessage::ShardGroupsRequest => self.handle_shard_groups_request(id),
+            SessionMessage::Renewal(message) => self.handle_renewal_message(id, message),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
             SessionMessage::CapacityRequest => {

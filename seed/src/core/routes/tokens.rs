@@ -1,8 +1,9 @@
 //! Routes for restricted tokens, and for the list of tokens.
 
-use coterie_common::message::{CloseReason, Joiner, SessionMessage};
+use coterie_common::message::{CloseReason, Joiner, RenewalMessage, SessionMessage};
 use coterie_common::{
-    CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenSummary, Version,
+    CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenRenewals,
+    TokenSummary, Version,
 };
 
 use crate::core::Seed;
@@ -81,6 +82,15 @@ impl Seed {
         }
         let tokens = self.tokens();
         for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
+            let renewed = part.iter().filter(|token| token.renewals != TokenRenewals::default());
+            let renewals: Vec<_> = renewed.map(|token| (token.id, token.renewals.clone())).collect();
+            if !renewals.is_empty() && self.sessions.version(id) >= Version::SIXTH {
+                self.sessions.send(
+                    &mut self.cx,
+                    id,
+                    SessionMessage::Renewal(RenewalMessage::Summaries(renewals)),
+                );
+            }
             self.sessions.send(&mut self.cx, id, SessionMessage::Tokens(part.to_vec()));
         }
     }

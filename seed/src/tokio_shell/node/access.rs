@@ -169,6 +169,7 @@ impl Access<'_> {
             | SessionMessage::Own(_)
             | SessionMessage::Neighbours(_)
             | SessionMessage::Relay(_)
+            | SessionMessage::Renewal(_)
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
             | SessionMessage::SilenceMax(_)

@@ -35,6 +35,7 @@ mod old_members;
 mod one_history;
 mod overlay;
 mod proportion;
+mod renewals;
 mod restores;
 mod scopes;
 mod seed_directories;
@@ -112,6 +113,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<unreachable_members::UnreachableMembers>::default(),
         Box::<shard_watchers::ShardWatchers>::default(),
         Box::<scopes::Scopes>::default(),
+        Box::<renewals::Renewals>::default(),
     ]
 }
 

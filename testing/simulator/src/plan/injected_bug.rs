@@ -189,6 +189,10 @@ pub enum InjectedBug {
     VotesOmitToken,
     /// Seeds apply the default quotas instead of those of a token.
     QuotasIgnored,
+    /// A leader can sign other seeds' votes on a member's new token.
+    LeaderForgesRenewals,
+    /// The entries that record a member's new token are dropped.
+    RenewalsDropped,
 }
 
 impl InjectedBug {
@@ -307,6 +311,11 @@ impl InjectedBug {
         InjectedBug::FailuresIgnored,
     ];
 
+    /// The bugs that each omit one rule of token renewals. The scenario in `testing/simulator/tests/renewals.rs` detects
+    /// them.
+    pub const RENEWAL_RULES: [InjectedBug; 2] =
+        [InjectedBug::LeaderForgesRenewals, InjectedBug::RenewalsDropped];
+
     /// The bugs that each disable one mechanism that limits the cost of suspicions. The scenarios in
     /// `testing/simulator/tests/long/suspicions.rs` detect them.
     pub const MECHANISMS: [InjectedBug; 8] = [
@@ -398,6 +407,7 @@ impl FromStr for InjectedBug {
                 .chain(InjectedBug::RECOVERY_RULES)
                 .chain(InjectedBug::LAPSE_RULES)
                 .chain(InjectedBug::FAILURE_RULES)
+                .chain(InjectedBug::RENEWAL_RULES)
         };
         let all = || InjectedBug::ALL.into_iter().map(|(bug, _)| bug).chain(scenario_bugs());
         all().find(|bug| bug.to_string() == text).ok_or_else(|| {

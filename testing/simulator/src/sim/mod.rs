@@ -7,6 +7,7 @@
 mod applications;
 mod broadcasts;
 mod byzantine;
+mod byzantine_renewal;
 mod byzantine_team;
 mod connections;
 mod elections;

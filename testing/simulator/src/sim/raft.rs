@@ -260,7 +260,7 @@ impl Simulation {
         }
         let forged =
             self.forge_entry(index, &entry).into_iter().chain(self.forge_team_entries(index, &entry));
-        for entry in forged.chain([entry]) {
+        for entry in forged.chain(self.forge_renewal(index, &entry)).chain([entry]) {
             self.observe(&Observed::Proposed { entry: &entry });
             self.seeds[index].replica.append(Payload::Entry(entry));
         }
@@ -425,6 +425,7 @@ impl Simulation {
             | Body::Secure(_)
             | Body::Revoke(_)
             | Body::Lease(_)
+            | Body::Renewal { .. }
             | Body::LargeViews
             | Body::Deaths(_) => {}
         }

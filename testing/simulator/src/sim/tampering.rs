@@ -316,6 +316,7 @@ impl Simulation {
             (Some(bug), Body::Reachability(records)) => {
                 tamper_with_marks(bug, self.checker.truth().registry(), records);
             }
+            (Some(InjectedBug::RenewalsDropped), Body::Renewal { .. }) => return None,
             (Some(InjectedBug::LapsesDropped), Body::Lapse { .. }) => return None,
             (Some(InjectedBug::AbsenceIsIgnored), Body::Deaths(records)) => {
                 records.retain(|record| record.reporter.is_some());

@@ -1,0 +1,86 @@
+//! Ballots on whether a member's new token has expired.
+//!
+//! A ballot has no timer. The member repeats its request, and the leader then asks the seeds that have not voted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coterie_common::limits::{REGISTRATION_TIME_MAX, RENEWAL_BALLOTS_MAX};
+use coterie_common::message::{Renewal, RenewalVotes, SeedId};
+use coterie_common::{Instant, MemberId, Signature};
+
+use crate::core::context::Context;
+use crate::core::entry::Body;
+use crate::core::registry::Registry;
+
+/// The open ballots, at most one per member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Renewals(BTreeMap<MemberId, RenewalBallot>);
+
+#[derive(Clone, Debug)]
+struct RenewalBallot {
+    renewal: Box<Renewal>,
+    /// The seed that passed on the last request.
+    via: SeedId,
+    yes: RenewalVotes,
+    no: BTreeSet<SeedId>,
+    /// When the votes are too old to count.
+    ends_at: Instant,
+}
+
+impl Renewals {
+    /// Opens or continues the ballot on `renewal`. Returns the voters that have not voted yes, or none if too many
+    /// ballots are open.
+    #[must_use]
+    pub(crate) fn open(
+        &mut self,
+        now: Instant,
+        registry: &Registry,
+        renewal: &Renewal,
+        via: SeedId,
+    ) -> Vec<SeedId> {
+        let is_replaced = |open: &Renewal| open.member == renewal.member && open != renewal;
+        self.0.retain(|_, open| now < open.ends_at && !is_replaced(&open.renewal));
+        if self.0.len() >= RENEWAL_BALLOTS_MAX && !self.0.contains_key(&renewal.member) {
+            return Vec::new();
+        }
+        let open = self.0.entry(renewal.member).or_insert_with(|| RenewalBallot {
+            renewal: Box::new(renewal.clone()),
+            via,
+            yes: RenewalVotes::new(),
+            no: BTreeSet::new(),
+            ends_at: now + REGISTRATION_TIME_MAX.get(),
+        });
+        open.via = via;
+        registry.voters().into_iter().filter(|seed| !open.yes.contains_key(seed)).collect()
+    }
+
+    /// Counts the vote of `seed`, and proposes the entry if it completes a majority. If no majority is possible any
+    /// more, returns the renewal and the seed that waits for the answer.
+    #[must_use]
+    pub(crate) fn count_vote(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        (member, sequence): (MemberId, u64),
+        seed: SeedId,
+        vote: Option<Signature>,
+    ) -> Option<(Box<Renewal>, SeedId)> {
+        let open =
+            self.0.get_mut(&member).filter(|it| it.renewal.sequence == sequence && cx.now < it.ends_at)?;
+        match vote {
+            Some(vote) if registry.is_renewal_vote(&open.renewal, seed, &vote) => {
+                open.yes.insert(seed, vote);
+            }
+            Some(_) => return None,
+            None => _ = open.no.insert(seed),
+        }
+        let possible = registry.voters().into_iter().filter(|seed| !open.no.contains(seed)).collect();
+        if registry.is_majority(&open.yes.keys().copied().collect()) {
+            let RenewalBallot { renewal, yes: votes, .. } = self.0.remove(&member)?;
+            cx.propose(Body::Renewal { renewal, votes });
+        } else if !registry.is_majority(&possible) {
+            return self.0.remove(&member).map(|open| (open.renewal, open.via));
+        }
+        None
+    }
+}
