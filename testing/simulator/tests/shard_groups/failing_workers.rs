@@ -8,6 +8,9 @@ use coterie_simulator::plan::injected_bug::InjectedBug;
 use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of};
 use crate::elections::{assert_found, cut_off};
 
+/// A healthy service and a healthy registered instance.
+const HEALTHY: u8 = 0b110_0011;
+
 /// Returns `plan` with a lease that outlasts the faults that follow [`AT`].
 fn with_long_lease(mut plan: Plan) -> Plan {
     plan.swarm.lease = 10_000 * MS;
@@ -21,9 +24,9 @@ fn kill(peer: usize) -> Fault {
 #[test]
 fn instances_of_a_killed_member_are_withdrawn_before_its_lease_ends() {
     let plan = with_long_lease(plan_of([
-        (2_000, Fault::Advertise(2, 1)),
+        (2_000, Fault::Advertise(2, HEALTHY)),
         (AT, kill(2)),
-        (AT + 300, Fault::Advertise(0, 1)),
+        (AT + 300, Fault::Advertise(0, HEALTHY)),
     ]));
     Timeline::of(&plan);
     assert_found(
@@ -39,7 +42,7 @@ fn instances_of_a_killed_member_are_withdrawn_before_its_lease_ends() {
 #[test]
 fn mark_is_cleared_when_the_member_answers_again() {
     let plan = with_long_lease(fenced([
-        (2_000, Fault::Advertise(2, 1)),
+        (2_000, Fault::Advertise(2, HEALTHY)),
         (AT + 6_000, Fault::Pause(Host::Peer(2), 3_000 * MS)),
         (AT + 9_000, Fault::Heal),
     ]));
