@@ -12,19 +12,19 @@ use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
 use coterie_common::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
-    DeathReport, DirectoryState, Evidence, Expired, ForwardedRequest, Head, History, Joiner, JurorVote,
-    Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition, MemberChange,
-    MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest, ProbeCapacity,
-    RegisterProposal, Registration, Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse,
-    Revocation, Revoked, Roster, Rumor, RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics,
-    SeedRecord, SeedStatus, SessionMessage, SharedRoster, SoftState, Span, Stages, Subject, SyncMessage,
-    TagUpdate, ViewDigest, Vote, VoteReply,
+    DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures, Head, History,
+    Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition,
+    MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest,
+    ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay, Renewal,
+    RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
+    SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
+    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
 };
 use coterie_common::shard_group::{
-    Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
+    Candidacy, CandidateId, CandidateSummary, FailingCandidacies, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
@@ -687,12 +687,41 @@ fn sixth_version() -> Vec<Message> {
             [MemberInstanceChanges { member: origin, sequence: 5, changes }].into(),
         ),
     ];
+    let change = Reachability { member: origin, after: Epoch(8), is_reachable: true };
+    let reachability = ReachabilityProposal { ballot: BallotId { term: 2, number: 3 }, change };
     relays
         .into_iter()
         .chain(syncs.map(LinkMessage::Sync).map(Message::Link))
         .chain(instances.map(Message::Session))
+        .chain(failures().map(Message::Session))
+        .chain([Message::Mesh(MeshMessage::ReachabilityProposal(reachability))])
         .chain(renewals())
         .collect()
+}
+
+/// The messages of version 6 that report failed work.
+fn failures() -> [SessionMessage; 3] {
+    let member = id(6001);
+    let own = |action| SessionMessage::Own(OwnRequest::new(&SecretKey::from_bytes([7; 32]), action));
+    let group = "jobs".to_owned();
+    let candidacy = Candidacy { number: 3, group, shards: 8, is_withdrawing: false, released: vec![(6, 9)] };
+    let record = Record::FailingShardGroups(FailingCandidacies {
+        candidacies: vec![candidacy],
+        declined: vec![(3, vec![4, 6])],
+        failed: vec![2],
+    });
+    let update = CampaignUpdate { member, sequence: 5, campaigns: [(4, "cron".to_owned())].into() };
+    let candidates = vec![(CandidateId { member, number: 3 }, 2)];
+    let failures = Failures {
+        unreachable: vec![id(6002)],
+        stopped_elections: vec!["cron".to_owned()],
+        shard_groups: vec![GroupFailures { name: "jobs".to_owned(), candidates, unowned: vec![6] }],
+    };
+    [
+        own(OwnAction::Record(RecordUpdate { member, sequence: 5, record })),
+        own(OwnAction::campaigns(update, vec![1, 3])),
+        SessionMessage::Failures(Box::new(failures)),
+    ]
 }
 
 fn renewals() -> Vec<Message> {

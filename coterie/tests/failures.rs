@@ -21,8 +21,10 @@ async fn work(member: &LocalMember) -> (Leadership, Candidacy) {
 /// Waits until the election and the group have no candidate, and both are or both are not shown as an outage.
 async fn wait_for_end(cluster: &TestCluster, is_outage: bool) {
     let address = cluster.seeds[0].address().to_string();
-    let mut seed = Observer::open(&Authenticator::default(), &address).await.unwrap();
     eventually("the end of the work", async || {
+        // A seed limits the queries of one session.
+        let mut seed = Observer::open(&Authenticator::default(), &address).await.unwrap();
+        seed.status().await.unwrap();
         let groups = seed.shard_groups().await.unwrap();
         let unowned: Vec<_> = groups.iter().map(|it| (it.candidates.len(), it.unowned)).collect();
         let found = (unowned, seed.failures().stopped_elections.clone());

@@ -23,7 +23,7 @@ fn only_a_command_that_fails_by_itself_stops_the_election() {
 #[test]
 fn check_that_keeps_failing_delays_the_next_campaign() {
     let cluster = form(&[]);
-    let check = ["--health-check", "cmd:false", "--health-fall", "1", "--health-start-period", "0s"];
+    let check = ["--health-check", "cmd:false", "--health-fall", "1", "--health-start-period", "1ms"];
     let mut wrapper = Wrapper::start(&cluster, &check, &["sleep", "100"]);
     wrapper.wait_for("stderr", "campaigning again in 1s");
     wrapper.wait_for("stderr", "campaigning again in 2s");

@@ -21,6 +21,7 @@ pub(crate) fn observe(cluster: &TestCluster) -> (Vec<GroupSummary>, Failures) {
     runtime.block_on(async {
         let mut seed =
             Observer::open(&Authenticator::default(), &cluster.address(0).to_string()).await.unwrap();
+        seed.status().await.unwrap();
         (seed.shard_groups().await.unwrap(), seed.failures().clone())
     })
 }

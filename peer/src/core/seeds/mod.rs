@@ -449,6 +449,9 @@ impl SeedSessions {
         let (slots, own) = (&self.slots, self.clusters.cluster_of(seed));
         self.clusters.retain_claims(|other, cluster| Some(cluster) == own || slots.get(other).is_up());
         self.mark_introduced(seed);
+        for seed in self.open().collect::<Vec<_>>() {
+            self.slots.get_mut(seed).request_cluster_version();
+        }
     }
 
     // ---- cluster IDs ----

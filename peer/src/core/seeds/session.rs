@@ -170,6 +170,17 @@ impl Slot {
         self.names_unverified_incarnation = false;
     }
 
+    /// Makes a ping due if the last one was answered before the cluster had a version. A seed announces the version only
+    /// after a ping, and this peer needs it to report failed work.
+    pub(super) fn request_cluster_version(&mut self) {
+        if let SessionState::Up { pinged, .. } = &mut self.state
+            && self.version >= Version::SIXTH
+            && self.cluster_version == Version::FIRST
+        {
+            *pinged = None;
+        }
+    }
+
     /// Extends the session timeout by a stall of this peer.
     pub(super) fn handle_stall(&mut self, now: Instant, time: Duration) {
         if let SessionState::Up { last_frame_at, .. } = &mut self.state {
