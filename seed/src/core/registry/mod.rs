@@ -449,9 +449,9 @@ impl Registry {
         self.elections.queues()
     }
 
-    /// Returns the elections without a candidate whose last candidate has failed, in order.
-    pub fn stopped_elections(&self) -> impl Iterator<Item = &String> {
-        self.elections.stopped.names()
+    /// Returns the elections without a candidate whose last candidate has failed in the hour before `now`, in order.
+    pub fn stopped_elections(&self, now: Timestamp) -> impl Iterator<Item = &String> {
+        self.elections.stopped.names_at(now)
     }
 
     /// Returns the sequence number of the last update of `member`'s campaigns, or `None` if it has never campaigned.

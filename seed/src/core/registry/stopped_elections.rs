@@ -32,6 +32,13 @@ impl StoppedElections {
         }
     }
 
+    /// Returns the elections that are not too old at `now`. An idle cluster has no entry that would forget the others.
+    pub(super) fn names_at(&self, now: Timestamp) -> impl Iterator<Item = &String> {
+        let recent =
+            self.0.iter().filter(move |(_, since)| now.since(since.unwrap_or(now)) < EMPTY_GROUP_KEPT_FOR);
+        recent.map(|(name, _)| name)
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }

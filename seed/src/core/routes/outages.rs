@@ -24,7 +24,11 @@ impl Seed {
     pub fn failures(&self) -> Failures {
         Failures {
             unreachable: self.registry.marks().unreachable().collect(),
-            stopped_elections: self.registry.stopped_elections().cloned().collect(),
+            stopped_elections: self
+                .registry
+                .stopped_elections(self.cx.wall_time(self.cx.now))
+                .cloned()
+                .collect(),
             shard_groups: self.registry.records().shard_groups().failures(),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::message::OwnAction;
 use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::{Instant, Version};
+use coterie_common::{Instant, Timestamp, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
 
@@ -82,7 +82,7 @@ impl Invariant for StoppedWork {
                             "election",
                             &name,
                             has_failed,
-                            registry.stopped_elections().any(|it| *it == name),
+                            registry.stopped_elections(Timestamp::default()).any(|it| *it == name),
                         )?;
                     }
                 }

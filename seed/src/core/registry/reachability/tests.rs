@@ -172,7 +172,7 @@ fn declined_shards_survive_a_snapshot() {
 }
 
 fn stopped(cluster: &Cluster) -> Vec<&str> {
-    cluster.registry.stopped_elections().map(String::as_str).collect()
+    cluster.registry.stopped_elections(cluster.now).map(String::as_str).collect()
 }
 
 #[test]
@@ -193,8 +193,9 @@ fn election_is_stopped_only_after_its_last_candidate_has_failed() {
     campaign(&mut cluster, first, &[], &[]);
     assert_eq!(stopped(&cluster), ["died"]);
     cluster.now = cluster.now.after(Duration::from_secs(1));
-    campaign(&mut cluster, first, &[], &[]);
     assert_eq!(stopped(&cluster), [""; 0]);
+    campaign(&mut cluster, first, &[], &[]);
+    assert_eq!(cluster.registry.elections.stopped.names().count(), 0);
 }
 
 #[test]
