@@ -98,7 +98,12 @@ impl Invariant for LeaderOrder {
                 };
                 self.update = match payload {
                     Payload::Entry(Entry {
-                        body: Body::Own(OwnRequest { action: OwnAction::Campaigns(update), .. }),
+                        body:
+                            Body::Own(OwnRequest {
+                                action:
+                                    OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. },
+                                ..
+                            }),
                         ..
                     }) => Some(update.clone()),
                     _ => None,
