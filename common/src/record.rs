@@ -71,7 +71,7 @@ pub enum Record {
     /// among the changed ones. The seeds reject it as superseded unless its base is their last record.
     InstanceChanges(InstanceChanges),
     /// The member's candidacies, if the work of one has failed.
-    FailingShardGroups(FailingCandidacies),
+    FailingShardGroups(Box<FailingCandidacies>),
 }
 
 impl Record {

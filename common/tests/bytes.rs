@@ -705,11 +705,11 @@ fn failures() -> [SessionMessage; 3] {
     let own = |action| SessionMessage::Own(OwnRequest::new(&SecretKey::from_bytes([7; 32]), action));
     let group = "jobs".to_owned();
     let candidacy = Candidacy { number: 3, group, shards: 8, is_withdrawing: false, released: vec![(6, 9)] };
-    let record = Record::FailingShardGroups(FailingCandidacies {
+    let record = Record::FailingShardGroups(Box::new(FailingCandidacies {
         candidacies: vec![candidacy],
         declined: vec![(3, vec![4, 6])],
         failed: vec![2],
-    });
+    }));
     let update = CampaignUpdate { member, sequence: 5, campaigns: [(4, "cron".to_owned())].into() };
     let candidates = vec![(CandidateId { member, number: 3 }, 2)];
     let failures = Failures {

@@ -33,11 +33,11 @@ fn failing_worker_is_an_outage_alone_and_a_warning_beside_another() {
     wait_until("the view", || member_count(seed) == 1);
     let owners = json(seed, "/v1/shard-groups/jobs/owners");
     let token = |shard: u32| owners["owners"][shard as usize]["owner"]["token"].as_u64().unwrap();
-    let record = Record::FailingShardGroups(FailingCandidacies {
+    let record = Record::FailingShardGroups(Box::new(FailingCandidacies {
         candidacies: candidacy((0..4).map(|shard| (shard, token(shard))).collect()),
         declined: vec![(1, (0..4).collect())],
         failed: Vec::new(),
-    });
+    }));
     assert_eq!(runtime.block_on(member.refused_items(record)), []);
 
     let worker = format!("failing candidate {} (4 shards)", member.id.address);

@@ -354,7 +354,7 @@ impl ShardGroups {
             if !self.reports_failures || (declined.is_empty() && failed.is_empty()) {
                 return Record::ShardGroups(listed);
             }
-            Record::FailingShardGroups(FailingCandidacies { candidacies: listed, declined, failed })
+            Record::FailingShardGroups(Box::new(FailingCandidacies { candidacies: listed, declined, failed }))
         };
         is_due.then(|| self.sender.next_update(now, member, current))
     }

@@ -5,7 +5,7 @@
 
 use coterie_common::message::{Joiner, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
 use coterie_common::record::{Record, RecordAnswer, RecordUpdate};
-use coterie_common::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::shard_group::Candidacy;
 use coterie_common::{Message, Rejection, Scope, SecretKey, Service, ServiceInstance};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
@@ -101,20 +101,11 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
         OwnAction::Services(update) => {
             update.advertisement.services.insert(name, Service { port: 83, is_healthy: true });
         }
-        OwnAction::Record(RecordUpdate {
-            record:
-                Record::ShardGroups(candidacies)
-                | Record::FailingShardGroups(FailingCandidacies { candidacies, .. }),
-            ..
-        }) => {
-            let released = Vec::new();
-            candidacies.push(Candidacy {
-                number: ADDED,
-                group: name,
-                shards: 1,
-                is_withdrawing: false,
-                released,
-            });
+        OwnAction::Record(RecordUpdate { record: Record::ShardGroups(candidacies), .. }) => {
+            candidacies.push(forbidden_candidacy());
+        }
+        OwnAction::Record(RecordUpdate { record: Record::FailingShardGroups(record), .. }) => {
+            record.candidacies.push(forbidden_candidacy());
         }
         OwnAction::Record(RecordUpdate { record: Record::Instances(instances), .. }) => {
             instances.extend(forbidden_instances());
@@ -124,6 +115,16 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
         }
     }
     action
+}
+
+fn forbidden_candidacy() -> Candidacy {
+    Candidacy {
+        number: ADDED,
+        group: FORBIDDEN.to_owned(),
+        shards: 1,
+        is_withdrawing: false,
+        released: Vec::new(),
+    }
 }
 
 fn forbidden_instances() -> [ServiceInstance; 2] {

@@ -167,7 +167,7 @@ fn declined_shards_survive_a_snapshot() {
     let candidacies = vec![Candidacy { released: vec![(1, cluster.registry.applied())], ..candidacy }];
     let record = FailingCandidacies { candidacies, declined: vec![(1, vec![1])], failed: Vec::new() };
     // `apply` compares the registry with its snapshot.
-    send(&mut cluster, member, 2, Record::FailingShardGroups(record));
+    send(&mut cluster, member, 2, Record::FailingShardGroups(Box::new(record)));
     assert_eq!(cluster.registry.records().shard_groups().failures()[0].unowned, [1]);
 }
 

@@ -23,7 +23,7 @@ impl Log {
             declined: vec![(1, declined.to_vec())],
             failed: Vec::new(),
         };
-        self.send(&member(port), &Record::FailingShardGroups(record));
+        self.send(&member(port), &Record::FailingShardGroups(Box::new(record)));
     }
 
     /// Returns the failing members with their numbers of shards, and the declined shards without an owner.
@@ -126,7 +126,7 @@ fn group_stays_only_if_its_last_candidacy_has_failed() {
         let mut log = Log::default();
         log.update(1, [candidacy(1, "jobs", 2), candidacy(2, "jobs", 2)]);
         let record = FailingCandidacies { failed, ..FailingCandidacies::default() };
-        log.send(&member(1), &Record::FailingShardGroups(record));
+        log.send(&member(1), &Record::FailingShardGroups(Box::new(record)));
         assert_eq!(log.ports(), if stays { vec![0, 0] } else { vec![] });
     }
 }
