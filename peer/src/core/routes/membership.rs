@@ -89,6 +89,7 @@ impl Peer {
         let outcome = self.token.handle_read(&mut self.cx, token);
         if outcome.is_renewed {
             self.seeds.forget_final_rejections();
+            self.warn_of_refused_tags();
         }
         if !self.membership.is_joining() {
             return;

@@ -46,6 +46,20 @@ impl Peer {
         }
     }
 
+    /// Warns if a member's new token does not allow its tags. The seeds record that token, but would reject a new process.
+    pub(super) fn warn_of_refused_tags(&mut self) {
+        let Some(scope) = self.member().and(self.token.current()).and_then(|token| token.scope().cloned())
+        else {
+            return;
+        };
+        if let Err(rejection) = scope.check_tags(&scope.with_fixed_tags(&self.membership.joiner(None).tags)) {
+            self.cx.warn(format!(
+                "the new token would not admit this peer after a restart: {}",
+                rejection.detail
+            ));
+        }
+    }
+
     /// Adopts the scope of a new membership, and warns of each tag that it no longer allows.
     pub(super) fn adopt_scope(&mut self, scope: Option<Arc<Scope>>) {
         for rejection in self.membership.apply_scope(scope.as_deref()) {

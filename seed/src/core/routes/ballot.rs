@@ -193,7 +193,7 @@ impl Seed {
             return self.handle_vote(reply);
         }
         self.log_vote(&reply);
-        // A vote for a mark shares its ballot with the vote on the death, from which it can be derived again.
+        // A vote on reachability is not resent. The next round of its ballot replaces a lost one.
         if !matches!(reply.vote.subject, Subject::Reachability(_)) {
             self.voter.store_vote(self.cx.now, leader, reply.clone());
         }

@@ -267,7 +267,7 @@ fn rolling_update_moves_fewest_shards_if_all_new_workers_start_first() {
         for (stopped, started) in steps {
             let before = log.ports();
             log.entry(|store, index| {
-                stopped.iter().for_each(|port| store.remove_member(index, member(*port).id, true))
+                stopped.iter().for_each(|port| store.remove_member(index, member(*port).id, true));
             });
             started.iter().for_each(|port| log.update(*port, [candidacy(1, "jobs", 120)]));
             log.release_requested();
