@@ -91,6 +91,7 @@ impl ShardGroups {
         id: CandidateId,
         hash: u64,
         candidacy: &Candidacy,
+        claims_remainder: bool,
     ) -> Result<(), Rejection> {
         let Candidacy { group: name, shards, .. } = candidacy;
         if self.groups.values().map(Group::candidates).sum::<usize>() >= ALL_CANDIDACIES_MAX {
@@ -110,7 +111,7 @@ impl ShardGroups {
             }
             Some(_) | None => self.create(index, name, *shards)?,
         }
-        self.groups.entry(name.clone()).and_modify(|group| group.add(id, hash));
+        self.groups.entry(name.clone()).and_modify(|group| group.add(id, hash, claims_remainder));
         Ok(())
     }
 
@@ -193,8 +194,10 @@ impl ShardGroups {
                 let within_bounds = bounds.map_or(Ok(()), |bounds| {
                     self.check_bounds(bounds, others + self.candidacies_of(member.id), candidacy)
                 });
-                let admitted =
-                    within_bounds.and_then(|()| self.admit(index, id, member_hash(member), candidacy));
+                // A worker of one group has nothing to spread, so it displaces no owner for the remainder.
+                let has_other_groups = candidacies.iter().any(|other| other.group != candidacy.group);
+                let admitted = within_bounds
+                    .and_then(|()| self.admit(index, id, member_hash(member), candidacy, has_other_groups));
                 self.listed.insert(id, admitted.map(|()| candidacy.group.clone()));
             }
             if let Some(Ok(name)) = self.listed.get(&id)

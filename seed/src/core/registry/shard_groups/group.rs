@@ -57,9 +57,10 @@ struct Candidate {
     kept: BTreeMap<u32, u64>,
     /// The shards that it must release. A request is never taken back, because the owner may have stopped its work.
     releasing: BTreeMap<u32, Release>,
-    /// Whether the current entry has added the candidate. It is false between entries.
+    /// Whether the current entry has added the candidate, and it may take an extra shard from another. It is false between
+    /// entries.
     #[serde(skip)]
-    is_new: bool,
+    claims_remainder: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -109,8 +110,8 @@ impl Group {
 
     // ---- the members' records ----
 
-    pub(super) fn add(&mut self, id: CandidateId, hash: u64) {
-        self.candidates.insert(id, Candidate { hash, is_new: true, ..Candidate::default() });
+    pub(super) fn add(&mut self, id: CandidateId, hash: u64, claims_remainder: bool) {
+        self.candidates.insert(id, Candidate { hash, claims_remainder, ..Candidate::default() });
         self.needs_plan = true;
     }
 
@@ -184,7 +185,7 @@ impl Group {
         } else {
             released_planner::plan(self, index, at)
         };
-        self.candidates.values_mut().for_each(|candidate| candidate.is_new = false);
+        self.candidates.values_mut().for_each(|candidate| candidate.claims_remainder = false);
         if is_changed {
             self.epoch = Epoch(index);
         }

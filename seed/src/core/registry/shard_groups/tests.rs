@@ -130,7 +130,8 @@ fn one_join_or_departure_moves_only_the_shards_of_that_member() {
         log.version = Some(Version(then));
         log.assert_balanced();
         let before = log.ports();
-        log.update(99, vec![candidacy(1, "jobs", shards)]);
+        // With a second group, the newcomer also competes for the remainder.
+        log.update(99, [candidacy(1, "jobs", shards), candidacy(2, "other", 1)]);
         log.release_requested();
         log.assert_balanced();
         assert!(before.iter().zip(log.ports()).all(|(old, new)| new == *old || new == 99));
@@ -149,7 +150,7 @@ fn totals_of_many_groups(version: Version, shards: u32) -> [u32; 6] {
     for name in (0..60).map(|number| format!("group{number}")) {
         let mut log = Log { version: Some(version), ..Log::default() };
         for port in 1..=6 {
-            log.update(port, [candidacy(1, &name, shards)]);
+            log.update(port, [candidacy(1, &name, shards), candidacy(2, "other", 1)]);
             for (shard, owner) in log.store.table(&name).owners().filter(|(_, it)| it.is_release_requested) {
                 let release =
                     Candidacy { released: vec![(shard, owner.token)], ..candidacy(1, &name, shards) };
@@ -170,6 +171,13 @@ fn remainders_of_small_groups_spread_from_version_6() {
     }
     // Released seeds apply the same log, so the rule of version 5 must stay.
     assert_eq!(totals_of_many_groups(Version::FIFTH, 1), [60, 0, 0, 0, 0, 0]);
+}
+
+#[test]
+fn standby_of_a_single_group_displaces_no_owner() {
+    let mut log = Log::balanced(1, 1);
+    (2..=50).for_each(|port| log.update(port, [candidacy(1, "jobs", 1)]));
+    assert_eq!((log.ports(), log.requested()), (vec![1], vec![]));
 }
 
 #[test]

@@ -169,14 +169,15 @@ impl Planner<'_> {
 
     /// Returns the positions of the participants that may have one shard more than `share`.
     ///
-    /// These are the ones that have it already, and a newcomer that outranks enough of them. A newcomer competes only if it
-    /// outranks everyone without an extra shard, because the released shard would otherwise go to a third candidate.
+    /// These are the ones that have it already, and a newcomer that claims one and outranks enough of them. It competes only
+    /// if it outranks everyone without an extra shard, because the released shard would otherwise go to a third candidate.
     fn remainder_holders(&self, share: usize, remainder: usize) -> Vec<usize> {
         let all = &self.participants;
-        let without = all.iter().filter(|it| it.load <= share && !it.candidate.is_new);
+        let without = all.iter().filter(|it| it.load <= share && !it.candidate.claims_remainder);
         let best_without = without.map(|it| it.rank).max();
         let competes = |it: &Participant<'_>| {
-            it.inherited <= share && (it.load > share || it.candidate.is_new && Some(it.rank) > best_without)
+            it.inherited <= share
+                && (it.load > share || it.candidate.claims_remainder && Some(it.rank) > best_without)
         };
         let mut holders: Vec<usize> = (0..all.len()).filter(|it| competes(&all[*it])).collect();
         holders.sort_by_key(|it| Reverse(all[*it].rank));
