@@ -13,14 +13,14 @@ use std::time::Duration;
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::log_event::hex;
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Revocation, Revoked, SeedId,
-    SeedRecord, Stages, Subject, TagUpdate, Vote,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
+    Revocation, Revoked, SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
 };
 use coterie_common::{
     Address, Advertisement, CampaignUpdate, Epoch, Finding, HostEvidence, Incarnation, MemberId, RunId,
     SecretKey, SeedKey, Service, ServiceUpdate, Timestamp, Token, Version, Wire,
 };
-use coterie_seed::core::entry::{Applied, Body, DeathRecord};
+use coterie_seed::core::entry::{Applied, Body, DeathRecord, ReachabilityRecord};
 use coterie_seed::core::{Entry, Registry};
 use coterie_seed::raft::Store;
 use coterie_seed::raft::store::Identity;
@@ -157,21 +157,37 @@ fn fifth_version_entries() -> Vec<Entry> {
     ]
 }
 
+/// Returns the kinds of entry that the sixth cluster version adds. It is not released, so their bytes may still change.
+fn sixth_version_entries() -> Vec<Entry> {
+    let (key, ballot) = (SecretKey::from_bytes([7; 32]), BallotId { term: 2, number: 5 });
+    let change = Reachability { member: id(6001), after: Epoch(4), is_reachable: false };
+    let votes = vec![Vote::new(SeedId(1), ballot, Subject::Reachability(change), Finding::Refused)];
+    let token = Token::signed(&key, 9, Timestamp::from_micros(5), 3);
+    let renewal = Box::new(Renewal::new(&key, id(6001), 2, token));
+    let vote = renewal.vote(ClusterId([0xab; 16]), &key);
+    vec![
+        Entry::new(Body::Reachability(vec![ReachabilityRecord { change, ballot, votes }])),
+        Entry::new(Body::Renewal { renewal, votes: [(SeedId(1), vote)].into() }),
+    ]
+}
+
 fn read_stored(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name)).unwrap()
 }
 
 #[test]
 fn entry_encoding_is_unchanged() {
-    let released = ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt", "entries-5.txt"]
-        .map(read_stored)
-        .concat();
+    let released =
+        ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt", "entries-5.txt", "entries-6.txt"]
+            .map(read_stored)
+            .concat();
     let entries = [
         entries(),
         second_version_entries(),
         third_version_entries(),
         fourth_version_entries(),
         fifth_version_entries(),
+        sixth_version_entries(),
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());
