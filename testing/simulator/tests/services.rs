@@ -90,7 +90,8 @@ fn instances_return_after_rejoin_and_restore_and_survive_a_new_cluster() {
     let (first, second) =
         ((2_500, Fault::Advertise(0, INSTANCES)), (4_000, Fault::Advertise(0, FAILED_INSTANCE)));
     for (faults, expected) in [
-        (vec![(5_000, Fault::Pause(Host::Peer(0), Duration::from_secs(8)))], 3),
+        // Without a later fault, the end of fault injection would resume the peer after a second.
+        (vec![(5_000, Fault::Pause(Host::Peer(0), Duration::from_secs(8))), (13_000, Fault::Heal)], 3),
         (vec![(3_000, Fault::BackUpSeeds), (5_000, Fault::RestoreSeeds(Duration::from_millis(100)))], 3),
         (vec![(5_000, Fault::ForceNewCluster)], 2),
     ] {

@@ -4,12 +4,18 @@
 //! With leases, a candidate that cannot open connections blocks no shard, although it answers probes.
 //!
 //! Only an older cluster, another number of shards or a token rejects a candidacy, because the applications stay within
-//! the cluster's limits. `scopes` checks the refusals by a token.
+//! the cluster's limits. `scopes` checks the refusals by a token. A candidacy that was accepted before is not rejected,
+//! and may be missing from the log for as long as it keeps retrying and the seeds keep refusing it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use coterie_common::message::{OwnAction, OwnRequest};
+use coterie_common::record::RecordUpdate;
 use coterie_common::{Address, Instant, MemberId, RejectReason, Version};
 use coterie_peer::core::CandidacyEvent;
+use coterie_seed::core::entry::Body;
+use coterie_seed::core::{Entry, Payload};
 
 use crate::check::candidacies::{Candidacies, Holding, OpenCandidacy};
 use crate::check::invariant::Invariant;
@@ -17,6 +23,9 @@ use crate::check::observed::Observed;
 use crate::check::processes::Processes;
 use crate::check::scoped_members::is_by_token;
 use crate::check::truth::Truth;
+
+/// The longest time between two attempts of a refused candidacy, with a margin for the commit.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(7);
 
 #[derive(Default)]
 pub(super) struct ShardsAssigned {
@@ -29,11 +38,24 @@ pub(super) struct ShardsAssigned {
     renewed: BTreeMap<MemberId, Instant>,
     /// Whether the seed that started last has `--lease`. In the end, all seeds have the same.
     has_leases: bool,
+    /// The record in the entry that is being committed.
+    committing: Option<RecordUpdate>,
+    /// When the seeds last refused a candidacy of a peer in a group. Older refusals than `RETRY_TIME_MAX` are dropped.
+    refused: BTreeMap<(String, Address), Instant>,
 }
 
 impl ShardsAssigned {
     fn wants_shards(&self, candidacy: &OpenCandidacy) -> bool {
         !candidacy.has_withdrawn && !self.draining.contains(&candidacy.peer)
+    }
+
+    fn record_refusals(&mut self, now: Instant, update: &RecordUpdate, truth: &Truth) {
+        for (number, rejection) in truth.registry().refusals(update) {
+            let candidacy = update.record.candidacies().iter().find(|it| it.number == number);
+            if let Some(candidacy) = candidacy.filter(|_| rejection.reason != RejectReason::Ended) {
+                self.refused.insert((candidacy.group.clone(), update.member.address), now);
+            }
+        }
     }
 
     fn find_other_candidates(&self, truth: &Truth) -> Option<String> {
@@ -45,6 +67,10 @@ impl ShardsAssigned {
             .collect();
         believed.sort_unstable();
         logged.sort_unstable();
+        let is_retrying =
+            |(group, peer): &(&String, Address)| self.refused.contains_key(&((*group).clone(), *peer));
+        believed.retain(|it| !is_retrying(it));
+        logged.retain(|it| !is_retrying(it));
         (believed != logged).then(|| {
             format!("the applications have the candidacies {believed:?}, but the log has {logged:?}")
         })
@@ -78,9 +104,24 @@ impl Invariant for ShardsAssigned {
         "shards_assigned"
     }
 
-    fn observe(&mut self, now: Instant, observed: &Observed<'_>, _truth: &Truth) -> Result<(), String> {
+    fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         self.candidacies.observe(observed);
+        self.refused.retain(|_, at| now.since(*at) <= RETRY_TIME_MAX);
         match *observed {
+            Observed::Committing {
+                payload:
+                    Payload::Entry(Entry {
+                        body: Body::Own(OwnRequest { action: OwnAction::Record(update), .. }),
+                        ..
+                    }),
+                ..
+            } => self.committing = Some(update.clone()),
+            Observed::Committed { .. } => {
+                self.committing
+                    .take()
+                    .into_iter()
+                    .for_each(|update| self.record_refusals(now, &update, truth));
+            }
             Observed::CandidacyChanged { event: CandidacyEvent::Rejected(rejection), .. } => {
                 let has_other_count = rejection.reason == RejectReason::Superseded
                     && rejection.detail.contains("this member expects");

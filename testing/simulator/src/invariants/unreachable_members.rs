@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::message::SeedId;
-use coterie_common::{Instant, MemberId, ProbeTarget};
+use coterie_common::{Endpoint, Instant, MemberId, ProbeTarget};
 use coterie_seed::core::entry::ReachabilityRecord;
 
 use crate::check::invariant::Invariant;
@@ -67,7 +67,7 @@ impl Invariant for UnreachableMembers {
             }
             Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => self.marked.clear(),
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
-                let is_served = |id: &MemberId| catalog.endpoints_of(*id).iter().any(|it| it.is_available());
+                let is_served = |id: &MemberId| catalog.endpoints_of(*id).iter().any(Endpoint::is_available);
                 if let Some(id) = self.marks.marked_in(epoch).find(is_served) {
                     return Err(format!(
                         "at epoch {epoch}, {peer} sends requests to the unreachable member {id}"

@@ -96,7 +96,7 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
         OwnAction::Leave(_) => {}
         OwnAction::Update(update) => drop(update.tags.insert("name".to_owned(), name)),
         OwnAction::Campaigns(update) | OwnAction::FailedCampaigns { update, .. } => {
-            drop(update.campaigns.insert(ADDED, name))
+            update.campaigns.insert(ADDED, name);
         }
         OwnAction::Services(update) => {
             update.advertisement.services.insert(name, Service { port: 83, is_healthy: true });

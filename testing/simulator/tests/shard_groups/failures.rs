@@ -136,8 +136,10 @@ fn recovery_ends_all_ownerships() {
 /// The second survivor knows nothing of the tokens that the first successor has issued.
 #[test]
 fn tokens_rise_across_a_recovery_from_a_second_survivor() {
-    let drops = (0..60).map(|drop| (AT + 7_000 + 50 * drop, Fault::DropShard(0)));
-    let plan = exclusive(drops.chain([
+    // The changes of tags raise the tokens. More releases in a row would count as failing work.
+    let change = |step| if step < 56 { Fault::SetTags(0) } else { Fault::DropShard(0) };
+    let changes = (0..60).map(|step| (AT + 7_000 + 50 * step, change(step)));
+    let plan = exclusive(changes.chain([
         (AT, Fault::RecoverFrom(0)),
         (AT + 11_000, Fault::RecoverFrom(1)),
         (AT + 11_000, Fault::Kill(Host::Peer(0))),
@@ -145,7 +147,7 @@ fn tokens_rise_across_a_recovery_from_a_second_survivor() {
         (AT + 18_000, Fault::Heal),
     ]));
     let timeline = Timeline::of(&plan);
-    assert_eq!(timeline.marks.get("shards_dropped"), 60);
+    assert_eq!(timeline.marks.get("shards_dropped"), 4);
     assert_all_granted_again(&timeline, AT + 11_000);
     assert_found(&plan, InjectedBug::RecoveryIgnoresClock, "shard_tokens", "without a higher token");
 }
