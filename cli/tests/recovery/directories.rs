@@ -89,6 +89,8 @@ fn stale_directory_is_rejected_and_replaced() {
     start_and_handshake(&mut cluster, old, leader);
     cluster.kill(old);
     copy_dir(&copied, &cluster.data_dir(old));
+    // The other follower may have missed the last start, and would reject the copy for its start count instead.
+    raise_start_count(&cluster.data_dir(old));
     let printed = start_and_expect_exit(&mut cluster, old);
     let own = cluster.address(old).to_string();
     assert!(printed.contains("is a copy of another: its log ends at entry "), "{printed}");

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 
-use crate::{ClusterLogs, DEADLINE, program};
+use crate::{ClusterLogs, DEADLINE, command, program, wait_until};
 
 /// Node options for tests that load a node, or assert that no node is removed. With the default timeouts such a test
 /// would assert that an unoptimized node on a busy machine answers within a second.
@@ -90,7 +90,19 @@ impl TestCluster {
         };
         let mut cluster = Self::from_layout(files, layout);
         cluster.start_all();
+        if peers == 0 {
+            cluster.wait_for_bootstrap();
+        }
         cluster
+    }
+
+    /// Waits until a seed has applied the bootstrap, which fixes the cluster version. Only a join shows that in the logs.
+    fn wait_for_bootstrap(&self) {
+        wait_until("the bootstrap", || {
+            let output = command().current_dir(self.path()).arg("status").output().expect("the program runs");
+            let status = String::from_utf8_lossy(&output.stdout);
+            status.lines().any(|line| line.starts_with("cluster ") && !line.starts_with("cluster none"))
+        });
     }
 
     /// Prepares a cluster in `files` without starting any node.
