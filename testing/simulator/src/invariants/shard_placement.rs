@@ -3,13 +3,14 @@
 //! - An unreachable candidate keeps its shards, and gets none while a reachable one exists.
 //! - A newcomer causes no move if its unreachable namesakes hold a whole share.
 //! - A candidate gets no shard that it declines. Such a shard waits only if three candidates decline it, or all.
+//! - A newcomer that works in several groups and ranks first gets a shard, also if the group has too few for all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::message::OwnAction;
 use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::{CandidateId, CandidateSummary, Owner};
-use coterie_common::shards::member_hash;
+use coterie_common::shard_group::{Candidacy, CandidateId, CandidateSummary, Owner};
+use coterie_common::shards::{ShardHash, member_hash};
 use coterie_common::{Instant, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};
@@ -34,6 +35,8 @@ pub(super) struct ShardPlacement {
     committing: Option<(RecordUpdate, Option<u64>)>,
     /// The shards that each candidacy declines.
     declined: BTreeMap<CandidateId, BTreeSet<u32>>,
+    /// The hash of each candidacy's name when the registry added it.
+    names: BTreeMap<CandidateId, u64>,
 }
 
 impl ShardPlacement {
@@ -63,6 +66,35 @@ impl ShardPlacement {
             self.declined
                 .insert(id, record.declined_by(id.number).iter().copied().filter(is_accepted).collect());
         }
+    }
+
+    /// Checks that the candidacies which the applied `update` has added get the shards that their ranks give them.
+    fn check_spread(&mut self, update: &RecordUpdate, truth: &Truth) -> Result<(), String> {
+        let candidacies = update.record.candidacies();
+        let Some(member) = truth.registry().member(update.member) else { return Ok(()) };
+        for Candidacy { number, group: name, .. } in candidacies {
+            let id = CandidateId { member: update.member, number: *number };
+            let has = |group: &LoggedGroup| group.candidates.iter().any(|it| it.id == id);
+            let before = self.before.get(name);
+            let Some(after) = truth.shard_groups().get(name).filter(|it| has(it) && !before.is_some_and(has))
+            else {
+                continue;
+            };
+            self.names.insert(id, member_hash(member));
+            let rank =
+                |id: CandidateId| self.names.get(&id).map(|hash| ShardHash::of_group(name).score(*hash));
+            let mut others = after.candidates.iter().filter(|it| it.id != id);
+            if truth.registry().version() >= Version::SIXTH
+                && candidacies.iter().any(|other| other.group != *name)
+                && !after.has_declines
+                && self.reachable(after).count() == after.candidates.len()
+                && others.all(|it| rank(it.id).is_some_and(|other| Some(other) < rank(id)))
+                && !after.table.owners().any(|(_, it)| it.candidate == id || it.is_release_requested)
+            {
+                return Err(format!("no shard of {name} moves to {}, which ranks first", id.member));
+            }
+        }
+        Ok(())
     }
 
     fn check_owners(&self, index: u64, name: &str, after: &LoggedGroup, truth: &Truth) -> Result<(), String> {
@@ -172,6 +204,7 @@ impl Invariant for ShardPlacement {
                     && truth.registry().lapse_sequence(update.member) != sequence
                 {
                     self.record_declines(&update, truth);
+                    self.check_spread(&update, truth)?;
                 }
                 for (name, after) in
                     truth.shard_groups().iter().filter(|_| truth.registry().version() >= Version::SIXTH)
@@ -182,7 +215,10 @@ impl Invariant for ShardPlacement {
                     }
                 }
             }
-            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => self.declined.clear(),
+            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
+                self.declined.clear();
+                self.names.clear();
+            }
             _ => {}
         }
         Ok(())

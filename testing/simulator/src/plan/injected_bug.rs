@@ -185,6 +185,8 @@ pub enum InjectedBug {
     DeclinesIgnored,
     /// The registry treats a failed candidacy or campaign as one that has ended on purpose.
     FailuresIgnored,
+    /// The registry sees only the newest candidacy of a member, so it does not spread small groups.
+    OtherGroupsIgnored,
     /// The signature of a vote does not cover the joiner's token, so a leader can remove the token from the entry.
     VotesOmitToken,
     /// Seeds apply the default quotas instead of those of a token.
@@ -300,15 +302,16 @@ impl InjectedBug {
     pub const LAPSE_RULES: [InjectedBug; 3] =
         [InjectedBug::LapsesIgnoreLeases, InjectedBug::LapsesIgnoreOutages, InjectedBug::LapsesDropped];
 
-    /// The bugs that each omit one rule for unreachable members or failing work. The scenarios in
+    /// The bugs that each omit one rule for unreachable members, failing work or small groups. The scenarios in
     /// `testing/simulator/tests/shard_groups/failing_workers.rs` detect them.
-    pub const FAILURE_RULES: [InjectedBug; 6] = [
+    pub const FAILURE_RULES: [InjectedBug; 7] = [
         InjectedBug::MarksWithoutProbe,
         InjectedBug::MarksClearedWithoutProbe,
         InjectedBug::MarksNeverCleared,
         InjectedBug::MarksIgnored,
         InjectedBug::DeclinesIgnored,
         InjectedBug::FailuresIgnored,
+        InjectedBug::OtherGroupsIgnored,
     ];
 
     /// The bugs that each omit one rule of token renewals. The scenario in `testing/simulator/tests/renewals.rs` detects

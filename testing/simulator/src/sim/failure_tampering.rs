@@ -1,4 +1,4 @@
-//! Applies the injected bugs about unreachable members and failing work.
+//! Applies the injected bugs about unreachable members, failing work and small groups.
 
 use coterie_common::message::{OwnAction, Reachability, Subject, Vote};
 use coterie_common::record::{Record, RecordUpdate};
@@ -37,8 +37,13 @@ pub(super) fn tamper_with_marks(
 }
 
 /// Returns `action` without what `bug` makes the registry ignore.
-pub(super) fn without_failures(bug: InjectedBug, mut action: OwnAction) -> OwnAction {
+pub(super) fn without_ignored(bug: InjectedBug, mut action: OwnAction) -> OwnAction {
     match (bug, &mut action) {
+        (InjectedBug::OtherGroupsIgnored, action) => {
+            if let OwnAction::Record(RecordUpdate { record: Record::ShardGroups(candidacies), .. }) = action {
+                *candidacies = candidacies.pop().into_iter().collect();
+            }
+        }
         (InjectedBug::FailuresIgnored, OwnAction::FailedCampaigns { failed, .. }) => failed.clear(),
         (_, OwnAction::Record(RecordUpdate { record: Record::FailingShardGroups(record), .. })) => {
             if bug == InjectedBug::DeclinesIgnored {

@@ -19,7 +19,7 @@ use coterie_seed::core::{Entry, Input, Payload};
 use rand::RngExt;
 
 use super::Simulation;
-use super::failure_tampering::{tamper_with_marks, without_failures};
+use super::failure_tampering::{tamper_with_marks, without_ignored};
 use crate::model::host::Host;
 use crate::plan::injected_bug::InjectedBug;
 
@@ -233,9 +233,12 @@ impl Simulation {
                     ..
                 }),
             ) if candidacies.iter().any(|it| !it.released.is_empty()) => return None,
-            (InjectedBug::DeclinesIgnored | InjectedBug::FailuresIgnored, SessionMessage::Own(request)) => {
+            (
+                InjectedBug::DeclinesIgnored | InjectedBug::FailuresIgnored | InjectedBug::OtherGroupsIgnored,
+                SessionMessage::Own(request),
+            ) => {
                 *request =
-                    OwnRequest::new(&self.peer_on(id)?.key(), without_failures(bug, request.action.clone()));
+                    OwnRequest::new(&self.peer_on(id)?.key(), without_ignored(bug, request.action.clone()));
             }
             (_, SessionMessage::Leaders { .. } | SessionMessage::Own(_)) => {
                 return self.tamper_with_elections(bug, id, message);

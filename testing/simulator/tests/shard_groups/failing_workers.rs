@@ -110,6 +110,17 @@ fn shard_that_fails_everywhere_delays_only_itself() {
     assert_eq!(timeline.counts(END), [4, 4, 4]);
 }
 
+/// Peers 0, 1 and 2 each own the only shard of a group. Peer 3 works in a fourth group, and then joins theirs.
+#[test]
+fn worker_of_several_groups_takes_small_groups_from_their_first_owners() {
+    // The names decide the ranks. Peer 3 ranks first in at least one of these groups.
+    let join = |peer, group: usize| Fault::JoinGroup(peer, Worker { group: group + 4, shards: 1, ..WORKER });
+    let first = (0..4).map(|peer| (2_000, join(peer, peer)));
+    let plan = plan_of(first.chain((0..3).map(|group| (AT + 500 * group as u64, join(3, group)))));
+    assert!(Timeline::of(&plan).grants_since(AT).iter().any(|it| it.peer == 3));
+    assert_found(&plan, InjectedBug::OtherGroupsIgnored, "shard_placement", "which ranks first");
+}
+
 #[test]
 fn sole_failing_candidate_keeps_retrying() {
     let plan = plan_of([
