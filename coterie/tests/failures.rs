@@ -1,5 +1,7 @@
 //! Which ends of a worker the seeds show as an outage, and what happens to work that keeps failing.
 
+use std::time::{Duration, Instant};
+
 use coterie::testing::TestCluster;
 use coterie::{Candidacy, Leadership, LocalMember};
 use coterie_common::net::Authenticator;
@@ -89,4 +91,39 @@ async fn dropped_candidacy_ends_before_the_next_one_starts() {
     for shards in 1..=3 {
         drop(with_deadline("the candidacy", member.shard_group(JOBS, shards).join()).await.unwrap());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn supervised_worker_that_keeps_panicking_joins_after_a_pause() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    let mut failed_at = Instant::now();
+    for failures in 0..=5 {
+        let mut shards = with_deadline("the candidacy", member.shard_group(JOBS, 1).join()).await.unwrap();
+        assert!(failures < 5 || failed_at.elapsed() >= Duration::from_secs(1));
+        let shard = with_deadline("the shard", shards.next()).await.unwrap();
+        failed_at = Instant::now();
+        let task = tokio::spawn(async move {
+            let _handles = (shard, shards);
+            panic!("the work failed");
+        });
+        assert!(task.await.unwrap_err().is_panic());
+    }
+}
+
+/// Each attempt is quick, although 5 s pass between the fifth grant and its release.
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_in_the_stream_does_not_count_as_work() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let member = member(&cluster).await;
+    let mut shards = with_deadline("the candidacy", member.shard_group(JOBS, 1).join()).await.unwrap();
+    for _ in 0..4 {
+        drop(with_deadline("the shard", shards.next()).await.unwrap());
+    }
+    tokio::time::sleep(Duration::from_millis(5_500)).await;
+    let shard = with_deadline("the fifth grant", shards.next()).await.unwrap();
+    let failed_at = Instant::now();
+    drop(shard);
+    let _retried = with_deadline("the grant after the pause", shards.next()).await.unwrap();
+    assert!(failed_at.elapsed() >= Duration::from_secs(1));
 }

@@ -1,7 +1,7 @@
 """The rule that pauses work which keeps ending as soon as it starts. peer/src/core/pauses.rs has it for Rust.
 
-The work is a shard that the program releases without a request, or a leadership that fails. A few such ends cause no
-pause, because a program may release a shard on purpose, and a single error needs a quick restart.
+The work is a shard that the program releases without a request, or a leadership or candidacy that fails. A few such
+ends cause no pause, because a program may release a shard on purpose, and a single error needs a quick restart.
 """
 
 from __future__ import annotations
@@ -35,12 +35,14 @@ _log = logging.getLogger("coterie")
 @dataclass(frozen=True)
 class _Count:
     ends: int
+    ended_at: float
+    """The time of the last of them."""
     expires_at: float
     """Work that starts at this time or later has a new count."""
 
 
 class Pauses(Generic[K]):
-    """The counts and pauses of one kind of work, by shard or by election."""
+    """The counts and pauses of one kind of work, by shard, election or shard group."""
 
     def __init__(self, warning: str) -> None:
         self._warning = warning
@@ -68,16 +70,20 @@ class Pauses(Generic[K]):
     def restart_count(self, work: K) -> None:
         self._counts.pop(work, None)
 
+    def overlaps_last_end(self, work: K, started_at: float) -> bool:
+        """Returns whether work that started then was running at the last counted end. Such ends count once."""
+        return work in self._counts and started_at < self._counts[work].ended_at
+
     def count_end(self, work: K, now: float) -> None:
         """Counts an end that the work has caused, after `on_stopped`."""
         ends = self._counts[work].ends + 1 if work in self._counts else 1
         if ends < ENDS_UNTIL_PAUSE:
-            self._counts[work] = _Count(ends, now + STEADY_TIME)
+            self._counts[work] = _Count(ends, now, now + STEADY_TIME)
             return
         pause = min(PAUSE[0] * (1 << min(ends - ENDS_UNTIL_PAUSE, 16)), PAUSE[1])
         # Pauses end at whole seconds, so that thousands of shards cause at most one update per second.
         end = self._pause_ends[work] = math.ceil(now + pause)
-        self._counts[work] = _Count(ends, end + FORGET_AFTER)
+        self._counts[work] = _Count(ends, now, end + FORGET_AFTER)
         self.due_at = min(self.due_at, end)
         if now >= self._warned_at + WARNING_INTERVAL:
             self._warned_at = now

@@ -61,6 +61,11 @@ class PausesTest(unittest.TestCase):
         self.fail_at(61)
         self.assertEqual(self.log.warning.call_count, 2)
 
+    def test_work_that_ran_at_the_last_end_overlaps_it(self):
+        self.fail_at(1, duration=1)
+        cases = [(7, 1.9), (7, 2), (8, 0)]
+        self.assertEqual([self.pauses.overlaps_last_end(*it) for it in cases], [True, False, False])
+
     def test_expired_counts_are_freed(self):
         self.fail_at(0, work=1)
         self.fail_at(1, work=2)
@@ -330,6 +335,25 @@ class StoppedWorkTest(FailureTest):
             gaps = [later - earlier for earlier, later in itertools.pairwise(led_at)]
             self.assertEqual([int(gap) for gap in gaps[:11] + gaps[13:]], [0] * 10 + [1, 0, 0])
             self.assertTrue(2 <= gaps[11] < 3.1 and 4 <= gaps[12] < 5.1, gaps)
+
+    @simulated
+    async def test_failing_worker_joins_again_after_a_growing_pause(self):
+        async with await self.start():
+            joined_at = []
+            for fails in [False] * 6 + [True] * 7:
+                with contextlib.suppress(OSError):
+                    async with await self.group.join(10) as candidacy:
+                        joined_at.append(time.monotonic())
+                        await settle()
+                        self.seeds.grant([2])
+                        async with await candidacy.next(1):
+                            if fails:
+                                raise OSError
+                await settle()
+            gaps = [later - earlier for earlier, later in itertools.pairwise(joined_at)]
+            self.assertTrue(max(gaps[:10]) < 1 <= gaps[10] < 2.5 and 2 <= gaps[11] < 3.5, gaps)
+            with self.assertRaisesRegex(coterie.DeadlineError, "they keep failing"):
+                await self.group.join(1)
 
 
 class RefusalTest(FailureTest):

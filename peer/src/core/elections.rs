@@ -31,7 +31,7 @@ use crate::core::context::Context;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
-use crate::core::pauses::Pauses;
+use crate::core::pauses::{Attempt, Pauses};
 use crate::core::resend::Resend;
 
 /// This peer's part in the elections.
@@ -161,7 +161,9 @@ impl Elections {
         };
         self.failed.insert(number, self.sequence);
         self.pauses.remove_expired(cx.now);
-        if let Some(pause) = elected_at.and_then(|at| self.pauses.count_end(election.clone(), at, cx.now)) {
+        if let Some(pause) =
+            elected_at.and_then(|at| self.pauses.count_end(election.clone(), Attempt::at(at), cx.now))
+        {
             let line = EventLine::new("LEADER_FAILING").with("election", election);
             cx.log(line.with("pause_ms", pause.as_millis() as u64));
         }
@@ -324,7 +326,7 @@ impl Elections {
         }
         for (id, campaign) in self.campaigns.extract_if(.., |_, campaign| campaign.token.is_some()) {
             if let Some(at) = campaign.elected_at {
-                self.pauses.handle_uncounted_end(&campaign.election, at, cx.now);
+                self.pauses.handle_uncounted_end(&campaign.election, Attempt::at(at), cx.now);
             }
             log_loss(cx, &campaign, reason);
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));

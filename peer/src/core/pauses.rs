@@ -1,7 +1,7 @@
 //! The rule that pauses work which keeps ending as soon as it starts.
 //!
-//! The work is a shard that the application releases without a request, or a leadership that fails. A few such ends cause
-//! no pause, because an application may release a shard on purpose, and a single crash needs a quick restart.
+//! The work is a shard that the application releases without a request, or a leadership or candidacy that fails. A few such
+//! ends cause no pause, because an application may release a shard on purpose, and a single crash needs a quick restart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 /// How long a count outlasts its pause if the work does not start again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
-/// The counts and pauses of one kind of work. `K` identifies a shard or an election.
+/// The counts and pauses of one kind of work. `K` identifies a shard, an election or a shard group.
 #[derive(Clone, Debug)]
 pub(crate) struct Pauses<K> {
     counts: BTreeMap<K, Count>,
@@ -33,8 +33,24 @@ pub(crate) struct Pauses<K> {
 #[derive(Clone, Copy, Debug)]
 struct Count {
     ends: u32,
-    /// Work that starts at this time or later has a new count.
+    /// The time of the last of them.
+    ended_at: Instant,
+    /// Work that is offered at this time or later has a new count.
     expires_at: Instant,
+}
+
+/// One attempt at the work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    offered_at: Instant,
+    /// When the application took the work. A shard can wait for that.
+    pub(crate) started_at: Instant,
+}
+
+impl Attempt {
+    pub(crate) fn at(now: Instant) -> Self {
+        Attempt { offered_at: now, started_at: now }
+    }
 }
 
 impl<K> Default for Pauses<K> {
@@ -44,26 +60,30 @@ impl<K> Default for Pauses<K> {
 }
 
 impl<K: Ord + Clone> Pauses<K> {
-    /// Counts the end of work that began at `started`. Returns the length of the pause, if one starts.
-    pub(crate) fn count_end(&mut self, work: K, started: Instant, now: Instant) -> Option<Duration> {
-        self.handle_uncounted_end(&work, started, now);
+    /// Counts the end of an attempt. Returns the length of the pause, if one starts.
+    pub(crate) fn count_end(&mut self, work: K, attempt: Attempt, now: Instant) -> Option<Duration> {
+        self.handle_uncounted_end(&work, attempt, now);
+        // Several workers of one member that fail together count once.
+        if self.counts.get(&work).is_some_and(|count| attempt.offered_at < count.ended_at) {
+            return None;
+        }
         let ends = self.counts.get(&work).map_or(1, |count| count.ends.saturating_add(1));
         let Some(doublings) = ends.checked_sub(ENDS_BEFORE_PAUSE) else {
-            self.counts.insert(work, Count { ends, expires_at: now + STEADY_TIME });
+            self.counts.insert(work, Count { ends, ended_at: now, expires_at: now + STEADY_TIME });
             return None;
         };
         let pause = PAUSE.0.saturating_mul(2u32.saturating_pow(doublings)).min(PAUSE.1);
         let until = round_up(now + pause);
-        self.counts.insert(work.clone(), Count { ends, expires_at: until + REMEMBERED_FOR });
+        self.counts.insert(work.clone(), Count { ends, ended_at: now, expires_at: until + REMEMBERED_FOR });
         self.paused.insert(work, until);
         self.deadline = self.deadline.min(until);
         Some(until.since(now))
     }
 
     /// Handles an end that the work has not caused. It restarts the count only if the work was steady.
-    pub(crate) fn handle_uncounted_end(&mut self, work: &K, started: Instant, now: Instant) {
-        let has_expired = self.counts.get(work).is_some_and(|count| started >= count.expires_at);
-        if has_expired || now.since(started) >= STEADY_TIME {
+    pub(crate) fn handle_uncounted_end(&mut self, work: &K, attempt: Attempt, now: Instant) {
+        let has_expired = self.counts.get(work).is_some_and(|count| attempt.offered_at >= count.expires_at);
+        if has_expired || now.since(attempt.started_at) >= STEADY_TIME {
             self.restart_count(work);
         }
     }
@@ -119,7 +139,7 @@ mod tests {
     /// Returns a table in which shard 7 has ended `ends` times at the start.
     fn after_ends(ends: u32) -> Pauses<u32> {
         let mut pauses = Pauses::default();
-        (0..ends).for_each(|_| _ = pauses.count_end(7, at(0), at(0)));
+        (0..ends).for_each(|_| _ = pauses.count_end(7, Attempt::at(at(0)), at(0)));
         pauses
     }
 
@@ -128,7 +148,7 @@ mod tests {
         let (mut pauses, mut now) = (Pauses::default(), at(0));
         let mut seconds = Vec::new();
         for _ in 0..50 {
-            let pause = pauses.count_end(7, now, now).unwrap_or_default();
+            let pause = pauses.count_end(7, Attempt::at(now), now).unwrap_or_default();
             assert_eq!((pauses.is_paused(&7), pauses.is_paused(&8)), (!pause.is_zero(), false));
             now = now + pause;
             assert_eq!(pauses.poll(now), !pause.is_zero());
@@ -140,20 +160,38 @@ mod tests {
 
     #[test]
     fn steady_work_restarts_the_count() {
-        assert!(after_ends(4).count_end(7, at(0), at(4_999)).is_some());
-        assert!(after_ends(4).count_end(7, at(0), at(5_000)).is_none());
+        assert!(after_ends(4).count_end(7, Attempt::at(at(0)), at(4_999)).is_some());
+        assert!(after_ends(4).count_end(7, Attempt::at(at(0)), at(5_000)).is_none());
         for (requested_at, is_paused) in [(5_999, true), (6_000, false)] {
             let mut pauses = after_ends(5);
-            pauses.handle_uncounted_end(&7, at(1_000), at(requested_at));
-            assert_eq!(pauses.count_end(7, at(7_000), at(7_000)).is_some(), is_paused);
+            pauses.handle_uncounted_end(&7, Attempt::at(at(1_000)), at(requested_at));
+            assert_eq!(pauses.count_end(7, Attempt::at(at(7_000)), at(7_000)).is_some(), is_paused);
         }
+    }
+
+    #[test]
+    fn time_before_the_start_is_neither_work_nor_a_gap() {
+        let attempt = Attempt { started_at: at(60_000), ..Attempt::at(at(0)) };
+        assert!(after_ends(4).count_end(7, attempt, at(64_999)).is_some());
+        assert!(after_ends(4).count_end(7, attempt, at(65_000)).is_none());
+    }
+
+    #[test]
+    fn overlapping_attempts_count_once() {
+        let mut pauses = Pauses::default();
+        let mut fail_ten = |round: u64| {
+            let ends = (0..10)
+                .map(|it| pauses.count_end(7, Attempt::at(at(100 * round)), at(100 * round + 50 + it)));
+            ends.flatten().count()
+        };
+        assert_eq!([0, 1, 2, 3, 4].map(&mut fail_ten), [0, 0, 0, 0, 1]);
     }
 
     #[test]
     fn count_expires_without_new_work() {
         for (ends, expiry) in [(4, 5_000), (5, 601_000)] {
-            assert!(after_ends(ends).count_end(7, at(expiry - 1), at(expiry + 1)).is_some());
-            assert!(after_ends(ends).count_end(7, at(expiry), at(expiry + 1)).is_none());
+            assert!(after_ends(ends).count_end(7, Attempt::at(at(expiry - 1)), at(expiry + 1)).is_some());
+            assert!(after_ends(ends).count_end(7, Attempt::at(at(expiry)), at(expiry + 1)).is_none());
             let mut pauses = after_ends(ends);
             pauses.remove_expired(at(expiry + 4_999));
             assert_eq!(pauses.counts.len(), 1);
@@ -166,7 +204,7 @@ mod tests {
     fn pauses_within_one_second_end_together() {
         let mut pauses = Pauses::default();
         for shard in 1..=1_000 {
-            (0..5).for_each(|_| _ = pauses.count_end(shard, at(shard), at(shard)));
+            (0..5).for_each(|_| _ = pauses.count_end(shard, Attempt::at(at(shard)), at(shard)));
         }
         assert!(!pauses.poll(at(1_999)) && pauses.paused().len() == 1_000);
         assert!(pauses.poll(at(2_000)) && pauses.paused().len() == 0);

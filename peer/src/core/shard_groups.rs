@@ -9,6 +9,7 @@
 //!
 //! `lost_work` delays the update that follows a loss. `pauses` decides when the work on a shard is failing. The peer then
 //! *declines* the shard, so that the seeds lend it to another candidate, and starts no work on it until the pause ends.
+//! If whole candidacies keep failing, the peer delays its new ones in that group.
 
 mod candidacy;
 
@@ -19,12 +20,13 @@ use coterie_common::limits::{
 };
 use coterie_common::record::{Record, RecordUpdate, Refusals, Topic};
 use coterie_common::shard_group::{FailingCandidacies, check_group};
-use coterie_common::{Instant, MemberId, RejectReason, Rejection};
+use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
+use crate::core::pauses::Pauses;
 use crate::core::record_sender::RecordSender;
 use crate::core::topics::Topics;
 use candidacy::{OwnCandidacy, TableOutcome};
@@ -38,6 +40,8 @@ pub(crate) struct ShardGroups {
     /// The lost shards and their tokens that the application has not released.
     lost: LostWork<(CandidacyId, u32, u64)>,
     failed: FailedNumbers<CANDIDACIES_PER_MEMBER_MAX>,
+    /// The groups whose candidacies keep failing on this peer.
+    pauses: Pauses<String>,
     /// Whether the updates name the declined shards and the failed candidacies.
     reports_failures: bool,
     last_number: u64,
@@ -107,6 +111,11 @@ impl ShardGroups {
     /// Ends a candidacy whose work has failed, once the application has released its shards.
     pub(crate) fn fail(&mut self, id: CandidacyId) {
         self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::fail);
+    }
+
+    /// Records that the application has taken a shard some time after its grant.
+    pub(crate) fn handle_taken(&mut self, now: Instant, id: CandidacyId, shard: u32, token: u64) {
+        self.candidacies.get_mut(&id).into_iter().for_each(|it| it.handle_taken(now, shard, token));
     }
 
     /// Gives up shards on which the application has stopped working. Each is named with its token.
@@ -274,9 +283,11 @@ impl ShardGroups {
         if lacks_lease {
             self.interrupt(cx, LossReason::LeaseLapsed);
         }
+        self.pauses.poll(cx.now);
         let mut is_dispossessed = false;
         for candidacy in self.candidacies.values_mut() {
             let mut is_changed = candidacy.poll_hand_over(cx, hands_over);
+            count_end(cx, &mut self.pauses, candidacy);
             if let Some((number, has_failed)) = candidacy.finish_hand_over() {
                 is_changed = true;
                 if has_failed && me.is_some() {
@@ -293,7 +304,8 @@ impl ShardGroups {
             }
             // Without a push from a connected seed, the peer cannot know whether it needs a lease.
             let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
-            if may_submit && candidacy.wants_number() {
+            let is_paused = !candidacy.has_joined() && self.pauses.is_paused(&candidacy.topic().name);
+            if may_submit && !is_paused && candidacy.wants_number() {
                 self.last_number += 1;
                 candidacy.submit(self.last_number, self.sender.next_sequence());
                 is_changed = true;
@@ -337,6 +349,10 @@ impl ShardGroups {
             ))
         });
         cx.set_warning("the work on a shard keeps failing", failing);
+        let restarting = self.pauses.paused().next().map(|group| {
+            format!("this peer delays new candidacies in {group}; check the errors of the worker")
+        });
+        cx.set_warning("a worker of a shard group keeps failing", restarting);
         let refusal = self.candidacies.values().find_map(OwnCandidacy::refusal);
         cx.set_warning("the seeds refuse a candidacy", refusal.map(str::to_owned));
     }
@@ -364,14 +380,27 @@ impl ShardGroups {
         self.lost.deadline()
     }
 
-    /// Returns when the pause of a shard or of a refused candidacy ends, or `Instant::NEVER` if there is none.
+    /// Returns when the pause of a shard, a group or a refused candidacy ends, or `Instant::NEVER` if there is none.
     pub(crate) fn pause_deadline(&self) -> Instant {
-        self.candidacies.values().map(OwnCandidacy::pause_deadline).min().unwrap_or(Instant::NEVER)
+        self.candidacies.values().map(OwnCandidacy::pause_deadline).fold(self.pauses.deadline(), Instant::min)
     }
 
     /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the record.
     pub(crate) fn update_deadline(&self) -> Instant {
         self.lost.postpone(self.sender.deadline())
+    }
+}
+
+/// Counts the end of `candidacy` toward a pause of its group, if the application has just ended it.
+fn count_end(cx: &mut Context, pauses: &mut Pauses<String>, candidacy: &mut OwnCandidacy) {
+    let Some((attempt, has_failed)) = candidacy.take_ended_attempt() else { return };
+    let group = &candidacy.topic().name;
+    pauses.remove_expired(cx.now);
+    if !has_failed {
+        pauses.handle_uncounted_end(group, attempt, cx.now);
+    } else if let Some(pause) = pauses.count_end(group.clone(), attempt, cx.now) {
+        let line = EventLine::new("CANDIDACY_FAILING").with("group", group.as_str());
+        cx.log(line.with("pause_ms", pause.as_millis() as u64));
     }
 }
 

@@ -95,7 +95,7 @@ pub(crate) fn message(stream: &mut Stream<'_>) -> SessionMessage {
 pub(crate) fn inputs(stream: &mut Stream<'_>, seed: SeedSlot, candidacies: &mut u64) -> Vec<Input> {
     let from_seed = |message| Input::Session { seed, message: Message::Session(message) };
     let id = CandidacyId(candidacies.saturating_sub(stream.below(2)));
-    let request = match stream.below(8) {
+    let request = match stream.below(10) {
         0..3 => {
             *candidacies += 1;
             let group = name(stream);
@@ -110,6 +110,8 @@ pub(crate) fn inputs(stream: &mut Stream<'_>, seed: SeedSlot, candidacies: &mut 
         3 => CandidacyRequest::Release(releases(stream)),
         4 => CandidacyRequest::LeaseExpired { shard: stream.below(5) as u32, token: stream.below(16) },
         5 => CandidacyRequest::Withdraw,
+        8 => CandidacyRequest::Fail,
+        9 => CandidacyRequest::Taken { shard: stream.below(5) as u32, token: stream.below(16) },
         _ => return vec![from_seed(message(stream))],
     };
     vec![Input::Candidacy(id, request)]

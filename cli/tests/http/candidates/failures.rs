@@ -183,6 +183,21 @@ fn http_leader_in_a_crash_loop_waits_for_a_pause() {
 }
 
 #[test]
+fn http_worker_in_a_crash_loop_waits_for_a_pause() {
+    let (mut cluster, [peer]) = form(&[], &[]);
+    let times: Vec<_> = (0..=ENDS_BEFORE_PAUSE)
+        .map(|_| {
+            let granted = lead(peer, &group(1)).1.at;
+            wait_until("the outage", || observe(&cluster).0.iter().all(|it| it.candidates.is_empty()));
+            granted
+        })
+        .collect();
+    assert!((times[ENDS_BEFORE_PAUSE] - times[ENDS_BEFORE_PAUSE - 1]).as_secs() >= 1);
+    cluster
+        .wait_for("the event", 0, &[1], |_, it| it.event == "CANDIDACY_FAILING" && it.get("group") == "jobs");
+}
+
+#[test]
 fn accepted_worker_outlasts_a_group_with_another_count() {
     let (cluster, [peer, other]) = form(&[], &[]);
     let (worker, line) = lead(peer, &group(1));

@@ -61,6 +61,8 @@ class ShardGroup:
         extension, seeds = self._member._extension, self._member._describe_seeds()
         if extension.services.is_draining:
             return "this member is draining"
+        if self.name in extension.candidacies.pauses.paused:
+            return "this member delays its new candidacies, because they keep failing"
         if extension.candidacies.lacks_lease:
             return f"this member has no lease; check that all seeds run with --lease: {seeds}"
         return seeds

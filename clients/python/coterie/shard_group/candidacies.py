@@ -7,7 +7,7 @@ a new number, so no earlier grant can start work. With leases, a number lives wi
 
 `lost_work` delays the update that follows a loss. A candidacy *declines* the shards that `pauses` has paused, and holds
 them back if they are granted anyway. From cluster version 6, an update lists the declined shards, and the numbers that
-have ended by a failure.
+have ended by a failure. If whole candidacies keep failing, the member delays its new ones in that group.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Mapping
 from .. import failures, lease, signing, wire
 from ..errors import LeftError, RejectedError
 from ..lost_work import LostWork
+from ..pauses import Pauses
 from ..records import Record, RecordKind, RecordSender
 from ..topics import Topics
 from ..view import MemberId
@@ -62,6 +63,8 @@ class Candidacies:
         self.lost = LostWork()
         """The lost shards that the program has not released."""
         self.failed = failures.FailedNumbers()
+        self.pauses: Pauses[str] = Pauses("the program has failed as a worker of shard group %s")
+        """The groups in which the member submits no new candidacy."""
         self._has_sent_failures = False
         """Whether the last update has the form `FAILING`."""
         self._last_number = 0
@@ -199,9 +202,11 @@ class Candidacies:
         self.lacks_lease = needs_lease and not self.lost.has_lease
         if self.lacks_lease:
             self.interrupt("lease_lapsed")
+        self.pauses.poll(time.monotonic())
         is_dispossessed = False
         for candidacy in self.candidacies:
             submission = candidacy.submission
+            self._count_end(candidacy)
             if candidacy.poll_pauses() and submission is not None and self._has_sent_failures:
                 self.sender.mark_changed()
             if candidacy.poll_hand_over(hands_over):
@@ -225,8 +230,21 @@ class Candidacies:
         self._warn_of_hanging_release()
 
     def due_at(self) -> float:
-        """Returns when the next pause of a shard or of a refused candidacy ends."""
-        return min((candidacy.due_at() for candidacy in self.candidacies), default=math.inf)
+        """Returns when the next pause of a shard, a group or a refused candidacy ends."""
+        return min([self.pauses.due_at, *(candidacy.due_at() for candidacy in self.candidacies)])
+
+    def _count_end(self, candidacy: OwnCandidacy) -> None:
+        """Counts the end of `candidacy` toward a pause of its group, if the program has just ended it."""
+        started_at, submission = candidacy.started_at, candidacy.submission
+        if started_at is None or not candidacy.is_ending:
+            return
+        candidacy.started_at, group, now = None, candidacy.topic.name, time.monotonic()
+        self.pauses.remove_expired(now)
+        self.pauses.on_started(group, started_at)
+        self.pauses.on_stopped(group, now - started_at)
+        has_failed = submission is not None and candidacy.ends_by_failure(submission)
+        if has_failed and not self.pauses.overlaps_last_end(group, started_at):
+            self.pauses.count_end(group, now)
 
     def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:
         """Returns False if the seeds have taken a shard from the candidacy."""
@@ -238,6 +256,8 @@ class Candidacies:
         return outcome != "dispossessed"
 
     def _submit(self, candidacy: OwnCandidacy) -> None:
+        if not candidacy.has_joined and candidacy.topic.name in self.pauses.paused:
+            return
         # Without a push from a connected seed, the member cannot know whether it needs a lease.
         may_submit = not self.lacks_lease and self._topics.needs_lease(candidacy.topic) is not None
         if may_submit and candidacy.submission is None and not candidacy.is_ending and candidacy.retry_at is None:

@@ -112,6 +112,8 @@ class OwnCandidacy:
         """The candidacy declines the paused shards. The counts outlast a number."""
         self._held_back: dict[int, HeldShard] = {}
         """The held shards that become offers when their pauses end."""
+        self.started_at: float | None = None
+        """When the seeds granted its first shard, until the end of the candidacy is counted."""
         self.retry_at: float | None = None
         """Until when it is not submitted, after a refusal."""
         self._retry_delay = 0.0
@@ -258,6 +260,8 @@ class OwnCandidacy:
                 granted[index] = HeldShard(submission, own, index, grant.token, lease)
         if granted:
             self.on_accepted()
+            if self.started_at is None:
+                self.started_at = time.monotonic()
             submission.held.update(granted)
             self._offer(granted.values())
             _log.info("%s owns %d more shards of %s", own.address, len(granted), self.topic.name)

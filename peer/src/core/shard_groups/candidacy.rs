@@ -9,7 +9,7 @@ use coterie_common::{Backoff, Epoch, EventLine, Instant, MemberId, RejectReason,
 
 use crate::core::context::Context;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
-use crate::core::pauses::Pauses;
+use crate::core::pauses::{Attempt, Pauses};
 
 /// The initial and maximum delay before a refused candidacy is submitted again.
 const REFUSAL_RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -30,6 +30,8 @@ pub(super) struct OwnCandidacy {
     submitted: Option<Submission>,
     /// The shards whose work keeps failing. The counts outlast a number.
     pauses: Pauses<u32>,
+    /// When the application got its first shard, until the end of the candidacy is counted.
+    attempt: Option<Attempt>,
     /// When the next failing shard may be logged.
     next_log_at: Instant,
     /// The last refusal, until the seeds accept the candidacy again.
@@ -49,7 +51,7 @@ struct Refusal {
 #[derive(Clone, Copy, Debug)]
 struct Held {
     token: u64,
-    since: Instant,
+    attempt: Attempt,
 }
 
 /// The state of a candidacy under one number.
@@ -95,6 +97,7 @@ impl OwnCandidacy {
             is_ending: false,
             submitted: None,
             pauses: Pauses::default(),
+            attempt: None,
             next_log_at: Instant::START,
             refusal: None,
         }
@@ -185,15 +188,29 @@ impl OwnCandidacy {
         self.submitted = Some(Submission { number, listed_from, ..Submission::default() });
     }
 
+    /// Returns the candidacy's work and whether it has failed, once, after the application has ended the candidacy.
+    pub(super) fn take_ended_attempt(&mut self) -> Option<(Attempt, bool)> {
+        let attempt = self.attempt.take_if(|_| self.is_ending)?;
+        Some((attempt, self.submitted.as_ref().is_some_and(|it| it.has_failed)))
+    }
+
+    /// Records that the application starts its work on a shard only now.
+    pub(super) fn handle_taken(&mut self, now: Instant, shard: u32, token: u64) {
+        let held = self.submitted.as_mut().and_then(|it| it.held.get_mut(&shard));
+        if let Some(held) = held.filter(|held| held.token == token) {
+            held.attempt.started_at = now;
+        }
+    }
+
     /// Gives up a shard, and returns whether it was held under that token.
     pub(super) fn release(&mut self, cx: &mut Context, shard: u32, token: u64) -> bool {
         let is_held = self.holds(shard, token);
         let Some(submission) = self.submitted.as_mut().filter(|_| is_held) else { return false };
-        let Some(Held { since, .. }) = submission.held.remove(&shard) else { return false };
+        let Some(Held { attempt, .. }) = submission.held.remove(&shard) else { return false };
         submission.released.insert(shard, token);
         if submission.requested.remove(&shard).is_some() {
-            self.pauses.handle_uncounted_end(&shard, since, cx.now);
-        } else if let Some(pause) = self.pauses.count_end(shard, since, cx.now)
+            self.pauses.handle_uncounted_end(&shard, attempt, cx.now);
+        } else if let Some(pause) = self.pauses.count_end(shard, attempt, cx.now)
             && cx.now >= self.next_log_at
         {
             self.next_log_at = cx.now + FAILING_LOG_INTERVAL;
@@ -241,8 +258,8 @@ impl OwnCandidacy {
             cx.log(self.line("SHARDS_LOST", held.len()).show("reason", reason));
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Lost(reason)));
         }
-        for (shard, Held { since, .. }) in &held {
-            self.pauses.handle_uncounted_end(shard, *since, cx.now);
+        for (shard, Held { attempt, .. }) in &held {
+            self.pauses.handle_uncounted_end(shard, *attempt, cx.now);
         }
         held.into_iter().map(|(shard, held)| (shard, held.token)).collect()
     }
@@ -330,13 +347,14 @@ impl OwnCandidacy {
                 } else if self.pauses.is_paused(&shard) {
                     holds_back |= submission.held_back.insert(shard, owner.token) != Some(owner.token);
                 } else {
-                    submission.held.insert(shard, Held { token: owner.token, since: cx.now });
+                    submission.held.insert(shard, Held { token: owner.token, attempt: Attempt::at(cx.now) });
                     granted.push((shard, owner.token));
                 }
             }
         }
         if !granted.is_empty() {
             self.announce_join(cx);
+            self.attempt.get_or_insert(Attempt::at(cx.now));
             let line = self.line("SHARDS_GRANTED", granted.len()).with("held", self.held());
             let event = CandidacyEvent::Granted { member: me, needs_lease: has_lease, shards: granted };
             cx.emit(Effect::Candidacy(self.id, event));

@@ -4,14 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use coterie_common::Rejection;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use super::activity::ActiveUntil;
 use super::dropped::Dropped;
 use super::shard_handle::{Requests, ShardHandle, ShardState};
 use crate::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input};
+
+/// The core counts a shorter wait of a shard as work, which saves an input for each shard that is taken at once.
+const REPORTED_WAIT: Duration = Duration::from_millis(100);
 
 /// The state of a candidacy. The last three variants are final.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +36,8 @@ pub enum CandidacyState {
 /// The granted shards that the application has not taken yet.
 #[derive(Debug, Default)]
 struct Offers {
-    shards: BTreeMap<u32, ShardHandle>,
+    /// Each has the time of its grant.
+    shards: BTreeMap<u32, (ShardHandle, Instant)>,
     is_closed: bool,
     /// Whether the next withdrawal is only the drop of an accepted candidacy's handle.
     is_dropped: bool,
@@ -126,8 +132,12 @@ impl CandidacyHandle {
     /// A shard that is lost or must be released before the application takes it is never returned.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<ShardHandle>> {
         let mut offers = lock(&self.offers);
-        while let Some((_, shard)) = offers.shards.pop_first() {
+        while let Some((index, (shard, granted_at))) = offers.shards.pop_first() {
             if shard.state() == ShardState::Owned {
+                if granted_at.elapsed() >= REPORTED_WAIT {
+                    let taken = CandidacyRequest::Taken { shard: index, token: shard.token };
+                    let _ = self.requests.send((self.id, taken));
+                }
                 return Poll::Ready(Some(shard));
             }
         }
@@ -270,19 +280,17 @@ impl CandidacyTable {
                     published.shards.insert(index, (token, sender));
                     let lease = needs_lease.then(|| self.lease.clone());
                     let (has_lapsed, requests) = (AtomicBool::new(false), self.requests.0.clone());
-                    (
+                    let shard = ShardHandle {
+                        candidacy: id,
                         index,
-                        ShardHandle {
-                            candidacy: id,
-                            index,
-                            token,
-                            member,
-                            lease,
-                            has_lapsed,
-                            state,
-                            requests,
-                        },
-                    )
+                        token,
+                        member,
+                        lease,
+                        has_lapsed,
+                        state,
+                        requests,
+                    };
+                    (index, (shard, Instant::now()))
                 };
                 let granted: Vec<_> = shards.into_iter().map(offer).collect();
                 return published.change_offers(|offers| offers.shards.extend(granted));

@@ -19,7 +19,7 @@ pub enum ShardState {
     Lost(LossReason),
 }
 
-/// The queue of requests to the node. It has no bound, because `drop` cannot wait. Each handle sends at most two.
+/// The queue of requests to the node. It has no bound, because `drop` cannot wait. Each handle sends at most three.
 pub(super) type Requests = mpsc::UnboundedSender<(CandidacyId, CandidacyRequest)>;
 
 /// One shard of this peer. Dropping it releases the shard.

@@ -1,6 +1,6 @@
 //! The shards of a group whose work has failed on some candidates.
 //!
-//! Such a shard keeps a *home*: the candidate toward whose share it counts, whoever owns it. It can therefore move between
+//! Such a shard keeps a *home*: the candidate toward whose share it counts, even while another owns it. It can therefore move between
 //! candidates without disturbing the balance of the other shards.
 
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! It balances *loads*. A candidate's load is the number of shards that count toward its share:
 //!
 //! - the shards that it keeps, except declined ones;
-//! - the declined shards whose home it is, whoever owns them;
+//! - the declined shards whose home it is, even if another candidate owns them;
 //! - the shards of an unreachable candidate with its name, if it joined after that one was marked.
 //!
 //! Unreachable candidates take no part while a reachable one exists. They keep their shards, and the others divide the rest.
@@ -262,7 +262,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Forgets the shards that nobody declines, unless they must still return to their home.
+    /// Forgets the shards that no candidate declines, unless they must still return to their home.
     fn forget_settled(&mut self) {
         self.declines.0.retain(|shard, declined| {
             let holder = self.holders.get(shard).map(|position| self.participants[*position].id);
