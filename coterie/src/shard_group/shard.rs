@@ -11,7 +11,7 @@ use crate::member::LocalMember;
 /// Dropping it releases the shard, so stop your work first. Finish the work in progress when a release is requested, and
 /// abort it on a loss. A shard that you drop without a request is granted again, possibly to this member.
 ///
-/// If you drop a shard that way five times in a row, each within 5 s of its grant, its work counts as failing. This
+/// If you drop a shard that way five times in a row, each within 5 s of taking it, its work counts as failing. This
 /// candidacy then does not get it for a pause that doubles from 1 s to a minute. From cluster version 6, another
 /// candidate owns it meanwhile.
 ///

@@ -4,10 +4,9 @@
 //! in between, they would take the failure for an end on purpose. With the delay, they see the death of a candidate.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, sleep_until};
 
 /// The delay (a guess). It covers the shutdown of the application's runtime, whose tasks can keep the member running.
 const DELAY: Duration = Duration::from_millis(50);
@@ -15,30 +14,27 @@ const DELAY: Duration = Duration::from_millis(50);
 /// The IDs of the dropped handles. The owner ends them early if the application goes on to start another, or to leave.
 #[derive(Debug)]
 pub(super) struct Dropped<Id> {
-    ids: VecDeque<Id>,
-    /// The delay since the last drop.
-    timer: Option<Pin<Box<Sleep>>>,
+    /// Each has the end of its delay.
+    ids: VecDeque<(Id, Instant)>,
 }
 
 impl<Id> Dropped<Id> {
     pub(super) fn new() -> Self {
-        Dropped { ids: VecDeque::new(), timer: None }
+        Dropped { ids: VecDeque::new() }
     }
 
     pub(super) fn push(&mut self, id: Id) {
-        self.ids.push_back(id);
-        self.timer = Some(Box::pin(sleep(DELAY)));
+        self.ids.push_back((id, Instant::now() + DELAY));
     }
 
     /// Takes the oldest ID without waiting for the delay.
     pub(super) fn pop(&mut self) -> Option<Id> {
-        self.ids.pop_front()
+        self.ids.pop_front().map(|(id, _)| id)
     }
 
-    /// Waits for the delay, and takes the oldest ID. Returns `None` at once if there is none.
+    /// Waits for the delay of the oldest ID, and takes it. Returns `None` at once if there is none.
     pub(super) async fn next(&mut self) -> Option<Id> {
-        self.ids.front()?;
-        self.timer.as_mut()?.await;
+        sleep_until(self.ids.front()?.1).await;
         self.pop()
     }
 }

@@ -39,7 +39,9 @@ pub struct ShardGroups {
 impl ShardGroups {
     /// Returns the summary of each group at the time `now`, ordered by name.
     pub fn summaries(&self, now: Timestamp) -> Vec<GroupSummary> {
-        self.groups.iter().map(|(name, group)| group.summary(name, now)).collect()
+        // Only an entry removes a stopped group, and an idle cluster has none.
+        let shown = self.groups.iter().filter(|(_, group)| group.empty_for(now) < EMPTY_GROUP_KEPT_FOR);
+        shown.map(|(name, group)| group.summary(name, now)).collect()
     }
 
     /// Returns the owners of the group `name`.

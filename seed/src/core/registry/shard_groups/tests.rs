@@ -326,8 +326,9 @@ fn only_a_failed_group_stays_and_only_for_an_hour() {
     log.entry(|_, _| {});
     assert_eq!(log.store.summaries(log.now)[0].unowned, 2);
     log.now = log.now.after(Duration::from_secs(1));
-    log.entry(|_, _| {});
     assert_eq!(log.store.summaries(log.now), []);
+    log.entry(|_, _| {});
+    assert!(log.store.groups.is_empty());
 }
 
 /// Applies an update without the checks of `Log`, which are slow for large groups. Returns the details of the refusals.
