@@ -355,6 +355,17 @@ class StoppedWorkTest(FailureTest):
             with self.assertRaisesRegex(coterie.DeadlineError, "they keep failing"):
                 await self.group.join(1)
 
+    @simulated
+    async def test_worker_that_fails_before_its_first_grant_is_paused_too(self):
+        async with await self.start():
+            for _ in range(5):
+                with contextlib.suppress(OSError):
+                    async with await self.group.join(1):
+                        raise OSError
+                await settle()
+            with self.assertRaisesRegex(coterie.DeadlineError, "they keep failing"):
+                await self.group.join(0.5)
+
 
 class RefusalTest(FailureTest):
     def refuse(self, reason):

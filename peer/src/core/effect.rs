@@ -293,6 +293,8 @@ pub enum Input {
     Resign(CampaignId),
     /// Like `Resign`, and reports to the seeds that the work has failed. Repeated failures delay the next campaign.
     FailCampaign(CampaignId),
+    /// The work of a leader has failed. `FailCampaign` follows when no successor must wait any longer.
+    LeaderFailed(CampaignId),
     /// The application has found the lease of a leading campaign expired, on a clock that includes suspend. It may not
     /// have stopped acting as the leader yet.
     LeaseExpired(CampaignId),

@@ -156,17 +156,28 @@ impl Elections {
 
     /// Ends a campaign whose work has failed.
     pub(crate) fn fail(&mut self, cx: &mut Context, id: CampaignId) {
-        let Some(OwnCampaign { election, number: Some(number), elected_at, .. }) = self.end(cx, id) else {
-            return;
-        };
+        let ended = self.end(cx, id);
+        let Some(OwnCampaign { election, number: Some(number), elected_at, .. }) = ended else { return };
         self.failed.insert(number, self.sequence);
-        self.pauses.remove_expired(cx.now);
-        if let Some(pause) =
-            elected_at.and_then(|at| self.pauses.count_end(election.clone(), Attempt::at(at), cx.now))
-        {
+        self.count_failure(cx, &election, elected_at);
+        self.pauses.handle_handed_over(&election, cx.now);
+    }
+
+    /// Counts the failure of a leader whose campaign must continue until its last renewal has run out.
+    pub(crate) fn handle_work_failed(&mut self, cx: &mut Context, id: CampaignId) {
+        if let Some(campaign) = self.campaigns.get_mut(&id) {
+            let (election, elected_at) = (campaign.election.clone(), campaign.elected_at.take());
+            self.count_failure(cx, &election, elected_at);
+        }
+    }
+
+    fn count_failure(&mut self, cx: &mut Context, election: &str, elected_at: Option<Instant>) {
+        let Some(elected_at) = elected_at else { return };
+        if let Some(pause) = self.pauses.count_end(election.to_owned(), Attempt::at(elected_at), cx.now) {
             let line = EventLine::new("LEADER_FAILING").with("election", election);
             cx.log(line.with("pause_ms", pause.as_millis() as u64));
         }
+        self.pauses.remove_expired(cx.now);
     }
 
     fn end(&mut self, cx: &mut Context, id: CampaignId) -> Option<OwnCampaign> {

@@ -88,6 +88,13 @@ impl<K: Ord + Clone> Pauses<K> {
         }
     }
 
+    /// Starts the gap before the next attempt only now, because the failed one has kept its shards or leadership.
+    pub(crate) fn handle_handed_over(&mut self, work: &K, now: Instant) {
+        if let Some(count) = self.counts.get_mut(work) {
+            count.expires_at = count.expires_at.max(now + STEADY_TIME);
+        }
+    }
+
     pub(crate) fn restart_count(&mut self, work: &K) {
         self.counts.remove(work);
     }
@@ -174,6 +181,15 @@ mod tests {
         let attempt = Attempt { started_at: at(60_000), ..Attempt::at(at(0)) };
         assert!(after_ends(4).count_end(7, attempt, at(64_999)).is_some());
         assert!(after_ends(4).count_end(7, attempt, at(65_000)).is_none());
+    }
+
+    #[test]
+    fn gap_starts_after_the_hand_over() {
+        for (offered_at, is_paused) in [(13_999, true), (14_000, false)] {
+            let mut pauses = after_ends(4);
+            pauses.handle_handed_over(&7, at(9_000));
+            assert_eq!(pauses.count_end(7, Attempt::at(at(offered_at)), at(offered_at)).is_some(), is_paused);
+        }
     }
 
     #[test]

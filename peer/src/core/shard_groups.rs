@@ -292,6 +292,7 @@ impl ShardGroups {
                 is_changed = true;
                 if has_failed && me.is_some() {
                     self.failed.insert(number, self.sender.next_sequence());
+                    self.pauses.handle_handed_over(&candidacy.topic().name, cx.now);
                 }
             }
             is_changed |= candidacy.poll_pauses(cx.now) && self.reports_failures;

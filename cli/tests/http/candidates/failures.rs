@@ -197,6 +197,22 @@ fn http_worker_in_a_crash_loop_waits_for_a_pause() {
         .wait_for("the event", 0, &[1], |_, it| it.event == "CANDIDACY_FAILING" && it.get("group") == "jobs");
 }
 
+/// The peer keeps what a vanished client holds until its renewal has run out. That time is neither work nor a gap.
+#[test]
+fn crash_loop_of_http_workers_with_leases_causes_a_pause() {
+    let (mut cluster, [peer]) = form(&["--lease", "10s"], &[]);
+    std::thread::scope(|scope| {
+        for target in [ELECTION, &group(1)].map(|target| target.replace("60s", "6s")) {
+            scope.spawn(move || {
+                for _ in 0..ENDS_BEFORE_PAUSE {
+                    assert!(lead(peer, &target).0.renew().is_some());
+                }
+            });
+        }
+    });
+    ["LEADER_FAILING", "CANDIDACY_FAILING"].into_iter().for_each(|event| cluster.wait_for_all(event, &[1]));
+}
+
 #[test]
 fn accepted_worker_outlasts_a_group_with_another_count() {
     let (cluster, [peer, other]) = form(&[], &[]);

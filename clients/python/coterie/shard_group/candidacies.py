@@ -235,15 +235,15 @@ class Candidacies:
 
     def _count_end(self, candidacy: OwnCandidacy) -> None:
         """Counts the end of `candidacy` toward a pause of its group, if the program has just ended it."""
-        started_at, submission = candidacy.started_at, candidacy.submission
-        if started_at is None or not candidacy.is_ending:
+        accepted_at, submission = candidacy.accepted_at, candidacy.submission
+        if accepted_at is None or not candidacy.is_ending:
             return
-        candidacy.started_at, group, now = None, candidacy.topic.name, time.monotonic()
+        candidacy.accepted_at, group, now = None, candidacy.topic.name, time.monotonic()
         self.pauses.remove_expired(now)
-        self.pauses.on_started(group, started_at)
-        self.pauses.on_stopped(group, now - started_at)
+        self.pauses.on_started(group, accepted_at)
+        self.pauses.on_stopped(group, now - (candidacy.granted_at or accepted_at))
         has_failed = submission is not None and candidacy.ends_by_failure(submission)
-        if has_failed and not self.pauses.overlaps_last_end(group, started_at):
+        if has_failed and not self.pauses.overlaps_last_end(group, accepted_at):
             self.pauses.count_end(group, now)
 
     def _follow(self, candidacy: OwnCandidacy, own: MemberId) -> bool:

@@ -112,8 +112,10 @@ class OwnCandidacy:
         """The candidacy declines the paused shards. The counts outlast a number."""
         self._held_back: dict[int, HeldShard] = {}
         """The held shards that become offers when their pauses end."""
-        self.started_at: float | None = None
-        """When the seeds granted its first shard, until the end of the candidacy is counted."""
+        self.accepted_at: float | None = None
+        """When the seeds first accepted it, until its end is counted."""
+        self.granted_at: float | None = None
+        """When it got its first shard."""
         self.retry_at: float | None = None
         """Until when it is not submitted, after a refusal."""
         self._retry_delay = 0.0
@@ -160,6 +162,8 @@ class OwnCandidacy:
     def on_accepted(self) -> None:
         if self._retry_delay:
             _log.info("this member is a candidate in shard group %s again", self.topic.name)
+        if not self.has_joined:
+            self.accepted_at = time.monotonic()
         self.has_joined, self._retry_delay = True, 0.0
 
     def retry_later(self, error: Exception) -> None:
@@ -260,8 +264,8 @@ class OwnCandidacy:
                 granted[index] = HeldShard(submission, own, index, grant.token, lease)
         if granted:
             self.on_accepted()
-            if self.started_at is None:
-                self.started_at = time.monotonic()
+            if self.granted_at is None:
+                self.granted_at = time.monotonic()
             submission.held.update(granted)
             self._offer(granted.values())
             _log.info("%s owns %d more shards of %s", own.address, len(granted), self.topic.name)

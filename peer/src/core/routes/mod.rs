@@ -112,6 +112,7 @@ impl Peer {
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),
+            Input::LeaderFailed(id) => self.elections.handle_work_failed(&mut self.cx, id),
             Input::FailCampaign(id) => self.elections.fail(&mut self.cx, id),
             Input::LeaseExpired(id) => self.elections.handle_lease_expired(&mut self.cx, id),
             Input::Moved(address) => self.handle_moved(address),

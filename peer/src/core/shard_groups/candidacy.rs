@@ -30,8 +30,9 @@ pub(super) struct OwnCandidacy {
     submitted: Option<Submission>,
     /// The shards whose work keeps failing. The counts outlast a number.
     pauses: Pauses<u32>,
-    /// When the application got its first shard, until the end of the candidacy is counted.
+    /// The work from its acceptance on, until its end is counted. The first grant starts the work again.
     attempt: Option<Attempt>,
+    has_had_shard: bool,
     /// When the next failing shard may be logged.
     next_log_at: Instant,
     /// The last refusal, until the seeds accept the candidacy again.
@@ -98,6 +99,7 @@ impl OwnCandidacy {
             submitted: None,
             pauses: Pauses::default(),
             attempt: None,
+            has_had_shard: false,
             next_log_at: Instant::START,
             refusal: None,
         }
@@ -274,6 +276,7 @@ impl OwnCandidacy {
     fn announce_join(&mut self, cx: &mut Context) {
         self.refusal = None;
         if !std::mem::replace(&mut self.has_joined, true) {
+            self.attempt = Some(Attempt::at(cx.now));
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::Joined));
         }
     }
@@ -354,7 +357,9 @@ impl OwnCandidacy {
         }
         if !granted.is_empty() {
             self.announce_join(cx);
-            self.attempt.get_or_insert(Attempt::at(cx.now));
+            if !std::mem::replace(&mut self.has_had_shard, true) {
+                self.attempt.iter_mut().for_each(|attempt| attempt.started_at = cx.now);
+            }
             let line = self.line("SHARDS_GRANTED", granted.len()).with("held", self.held());
             let event = CandidacyEvent::Granted { member: me, needs_lease: has_lease, shards: granted };
             cx.emit(Effect::Candidacy(self.id, event));

@@ -185,7 +185,12 @@ impl Source {
     /// Like `withdraw`, and makes the end of the candidate a failure.
     pub(super) fn fail(&mut self) {
         match self {
-            Source::Election(campaign) => campaign.has_failed = !campaign.is_drained,
+            Source::Election(campaign) => {
+                campaign.has_failed = !campaign.is_drained;
+                if let Some(handle) = campaign.handle.as_ref().filter(|_| campaign.has_failed) {
+                    handle.count_failure();
+                }
+            }
             Source::ShardGroup(candidacy) => candidacy.handle.fail(),
         }
     }

@@ -22,6 +22,8 @@ enum Request {
     LeaseExpired(CampaignId),
     Resign(CampaignId),
     Fail(CampaignId),
+    #[cfg(feature = "cli")]
+    LeaderFailed(CampaignId),
     /// The application has dropped a leadership without resigning.
     Dropped(CampaignId),
 }
@@ -168,6 +170,12 @@ impl CampaignHandle {
         self.end(Request::Fail(self.id));
     }
 
+    /// Counts a failure of the leader's work now, and keeps the leadership until [`fail`](Self::fail).
+    #[cfg(feature = "cli")]
+    pub(crate) fn count_failure(&self) {
+        let _ = self.requests.send(Request::LeaderFailed(self.id));
+    }
+
     fn end(&self, request: Request) {
         if !self.has_resigned.swap(true, Ordering::AcqRel) {
             let _ = self.requests.send(request);
@@ -288,6 +296,8 @@ impl CampaignTable {
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
             Request::Resign(id) => Input::Resign(id),
             Request::Fail(id) => Input::FailCampaign(id),
+            #[cfg(feature = "cli")]
+            Request::LeaderFailed(id) => Input::LeaderFailed(id),
             Request::Dropped(id) => {
                 self.dropped.push(id);
                 return None;
