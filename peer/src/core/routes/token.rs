@@ -23,11 +23,12 @@ impl Peer {
         if self.cx.now < self.token.renewal.deadline() || !self.cx.config.signs {
             return;
         }
-        if self.seeds.are_all_older_than(Version::SIXTH) {
+        let seeds = self.seeds.supporting(Version::SIXTH);
+        // A seed can support the version before it has identified itself, and `token_deadline` counts on that seed.
+        if seeds.is_empty() && self.seeds.are_all_older_than(Version::SIXTH) {
             let rejection = seeds_too_old("token renewals", Version::SIXTH);
             return self.token.renewal.warn_of_version(&mut self.cx, &rejection);
         }
-        let seeds = self.seeds.supporting(Version::SIXTH);
         let Some(token) = self.token.current().filter(|_| !seeds.is_empty()) else { return };
         let (sequence, attempt) = self.token.renewal.begin_attempt(&mut self.cx);
         let renewal = Renewal::new(self.membership.key(), member, sequence, token);
