@@ -177,6 +177,8 @@ impl Origin {
         let missed = self.seen.gaps(owed).map(length).sum();
         self.settled = span.high;
         if missed > 0 {
+            // The later numbers are owed too, even if a faster clock dates them before the join.
+            self.record_time(span.high, false);
             // A member that joins later must not report these numbers.
             self.record_expired(span.high, SentAt::new(since, 0));
         }

@@ -196,6 +196,12 @@ fn late_history_read_keeps_shards() {
     assert!(run_pinned("late_history_read_keeps_shards").marks.get("history_checks") > 0);
 }
 
+/// A member reports one lost message. A neighbour with a faster clock then dates the next lost one before that member's join.
+#[test]
+fn drifting_age_hides_no_later_loss() {
+    run_pinned("drifting_age_hides_no_later_loss");
+}
+
 /// Gossip and its repair must not fill an outbox, because each closed link causes a suspicion. With the plan's 16 frames,
 /// a few links still close. A real outbox has 16,384.
 #[test]
