@@ -69,6 +69,11 @@ impl HealthTracker {
         matches!(self.state, State::Starting)
     }
 
+    /// Returns whether the service stays unhealthy at `now`, whatever its checks say.
+    pub fn is_held(&self, now: Instant) -> bool {
+        matches!(self.state, State::Unhealthy { held_until } if now < held_until)
+    }
+
     /// Records the result of a check, and returns the change that it causes.
     pub fn handle_result(&mut self, now: Instant, has_passed: bool) -> Option<HealthChange> {
         let is_healthy = matches!(self.state, State::Healthy { .. });

@@ -103,7 +103,7 @@ fn parse_target(authority: &str, default_port: Option<u16>) -> Result<CheckTarge
     Ok(CheckTarget::Named(parse_host(host)?, port))
 }
 
-pub(super) fn parse_path(path: &str) -> Result<String, String> {
+fn parse_path(path: &str) -> Result<String, String> {
     match path.chars().find(|character| !character.is_ascii_graphic() || *character == '#') {
         Some(character) => Err(format!("the path contains {character:?}; percent-encode it")),
         None if path.starts_with('/') => Ok(path.to_owned()),

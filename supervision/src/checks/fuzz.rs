@@ -1,23 +1,19 @@
 //! The entry point through which `testing/fuzz` reaches the private parsers of checks. It is not a stable API.
 
-use futures_util::FutureExt;
+use super::grpc::decode_response;
+use super::http::Answer;
+use super::url::{Url, scheme};
 
-use super::network::read_location;
-use super::probe::read_final_status;
-use super::url::Url;
-
-/// Parses `url`, its `response` and the redirect in that, without a connection. Panics if an invariant is violated.
-pub fn http_exchange(url: &str, mut response: &[u8]) {
-    if let Some(Ok((_, text)) | Err(text)) = read_final_status(&mut response).now_or_never() {
-        assert!(!text.contains(char::is_control), "{text:?} would break a line of the event log");
-    }
-    let location = read_location(&mut response).now_or_never().flatten();
+/// Parses `url`, and `response` as a response and as a redirect's location. Panics if an invariant is violated.
+pub fn http_exchange(url: &str, response: &[u8]) {
+    let (Ok(text) | Err(text)) = Answer::of_first_line(response).map(|answer| answer.status);
+    assert!(!text.contains(char::is_control), "{text:?} would break a line of the event log");
+    let _ = decode_response(response);
     let Ok(url) = Url::parse(url) else { return };
-    let redirect = location.and_then(|location| url.join(&location).ok());
+    let redirect = url.join(&String::from_utf8_lossy(response));
     for url in redirect.into_iter().chain([url]) {
-        let text =
-            format!("{}://{}{}", if url.is_https { "https" } else { "http" }, url.host_header(), url.path);
+        let text = format!("{}://{}{}", scheme(url.is_https), url.host_header(), url.path);
         assert!(!text.contains([' ', '\r', '\n']), "{text:?} would break the request");
-        assert_eq!(Url::parse(&text), Ok(url));
+        assert_eq!(Url::parse(&text), Ok(Url { authorization: None, ..url }));
     }
 }

@@ -3,25 +3,22 @@
 //! By default it accepts every certificate, as the probes of Kubernetes do. A check connects to one instance, whose
 //! certificate rarely names that address. A check that sends a secret can ask for verification.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::pem::PemObject;
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The files in which Debian, Fedora, openSUSE, and Alpine or macOS keep the trusted certificates.
-const ROOT_FILES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+/// The directory of the trusted certificates if `SSL_CERT_FILE` is empty. The library takes that value for a path.
+const DEFAULT_DIRECTORY: &str = "/etc/ssl/certs";
 
 /// How a check treats the server's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,47 +37,112 @@ impl TlsOptions {
     }
 }
 
-/// Performs the handshake with `host`. If that is a name, the server receives it by SNI.
+/// Performs the handshake with `host`. If that is a name, the server receives it by SNI. It gets `protocol` by ALPN.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     stream: S,
     options: &TlsOptions,
+    protocol: Option<&str>,
 ) -> Result<TlsStream<S>, String> {
     #[expect(
         deprecated,
         reason = "ring has no post-quantum algorithms, but the cluster's TLS already uses it"
     )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
+    let verifier: Arc<dyn ServerCertVerifier> = if options.is_verified {
+        TrustedCertificate::load(&provider)?
+    } else {
+        Arc::new(AnyCertificate(provider.signature_verification_algorithms))
+    };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
-    let builder = if options.is_verified {
-        builder.with_root_certificates(trusted_roots()?)
-    } else {
-        builder.dangerous().with_custom_certificate_verifier(verifier)
-    };
-    let connector = TlsConnector::from(Arc::new(builder.with_no_client_auth()));
+    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    config.alpn_protocols.extend(protocol.map(|name| name.as_bytes().to_vec()));
+    let connector = TlsConnector::from(Arc::new(config));
     let connected = connector.connect(options.name_of(host)?, stream).await;
     connected.map_err(|error| format!("the TLS handshake failed: {error}"))
 }
 
-/// Returns the certificates in `SSL_CERT_FILE`, or else in the system's file. The first success is cached.
-fn trusted_roots() -> Result<Arc<RootCertStore>, String> {
-    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
-    if let Some(roots) = ROOTS.get() {
-        return Ok(Arc::clone(roots));
+/// The usual verification. It also accepts a certificate authority as the server's own, if this host trusts that very
+/// certificate. `openssl req -x509` makes such a certificate by default.
+#[derive(Debug)]
+struct TrustedCertificate {
+    usual: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+}
+
+impl TrustedCertificate {
+    /// Reads the certificates in `SSL_CERT_FILE` and `SSL_CERT_DIR`, or else the system's. The first success is cached.
+    fn load(provider: &Arc<CryptoProvider>) -> Result<Arc<Self>, String> {
+        static LOADED: OnceLock<Arc<TrustedCertificate>> = OnceLock::new();
+        if let Some(loaded) = LOADED.get() {
+            return Ok(Arc::clone(loaded));
+        }
+        let mut found = load_native_certs();
+        if found.certs.is_empty() && std::env::var_os("SSL_CERT_FILE").is_some_and(|file| file.is_empty()) {
+            found = load_certs_from_paths(None, Some(Path::new(DEFAULT_DIRECTORY)));
+        }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(found.certs.iter().cloned());
+        if roots.is_empty() {
+            let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            return Err(format!(
+                "this host has no trusted certificates{cause}; set SSL_CERT_FILE or SSL_CERT_DIR for the peer"
+            ));
+        }
+        let usual =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build();
+        let loaded =
+            TrustedCertificate { usual: usual.map_err(|error| error.to_string())?, trusted: found.certs };
+        Ok(Arc::clone(LOADED.get_or_init(|| Arc::new(loaded))))
     }
-    let file = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
-    let file = file.or_else(|| ROOT_FILES.iter().map(Path::new).find(|it| it.exists()).map(Path::to_owned));
-    let file = file.ok_or("this host has no trusted certificates; set SSL_CERT_FILE for the peer")?;
-    let certificates = CertificateDer::pem_file_iter(&file)
-        .map_err(|error| format!("cannot read the trusted certificates in {}: {error}", file.display()))?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.map_while(Result::ok));
-    if roots.is_empty() {
-        return Err(format!("{} holds no trusted certificate in PEM format", file.display()));
+}
+
+impl ServerCertVerifier for TrustedCertificate {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            // webpki reports this error only for a certificate within its period of validity.
+            Err(Error::InvalidCertificate(CertificateError::Other(cause)))
+                if format!("{cause:?}").contains("CaUsedAsEndEntity") =>
+            {
+                if !self.trusted.iter().any(|trusted| trusted == certificate) {
+                    return Err(CertificateError::UnknownIssuer.into());
+                }
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            result => result,
+        }
     }
-    Ok(Arc::clone(ROOTS.get_or_init(|| Arc::new(roots))))
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.usual.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.usual.supported_verify_schemes()
+    }
 }
 
 /// Checks no signature either. It would prove nothing about an unknown key, and would rule out version 1 certificates.

@@ -1,8 +1,8 @@
 //! Health checks of the services that a peer advertises.
 //!
-//! - `definition` parses a check.
-//! - `probe` runs it once, and `command` does so for a shell command. `https` adds TLS.
-//! - `network` is a check with its own method, headers and TLS options. `url` parses its target.
+//! - `definition` parses a check of the command line, and `probe` runs it once.
+//! - `network` is every check that connects to a target. `url` parses the target. `http`, `grpc` and `https` are its clients.
+//! - `command` runs a shell command.
 //! - `damping` turns the results into a health state that changes rarely.
 
 mod command;
@@ -10,6 +10,8 @@ mod damping;
 mod definition;
 mod excerpt;
 pub mod fuzz;
+mod grpc;
+mod http;
 mod https;
 mod network;
 mod probe;

@@ -1,15 +1,15 @@
-//! A TCP or HTTP check that names its own target, and can set the request and the TLS options.
+//! A TCP, HTTP or gRPC check that names its own target, and can set the request and the TLS options.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use coterie_common::net::dial::dial_host;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWrite};
+use hyper::Request;
 use tokio::time::timeout;
 
+use super::grpc;
+use super::http::{Answer, USER_AGENT, exchange};
 use super::https::{self, TlsOptions};
-use super::probe::{discard_rest, read_final_status, send};
-use super::url::{Authority, Url};
+use super::url::{Authority, Url, scheme};
 
 /// The maximum number of redirects that one run follows.
 const REDIRECTS_MAX: usize = 10;
@@ -26,7 +26,7 @@ pub struct HttpRequest {
     pub headers: Vec<(String, String)>,
     /// The body, which may be empty.
     pub body: String,
-    /// Whether the check follows redirects. It never follows one to another host, which would receive the headers.
+    /// Whether the check follows redirects. It follows one only to its own host or to that of its `Host` header.
     pub follows_redirects: bool,
 }
 
@@ -45,21 +45,16 @@ impl From<String> for CheckFailure {
     }
 }
 
-/// A validated TCP or HTTP check.
+/// A validated TCP, HTTP or gRPC check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NetworkCheck(Kind);
+pub struct NetworkCheck(pub(super) Kind);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Tcp(Authority, Option<TlsOptions>),
     Http(Url, HttpRequest, TlsOptions),
-}
-
-/// The parts of a response that decide a check.
-struct Answer {
-    code: u16,
-    status: String,
-    location: Option<String>,
+    /// The text is the name of the service, which may be empty.
+    Grpc(Authority, String, Option<TlsOptions>),
 }
 
 impl NetworkCheck {
@@ -68,6 +63,17 @@ impl NetworkCheck {
         let authority = Authority::parse(address, None)?;
         tls.as_ref().map(|tls| tls.name_of(&authority.host)).transpose()?;
         Ok(NetworkCheck(Kind::Tcp(authority, tls)))
+    }
+
+    /// Creates a check that passes if the gRPC server at `HOST:PORT`, or its service in `HOST:PORT/SERVICE`, is serving.
+    pub fn grpc(target: &str, tls: Option<TlsOptions>) -> Result<Self, String> {
+        let (address, service) = target.split_once('/').unwrap_or((target, ""));
+        if target.contains("://") {
+            return Err("write HOST:PORT or HOST:PORT/SERVICE, without a scheme".to_owned());
+        }
+        let authority = Authority::parse(address, None)?;
+        tls.as_ref().map(|tls| tls.name_of(&authority.host)).transpose()?;
+        Ok(NetworkCheck(Kind::Grpc(authority, service.to_owned(), tls)))
     }
 
     /// Creates a check that passes if `url` answers `request` with a 2xx status.
@@ -82,10 +88,12 @@ impl NetworkCheck {
 
     /// Runs the check once. Returns a line that describes the success.
     pub async fn run(&self, time_limit: Duration) -> Result<String, CheckFailure> {
-        let (Kind::Tcp(authority, _) | Kind::Http(Url { authority, .. }, ..)) = &self.0;
+        let (Kind::Tcp(authority, _) | Kind::Grpc(authority, ..) | Kind::Http(Url { authority, .. }, ..)) =
+            &self.0;
         let exchange = async {
             match &self.0 {
                 Kind::Tcp(_, tls) => Ok(connect(authority, tls.as_ref(), time_limit).await?),
+                Kind::Grpc(_, service, tls) => Ok(call(authority, service, tls.as_ref(), time_limit).await?),
                 Kind::Http(url, request, tls) => fetch(url.clone(), request.clone(), tls, time_limit).await,
             }
         };
@@ -123,33 +131,57 @@ impl HttpRequest {
         Ok(())
     }
 
-    fn to_text(&self, url: &Url) -> String {
-        let host = url.host_header();
-        let length = self.body.len().to_string();
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers
+            .iter()
+            .find(|(given, _)| given.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
+    }
+
+    fn build(&self, url: &Url) -> Result<Request<String>, String> {
+        let (host, length) = (url.host_header(), self.body.len().to_string());
         let mut defaults = vec![
             ("Host", host.as_str()),
-            ("User-Agent", "coterie-health-check"),
+            ("User-Agent", USER_AGENT),
             ("Accept", "*/*"),
             ("Connection", "close"),
         ];
+        defaults.extend(url.authorization.as_deref().map(|login| ("Authorization", login)));
         if !self.body.is_empty() || ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) {
             defaults.push(("Content-Length", &length));
         }
-        defaults
-            .retain(|(default, _)| !self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(default)));
+        defaults.retain(|(name, _)| self.header(name).is_none());
         let given = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let mut text = format!("{} {} HTTP/1.1\r\n", self.method, url.path);
-        for (name, value) in defaults.into_iter().chain(given) {
-            let _ = write!(text, "{name}: {value}\r\n");
+        let mut headers = [defaults, given.collect()].concat();
+        headers.sort_by_key(|(name, _)| !name.eq_ignore_ascii_case("host"));
+        let mut builder = Request::builder().method(self.method.as_str()).uri(&url.path);
+        for (name, value) in headers {
+            builder = builder.header(name, value.as_bytes());
         }
-        text + "\r\n" + &self.body
+        builder.body(self.body.clone()).map_err(|error| error.to_string())
+    }
+}
+
+async fn call(
+    to: &Authority,
+    service: &str,
+    tls: Option<&TlsOptions>,
+    time_limit: Duration,
+) -> Result<String, String> {
+    let stream = dial_host(&to.host, to.port, time_limit).await?;
+    let origin = format!("{}://{to}", scheme(tls.is_some()));
+    match tls {
+        Some(tls) => {
+            grpc::check(https::connect(&to.host, stream, tls, Some("h2")).await?, &origin, service).await
+        }
+        None => grpc::check(stream, &origin, service).await,
     }
 }
 
 async fn connect(to: &Authority, tls: Option<&TlsOptions>, time_limit: Duration) -> Result<String, String> {
     let stream = dial_host(&to.host, to.port, time_limit).await?;
     if let Some(tls) = tls {
-        https::connect(&to.host, stream, tls).await?;
+        https::connect(&to.host, stream, tls, None).await?;
     }
     Ok("accepted the connection".to_owned())
 }
@@ -161,24 +193,26 @@ async fn fetch(
     tls: &TlsOptions,
     time_limit: Duration,
 ) -> Result<String, CheckFailure> {
+    let named = request.header("Host").and_then(|host| Authority::parse(host, Some(1)).ok());
+    let own_hosts = [Some(url.authority.host.clone()), named.map(|it| it.host)];
     for _ in 0..=REDIRECTS_MAX {
         let Authority { host, port } = &url.authority;
-        let (stream, text) = (dial_host(host, *port, time_limit).await?, request.to_text(&url));
+        let (stream, built) = (dial_host(host, *port, time_limit).await?, request.build(&url)?);
         let Answer { code, status, location } = if url.is_https {
-            exchange(https::connect(host, stream, tls).await?, &text).await?
+            exchange(https::connect(host, stream, tls, None).await?, built).await?
         } else {
-            exchange(stream, &text).await?
+            exchange(stream, built).await?
         };
         let failure =
             |cause: &str| CheckFailure { status: Some(code), reason: format!("answered {status}{cause}") };
-        let location = match location {
+        let location = match location.filter(|_| [301, 302, 303, 307, 308].contains(&code)) {
             None if (200..300).contains(&code) => return Ok(format!("answered {status}")),
             None => return Err(failure("")),
             Some(_) if !request.follows_redirects => return Err(failure("; this check follows no redirect")),
             Some(location) => location,
         };
         let next = url.join(&location).map_err(|_| failure("; the redirect has an invalid location"))?;
-        if next.authority.host != *host {
+        if !own_hosts.iter().flatten().any(|own| *own == next.authority.host) {
             return Err(failure("; a check follows no redirect to another host"));
         }
         if url.is_https && !next.is_https {
@@ -191,31 +225,6 @@ async fn fetch(
         url = next;
     }
     Err(format!("redirected more than {REDIRECTS_MAX} times").into())
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: &str,
-) -> Result<Answer, String> {
-    let mut response = send(stream, request).await?;
-    let (code, status) = read_final_status(&mut response).await?;
-    let is_redirect = [301, 302, 303, 307, 308].contains(&code);
-    let location = if is_redirect { read_location(&mut response).await } else { None };
-    discard_rest(response);
-    Ok(Answer { code, status, location })
-}
-
-/// Reads a response's headers up to `Location`, and returns its value.
-pub(super) async fn read_location(response: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
-    loop {
-        let mut line = Vec::new();
-        response.read_until(b'\n', &mut line).await.ok()?;
-        let line = String::from_utf8_lossy(&line);
-        let (name, value) = line.split_once(':')?;
-        if name.eq_ignore_ascii_case("location") {
-            return Some(value.trim().to_owned());
-        }
-    }
 }
 
 #[cfg(test)]
@@ -268,10 +277,28 @@ mod tests {
             run(at, post(&[("host", "web"), ("Key", "1")])).await,
             Ok(format!("{at}: answered 200 OK"))
         );
-        let common = "HTTP/1.1\r\nUser-Agent: coterie-health-check\r\nAccept: */*\r\nConnection: close\r\n";
-        let given = "host: web\r\nKey: 1\r\n\r\n";
+        let common = "HTTP/1.1\r\nHost: web\r\nUser-Agent: coterie-health-check\r\nAccept: */*\r\nConnection: close\r\n";
+        let given = "Key: 1\r\n\r\n";
         let posted = |path| format!("POST {path} {common}Content-Length: 2\r\n{given}hi");
         assert_eq!(server.await.unwrap(), [posted("/a"), posted("/b"), format!("GET /c {common}{given}")]);
+    }
+
+    #[tokio::test]
+    async fn redirect_may_lead_to_the_name_in_the_host_header() {
+        let (target, _server) = serve(vec!["200 OK"]).await;
+        let redirect: &str = format!("302 Found\r\nLocation: http://localhost:{}/", target.port()).leak();
+        let (at, _first) = serve(vec![redirect, redirect]).await;
+        assert!(run(at, post(&[])).await.unwrap_err().reason.ends_with("to another host"));
+        assert_eq!(run(at, post(&[("Host", "localhost:80")])).await, Ok(format!("{at}: answered 200 OK")));
+    }
+
+    #[tokio::test]
+    async fn login_of_the_url_is_sent_and_stays_out_of_the_result() {
+        let (at, server) = serve(vec!["401 No"]).await;
+        let check =
+            NetworkCheck::http(&format!("http://u:p@{at}"), post(&[]), TlsOptions::default()).unwrap();
+        assert_eq!(check.run(DEADLINE).await.unwrap_err().reason, format!("{at}: answered 401 No"));
+        assert!(server.await.unwrap()[0].contains("\r\nAuthorization: Basic dTpw\r\n"));
     }
 
     #[tokio::test]

@@ -2,9 +2,17 @@
 
 use std::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
+use hyper::http::uri::PathAndQuery;
+use percent_encoding::percent_decode_str;
+use url::Position;
 
-use super::definition::{HTTP_PORT, HTTPS_PORT, parse_path};
+use super::definition::{HTTP_PORT, HTTPS_PORT};
+
+/// Stands for the host while `url` resolves a path. `Authority` parses the host, because it may be empty.
+const PLACEHOLDER: &str = "base.invalid";
 
 /// The host and the port to which a check connects.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +25,7 @@ impl Authority {
     /// Parses `HOST:PORT`. Servers print their listening address with an empty or a wildcard host, which means this host.
     pub(super) fn parse(text: &str, default_port: Option<u16>) -> Result<Self, String> {
         if text.contains('@') {
-            return Err("a user name is not supported; send an Authorization header instead".to_owned());
+            return Err("only the URL of an HTTP check can have a user name".to_owned());
         }
         let (host, port) = if text.contains(':') && !text.ends_with(']') {
             let (host, port) = split_host_port(text)?;
@@ -49,11 +57,27 @@ impl fmt::Display for Authority {
 pub(super) struct Url {
     pub(super) is_https: bool,
     pub(super) authority: Authority,
-    /// The path and the query.
+    /// The path and the query, encoded.
     pub(super) path: String,
+    /// The `Authorization` header for the URL's user name and password.
+    pub(super) authorization: Option<String>,
 }
 
 impl Url {
+    /// Creates a URL. `path` is empty, or begins with `/` or `?`. It is changed only if a request cannot carry it.
+    pub(super) fn new(is_https: bool, authority: Authority, path: &str) -> Result<Self, String> {
+        if let Some(control) = path.chars().find(|character| character.is_control()) {
+            return Err(format!("the path contains {control:?}; percent-encode it"));
+        }
+        let mut path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        if !path.is_ascii() || PathAndQuery::try_from(path.as_str()).is_err() {
+            let encoded = url::Url::parse(&format!("http://{PLACEHOLDER}{path}"));
+            encoded.map_err(|error| error.to_string())?[Position::BeforePath..].clone_into(&mut path);
+        }
+        PathAndQuery::try_from(path.as_str()).map_err(|error| format!("the path is invalid: {error}"))?;
+        Ok(Url { is_https, authority, path, authorization: None })
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = without_fragment(text).split_once("://").unwrap_or_default();
         let is_https = scheme.eq_ignore_ascii_case("https");
@@ -61,8 +85,14 @@ impl Url {
             return Err("the URL must begin with http:// or https://".to_owned());
         }
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (login, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let authorization = (!login.is_empty()).then(|| {
+            let separator = if login.contains(':') { "" } else { ":" };
+            let decoded = Vec::from_iter(percent_decode_str(login).chain(separator.bytes()));
+            format!("Basic {}", STANDARD.encode(decoded))
+        });
         let authority = Authority::parse(authority, Some(default_port(is_https)))?;
-        Ok(Url { is_https, authority, path: parse_path(path)? })
+        Ok(Url { authorization, ..Url::new(is_https, authority, path)? })
     }
 
     /// Returns the value of the `Host` header.
@@ -72,23 +102,25 @@ impl Url {
         authority.strip_suffix(&default).unwrap_or(&authority).to_owned()
     }
 
-    /// Resolves the `Location` header of a redirect from this URL.
+    /// Resolves the `Location` header of a redirect from this URL. Only a relative one keeps the password.
     pub(super) fn join(&self, location: &str) -> Result<Self, String> {
-        let location = without_fragment(location);
-        if location.split(['/', '?']).next().is_some_and(|first| first.contains(':')) {
-            return Url::parse(location);
+        if let Ok(absolute) = Url::parse(location) {
+            return Ok(absolute);
         }
-        if location.starts_with("//") {
-            return Url::parse(&format!("{}:{location}", if self.is_https { "https" } else { "http" }));
+        let base = format!("{}://{PLACEHOLDER}{}", scheme(self.is_https), self.path);
+        let joined = url::Url::parse(&base).and_then(|base| base.join(location));
+        let joined = joined.map_err(|error| error.to_string())?;
+        if joined.host_str() != Some(PLACEHOLDER) {
+            return Url::parse(joined.as_str());
         }
-        let path = self.path.split('?').next().unwrap_or_default();
-        let base = match location.chars().next() {
-            Some('/') => "",
-            Some('?') | None => path,
-            Some(_) => path.trim_end_matches(|character| character != '/'),
-        };
-        Ok(Url { path: parse_path(&without_dot_segments(&format!("{base}{location}")))?, ..self.clone() })
+        let path = &joined[Position::BeforePath..Position::AfterQuery];
+        let authorization = self.authorization.clone();
+        Ok(Url { authorization, ..Url::new(self.is_https, self.authority.clone(), path)? })
     }
+}
+
+pub(super) fn scheme(is_https: bool) -> &'static str {
+    if is_https { "https" } else { "http" }
 }
 
 fn default_port(is_https: bool) -> u16 {
@@ -97,23 +129,6 @@ fn default_port(is_https: bool) -> u16 {
 
 fn without_fragment(text: &str) -> &str {
     text.split('#').next().unwrap_or_default()
-}
-
-/// Resolves `.` and `..` in an absolute path, which may have a query.
-fn without_dot_segments(target: &str) -> String {
-    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
-    let mut kept = Vec::new();
-    for segment in path.split('/').skip(1) {
-        match segment {
-            "." => {}
-            ".." => drop(kept.pop()),
-            segment => kept.push(segment),
-        }
-    }
-    if path.ends_with("/.") || path.ends_with("/..") {
-        kept.push("");
-    }
-    format!("/{}{query}", kept.join("/"))
 }
 
 #[cfg(test)]
@@ -131,17 +146,27 @@ mod tests {
             ("https://[::1]:443?a#b", "true [::1] /?a"),
             ("http://0.0.0.0:81/up", "false 127.0.0.1:81 /up"),
             ("http://:81/up", "false localhost:81 /up"),
+            ("http://web/a/../{b}?c='", "false web /a/../{b}?c='"),
+            ("http://a:b@web/a b/é?c d", "false web /a%20b/%C3%A9?c%20d"),
         ] {
             assert_eq!(show(&Url::parse(text).unwrap()), expected);
         }
         for (text, error) in [
             ("web/up", "must begin with"),
             ("http:///up", "host is missing"),
-            ("http://a:b@web", "a user name"),
-            ("http://web/a b", "percent-encode"),
+            ("http://web/a\r\nb", "percent-encode"),
         ] {
             assert!(Url::parse(text).unwrap_err().contains(error), "{text}");
         }
+    }
+
+    #[test]
+    fn login_becomes_a_header_that_only_a_relative_redirect_keeps() {
+        let url = Url::parse("http://u:p%40ss@web/").unwrap();
+        assert_eq!(url.authorization.as_deref(), Some("Basic dTpwQHNz"));
+        assert_eq!(url.join("/up").unwrap().authorization, url.authorization);
+        assert_eq!(url.join("//web:81/up").unwrap().authorization, None);
+        assert_eq!(Url::parse("http://u@web").unwrap().authorization.as_deref(), Some("Basic dTo="));
     }
 
     #[test]
@@ -154,6 +179,7 @@ mod tests {
             ("b/", "false web:81 /a/b/"),
             ("../../up/.", "false web:81 /up/"),
             ("?e", "false web:81 /a/b?e"),
+            ("/a b#c", "false web:81 /a%20b"),
         ] {
             assert_eq!(show(&base.join(location).unwrap()), expected);
         }

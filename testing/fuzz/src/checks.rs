@@ -10,6 +10,7 @@ pub(crate) fn target(input: &[u8]) {
         assert!(path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic()), "{path:?}");
     }
     let _ = NetworkCheck::tcp(&check, Some(TlsOptions::default()));
+    let _ = NetworkCheck::grpc(&check, None);
     coterie_supervision::fuzz::http_exchange(&check, rest);
     coterie_peer::tokio_shell::fuzz::services(&String::from_utf8_lossy(rest), &check);
 }
