@@ -98,6 +98,15 @@ pub const CONSUL_CONNECTIONS_MAX: usize = 4_096;
 /// The longest wait of a blocking query on `--consul`. Consul's clients expect this value.
 pub const CONSUL_WAIT_MAX: Duration = Duration::from_secs(600);
 
+/// The maximum length of a `filter` on `--consul`, in bytes.
+pub const CONSUL_FILTER_BYTES_MAX: usize = 4 << 10;
+
+/// The maximum nesting of parentheses and `not` in such a filter.
+pub const CONSUL_FILTER_DEPTH_MAX: usize = 32;
+
+/// The maximum number of regular expressions in such a filter.
+pub const CONSUL_FILTER_PATTERNS_MAX: usize = 8;
+
 /// The number of services without an instance whose index `--consul` remembers. It bounds the memory for names that
 /// are used only once.
 pub const CONSUL_VANISHED_SERVICES_KEPT: usize = 4_096;

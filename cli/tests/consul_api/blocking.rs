@@ -50,6 +50,25 @@ fn query_returns_at_a_change_at_its_timeout_or_with_another_index() {
     assert_eq!((expired.status, expired.index()), (404, 1));
 }
 
+/// A load balancer passes each node the index of another.
+#[test]
+fn query_waits_with_the_higher_index_of_a_later_node() {
+    let mut cluster = form(1);
+    let early = add_peer(&mut cluster, "");
+    let victim = add_peer(&mut cluster, "--service web:80");
+    let own = wait_for_items(port(&cluster, early), "health/service/web?passing", 1).index();
+    let late = add_peer(&mut cluster, "");
+    wait_for_items(port(&cluster, early), "catalog/nodes", 3);
+    let higher = read(port(&cluster, late), "health/service/web").index();
+    assert!(higher > own);
+    let query = begin(port(&cluster, early), &format!("health/service/web?index={higher}"));
+    // This query ends after the first would have, if the node did not accept its index.
+    read(port(&cluster, early), &format!("health/service/web?index={own}&wait=1.5s"));
+    assert!(is_open(&query));
+    cluster.kill(victim);
+    assert_eq!(finish(query).body, "[]");
+}
+
 #[test]
 fn change_wakes_none_of_a_thousand_other_queries() {
     let cluster = form(1);

@@ -102,9 +102,25 @@ fn parameters_select_and_order_instances() {
         ("dc=dc1&ns=default&partition=&filter=&peer=&token=&index=&wait=", "abc"),
         ("cached&pretty", "abc"),
         ("max_stale=1ms", "abc"),
+        ("merge-central-config&Cache-Control=max-age%3D30", "abc"),
+        ("filter=Node.Meta.zone==x+and+not+Checks.Status==critical", "a"),
     ] {
         let answer = read(at, &format!("health/service/web?{query}"));
         assert_eq!(answer.column("/Node/Node").concat(), nodes, "{query}");
+    }
+    for route in [
+        "catalog/service/web?passing&filter=NodeMeta.zone==y",
+        "catalog/nodes?tag=a&filter=Meta.zone==y",
+        "health/checks/web?filter=%22zone=y%22+in+ServiceTags",
+        "health/state/any?filter=Type==maintenance",
+        "health/node/c?filter=CheckID==serfHealth",
+    ] {
+        assert_eq!(read(at, route).column("/Node"), ["c"], "{route}");
+    }
+    for (service, count) in [("web", 1), ("db", 0)] {
+        let services = read(at, &format!("catalog/services?filter=ServiceName=={service}")).json();
+        let node = read(at, &format!("catalog/node/a?filter=Service=={service}")).json();
+        assert_eq!([&services, &node["Services"]].map(|it| it.as_object().unwrap().len()), [count; 2]);
     }
     assert_eq!(read(at, "catalog/service/web?tag=zone=y").column("/Node"), ["c"]);
     assert_eq!(read(at, "catalog/nodes?node-meta=zone:x&near=b").column("/Node"), ["b", "a"]);
@@ -143,12 +159,13 @@ fn unsupported_requests_get_an_error_that_names_the_cause() {
     let at = port(&cluster, 0);
     let errors_before = metric(&cluster, 0, "errors_total");
     let cases = [
-        ("GET /v1/health/service/web?filter=Service.Port==1", 400, "`filter` is not supported"),
+        ("GET /v1/health/service/web?filter=Port==1", 400, "the field \"Port\" is unknown"),
+        ("GET /v1/agent/members?filter=Port==1", 400, "has no `filter`"),
         ("GET /v1/health/service/web?ns=team", 400, "namespaces are not supported"),
         ("GET /v1/health/service/web?partition=team", 400, "partitions are not supported"),
         ("GET /v1/health/service/web?peer=other", 400, "peering is not supported"),
-        ("GET /v1/health/service/web?sameness-group=g", 400, "\"sameness-group\" is not supported"),
-        ("GET /v1/health/service/web?%1b%0a", 400, "\"\\u{1b}\\n\" is not supported"),
+        ("GET /v1/health/service/web?sameness-group=g", 400, "peering is not supported"),
+        ("GET /v1/health/service/web?passing=%1b%0a", 400, "\"\\u{1b}\\n\""),
         ("GET /v1/health/service/web?passing=maybe", 400, "use true or false"),
         ("GET /v1/health/service/web?passing=0&passing=1", 400, "several values"),
         ("GET /v1/health/service/web?index=-1", 400, "invalid index"),
@@ -159,8 +176,6 @@ fn unsupported_requests_get_an_error_that_names_the_cause() {
         ("GET /v1/health/service/%ff", 400, "UTF-8"),
         ("GET /v1/health/service/", 400, "add a name"),
         ("GET /v1/health/state/well", 400, "unknown state"),
-        ("GET /v1/catalog/service/web?passing", 400, "\"passing\" is not supported"),
-        ("GET /v1/catalog/nodes?tag=a", 400, "\"tag\" is not supported"),
         ("GET /v1/status/leader?dc=dc2", 500, "unknown datacenter"),
         ("GET /v1/agent/members?wan=1", 400, "federation is not supported"),
         ("GET /v1/kv/", 400, "no key"),

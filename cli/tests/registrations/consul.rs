@@ -67,7 +67,7 @@ fn agent_lists_its_services_checks_and_maintenance() {
     let backend = Backend::start(fixture.cluster.ip, 200);
     let spring = json!({"ID": "a-80", "Name": "Web", "Tags": [], "Meta": {"secure": "false"}, "Port": 80,
         "Check": {"Interval": "10s", "HTTP": format!("http://{}/up", backend.address), "Header": {}}});
-    put(at, "service/register?token=", &spring.to_string());
+    put(at, "service/register?token=&wait=30s", &spring.to_string());
     put(
         at,
         "service/register",
@@ -77,6 +77,12 @@ fn agent_lists_its_services_checks_and_maintenance() {
     fixture.wait_for(&["a-80 healthy", "b/1 healthy"]);
     let services = json(at, "/v1/agent/services");
     assert_eq!(services.as_object().unwrap().keys().collect::<Vec<_>>(), ["a-80", "b/1", "db"]);
+    let filtered = ["services?filter=Port==80", "checks?filter=Type==http"]
+        .map(|it| json(at, &format!("/v1/agent/{it}")));
+    assert_eq!(
+        filtered.map(|it| Vec::from_iter(it.as_object().unwrap().keys().cloned())),
+        [["a-80"], ["service:a-80"]]
+    );
     assert_eq!(services["b/1"]["Weights"], json!({"Passing": 5, "Warning": 0}));
 
     put(at, "service/maintenance/b%2F1?enable=true&reason=new+disk", "");
@@ -98,7 +104,6 @@ fn agent_lists_its_services_checks_and_maintenance() {
     for (path, body, status, cause) in [
         ("service/register", script, 400, "script checks are refused"),
         ("service/register", r#"{"Name": "my_service"}"#, 400, "invalid service name"),
-        ("service/register?unknown=1", r#"{"Name": "web"}"#, 400, "not supported"),
         ("service/deregister/db", "", 500, "belongs to --service"),
         ("service/deregister/", "", 400, "incomplete"),
         ("service/maintenance/b/1", "", 400, "enable=true"),
@@ -126,4 +131,52 @@ fn registration_succeeds_without_quorum() {
     fixture.cluster.start(0);
     wait_until("the commit", || fixture.commits() > 0);
     fixture.wait_for(&["web healthy"]);
+}
+
+#[test]
+fn restart_keeps_reports_and_the_checks_and_maintenance_of_the_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registrations.json");
+    let mut fixture =
+        Fixture::start(&[], &[&CONSUL[..], &["--registrations-file", file.to_str().unwrap()]].concat());
+    let restart = |fixture: &mut Fixture| {
+        fixture.cluster.kill(PEER);
+        fixture.wait_for(&[]);
+        fixture.start_peer();
+        fixture.cluster.server_address(PEER, "consul")
+    };
+    let at = fixture.cluster.server_address(PEER, "consul");
+    put(at, "service/register", r#"{"Name": "web", "Check": {"TTL": "1h"}}"#);
+    put(at, "check/pass/service:web", "");
+    put(at, "check/register", r#"{"Name": "disk", "TTL": "1h"}"#);
+    fixture.wait_for(&["web unhealthy"]);
+    put(at, "check/warn/disk?note=nearly+full", "");
+    put(at, "maintenance?enable=true&reason=reboot", "");
+
+    let at = restart(&mut fixture);
+    fixture.wait_for(&["web degraded draining"]);
+    let checks = json(at, "/v1/agent/checks");
+    assert_eq!([&checks["disk"]["Output"], &checks["_node_maintenance"]["Notes"]], ["nearly full", "reboot"]);
+    assert_eq!(json(at, "/v1/agent/services").as_object().unwrap().len(), 1);
+    put(at, "check/deregister/disk", "");
+    put(at, "maintenance?enable=false", "");
+
+    restart(&mut fixture);
+    fixture.wait_for(&["web healthy"]);
+}
+
+#[test]
+fn graceful_stop_saves_the_last_report() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registrations.json");
+    let mut fixture =
+        Fixture::start(&[], &[&CONSUL[..], &["--registrations-file", file.to_str().unwrap()]].concat());
+    let at = fixture.cluster.server_address(PEER, "consul");
+    put(at, "service/register", r#"{"Name": "web", "Check": {"TTL": "1h"}}"#);
+    put(at, "check/pass/service:web?note=first", "");
+    let has = |note: &str| std::fs::read_to_string(&file).unwrap().contains(note);
+    wait_until("the first report", || has("first"));
+    put(at, "check/pass/service:web?note=second", "");
+    assert_eq!(fixture.cluster.stop(PEER), Some(0));
+    assert!(has("second"));
 }

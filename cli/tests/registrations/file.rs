@@ -10,8 +10,8 @@ use coterie_local_cluster::directory::seed_list_path;
 use serde_json::json;
 
 use super::{Fixture, PEER, expect, register};
-use crate::common::http::json;
-use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+use crate::common::http::{get, json};
+use crate::common::{ClusterLogs, TestCluster, run, wait_for_success, wait_until};
 
 /// Starts another peer with `file`, and asserts that it exits with an error that contains `cause`.
 #[track_caller]
@@ -89,4 +89,50 @@ fn unusable_file_stops_the_peer_and_stays_as_it_is() {
     }
     assert_start_fails(&cluster, cluster.path(), "not a regular file");
     assert_start_fails(&cluster, &cluster.path().join("missing/file"), "the directory must exist");
+}
+
+#[test]
+fn only_a_persistent_drain_outlasts_a_restart_until_any_request_ends_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registrations.json");
+    let mut fixture = Fixture::start(&[], &["--registrations-file", file.to_str().unwrap()]);
+    register(fixture.http(), "a", &json!({"service": "web"}));
+    expect(fixture.http(), "PUT /v1/drain?persist=true&resign=true", "", 409, "excludes resign");
+    for (query, after) in [("", "a healthy"), ("?persist=true", "a healthy draining")] {
+        expect(fixture.http(), &format!("PUT /v1/drain{query}"), "", 204, "");
+        assert_eq!(fixture.cluster.stop(PEER), Some(0));
+        fixture.wait_for(&[]);
+        fixture.start_peer();
+        fixture.wait_for(&[after]);
+    }
+    let (peer, list) = (fixture.cluster.address(PEER).to_string(), seed_list_path(fixture.cluster.path()));
+    wait_for_success(&["drain", &peer, "--undo", "--config", list.to_str().unwrap()]);
+    wait_until("the first format", || {
+        fs::read_to_string(&file).unwrap().contains(r#""coterie_registrations": 1"#)
+    });
+}
+
+#[test]
+fn persistent_drain_needs_a_file() {
+    expect(Fixture::start(&[], &[]).http(), "PUT /v1/drain?persist=true", "", 409, "--registrations-file");
+}
+
+#[test]
+fn overwritten_edit_is_kept_and_reported_until_its_copy_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let [file, copy] = ["r.json", "r.json.edited-1"].map(|name| directory.path().join(name));
+    let mut fixture = Fixture::start(&[], &["--registrations-file", file.to_str().unwrap()]);
+    register(fixture.http(), "a", &json!({"service": "web"}));
+    let edited = fs::read_to_string(&file).unwrap().replace("web", "db");
+    fs::write(&file, &edited).unwrap();
+    register(fixture.http(), "b", &json!({"service": "web"}));
+    assert_eq!(fs::read_to_string(&copy).unwrap(), edited);
+    wait_until("the warning", || fixture.cluster.stderr().contains("r.json.edited-1"));
+    fixture.cluster.kill(PEER);
+    fixture.start_peer();
+    let warnings =
+        |count| get(fixture.http(), "/metrics").2.contains(&format!("coterie_health_warnings {count}\n"));
+    wait_until("the warning after the restart", || warnings(1));
+    fs::remove_file(&copy).unwrap();
+    wait_until("the end of the warning", || warnings(0));
 }

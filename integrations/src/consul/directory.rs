@@ -47,6 +47,8 @@ pub(super) struct Directory {
     indexes: BTreeMap<Subject, u64>,
     /// The services in `indexes` that have no instance, each after its index.
     vanished: BTreeSet<(u64, String)>,
+    /// The epoch from which `indexes` has every change. `None` before the first view.
+    complete_from: Option<u64>,
     /// One channel for each subject that a query waits for. Closing it wakes those queries and no others.
     waiting: BTreeMap<Subject, watch::Sender<()>>,
 }
@@ -68,11 +70,22 @@ impl Directory {
         self.indexes.get(subject).copied().unwrap_or(EMPTY_INDEX)
     }
 
+    /// Returns whether a client with `index` has the present state of `subject`.
+    ///
+    /// A node that started later gives a higher index for the same state. This node can judge that index if it has seen
+    /// all changes from there on.
+    pub(super) fn is_unchanged_since(&self, subject: &Subject, index: u64) -> bool {
+        let own = self.index(subject);
+        index == own
+            || self.complete_from.is_some_and(|from| (from.max(own)..=self.view.epoch.0).contains(&index))
+    }
+
     /// Changes to `view` and `catalog`, and wakes the queries whose subject differs in them.
     pub(super) fn update(&mut self, view: Arc<View>, catalog: Arc<Catalog>) {
         if Arc::ptr_eq(&self.view, &view) && Arc::ptr_eq(&self.catalog, &catalog) {
             return;
         }
+        self.complete_from.get_or_insert(view.epoch.0);
         let changed_nodes = self.names.update(&view);
         let old = std::mem::replace(&mut self.catalog, catalog);
         let catalog = Arc::clone(&self.catalog);
@@ -128,8 +141,9 @@ impl Directory {
             self.vanished.insert((index, service));
         }
         if self.vanished.len() > CONSUL_VANISHED_SERVICES_KEPT
-            && let Some((_, oldest)) = self.vanished.pop_first()
+            && let Some((index, oldest)) = self.vanished.pop_first()
         {
+            self.complete_from = self.complete_from.max(Some(index));
             self.indexes.remove(&Subject::Service(oldest));
         }
     }
@@ -201,6 +215,17 @@ mod tests {
         assert_eq!(step(9, &[(1, "a", "web"), (2, "a", "db")]), [5, 9, 9, 7, 9]);
         assert_eq!(step(10, &[(2, "a", "db")]), [10; 5], "the member with db gets the name");
         assert_eq!(step(3, &[(2, "a", "web")]), [11, 11, 11, 10, 11], "the epoch falls");
+    }
+
+    #[test]
+    fn higher_index_is_current_only_within_the_known_history() {
+        let mut directory = Directory::default();
+        update(&mut directory, 5, &[(1, "a", "")]);
+        update(&mut directory, 7, &[(1, "a", "web")]);
+        update(&mut directory, 9, &[(1, "a", "web"), (2, "b", "")]);
+        let current =
+            |name| Vec::from_iter((0..12).filter(|it| directory.is_unchanged_since(&service(name), *it)));
+        assert_eq!((current("web"), current("missing")), (vec![7, 8, 9], vec![1, 5, 6, 7, 8, 9]));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The fuzz entry points for Consul's API.
 
 use super::agent::definitions::{parse_report, parse_service, parse_single_check};
+use super::filter::fields::INSTANCE;
 use super::parameters::Parameters;
 use super::reads::cache_age_max;
 use super::routes::consul_token;
@@ -25,5 +26,6 @@ pub fn consul_request(head: &str) {
     let Ok(mut parameters) = Parameters::of(request.uri()) else { return };
     let _ = parameters.take_common("dc1");
     let _ = (parameters.duration("wait"), parameters.flag("stale"), parameters.list("tag"));
-    let _ = parameters.finish();
+    let entry = serde_json::json!({"Service": {"Port": 80, "Tags": ["a"], "Meta": {"a": "b"}}, "Checks": [{"Status": "a"}]});
+    let _ = parameters.filter(&INSTANCE).map(|filter| filter.selects(&entry));
 }

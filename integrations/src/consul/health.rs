@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::directory::Subject;
 use super::error::ConsulError;
 use super::extractors::Name;
+use super::filter::fields::{CHECK, INSTANCE};
 use super::json::{CRITICAL, CheckJson, NodeJson, NodeServiceJson, PASSING, Renderer, WARNING};
 use super::reads::Read;
 use super::selection::{Selection, find_node};
@@ -24,6 +25,7 @@ struct InstanceJson<'a> {
 pub(super) async fn service(Name(name): Name, mut read: Read) -> Result<Response, ConsulError> {
     let (name, selection) = (name.to_ascii_lowercase(), Selection::of_instances(&mut read)?);
     let must_pass = read.parameters.flag("passing")?.unwrap_or(false);
+    let filter = read.parameters.filter(&INSTANCE)?;
     read.respond(Subject::Service(name.clone()), |renderer, parameters| {
         let instances = selection.instances(renderer, &name).into_iter().filter_map(|(member, endpoint)| {
             let checks = [renderer.node_checks(member), renderer.service_checks(member, endpoint)].concat();
@@ -33,7 +35,7 @@ pub(super) async fn service(Name(name): Name, mut read: Read) -> Result<Response
                 checks,
             })
         });
-        parameters.json(&Vec::from_iter(instances))
+        parameters.json(&Vec::from_iter(instances.filter(|it| filter.selects(it))))
     })
     .await
 }
@@ -41,10 +43,11 @@ pub(super) async fn service(Name(name): Name, mut read: Read) -> Result<Response
 /// Lists the checks of a service's instances, without those of their nodes.
 pub(super) async fn checks(Name(name): Name, mut read: Read) -> Result<Response, ConsulError> {
     let (name, selection) = (name.to_ascii_lowercase(), Selection::of_instances(&mut read)?);
+    let filter = read.parameters.filter(&CHECK)?;
     read.respond(Subject::Service(name.clone()), |renderer, parameters| {
         let instances = selection.instances(renderer, &name).into_iter();
         let checks = instances.flat_map(|(member, endpoint)| renderer.service_checks(member, endpoint));
-        parameters.json(&Vec::from_iter(checks))
+        parameters.json(&Vec::from_iter(checks.filter(|it| filter.selects(it))))
     })
     .await
 }
@@ -52,9 +55,11 @@ pub(super) async fn checks(Name(name): Name, mut read: Read) -> Result<Response,
 /// Lists the checks of a node and of its instances.
 pub(super) async fn node(Name(name): Name, mut read: Read) -> Result<Response, ConsulError> {
     let selection = Selection::of_nodes(&mut read)?;
+    let filter = read.parameters.filter(&CHECK)?;
     read.respond(Subject::Everything, |renderer, parameters| {
         let member = find_node(renderer.directory, &name).filter(|member| selection.has_node(member));
-        parameters.json(&member.map(|member| all_checks(renderer, member)).unwrap_or_default())
+        let checks = member.into_iter().flat_map(|member| all_checks(renderer, member));
+        parameters.json(&Vec::from_iter(checks.filter(|it| filter.selects(it))))
     })
     .await
 }
@@ -68,9 +73,11 @@ pub(super) async fn state(Name(status): Name, mut read: Read) -> Result<Response
         )));
     }
     let selection = Selection::of_nodes(&mut read)?;
+    let filter = read.parameters.filter(&CHECK)?;
     read.respond(Subject::Everything, |renderer, parameters| {
         let checks = selection.nodes(renderer.directory).into_iter().flat_map(|it| all_checks(renderer, it));
-        parameters.json(&Vec::from_iter(checks.filter(|check| status == "any" || check.status == status)))
+        let checks = checks.filter(|check| status == "any" || check.status == status);
+        parameters.json(&Vec::from_iter(checks.filter(|it| filter.selects(it))))
     })
     .await
 }

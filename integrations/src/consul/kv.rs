@@ -11,7 +11,6 @@ use super::reads::Read;
 pub(super) async fn read(uri: Uri, mut read: Read) -> Result<Response, ConsulError> {
     let lists_keys = read.parameters.flag("keys")?.unwrap_or(false);
     let is_recursive = read.parameters.flag("recurse")?.unwrap_or(false);
-    read.parameters.accept(&["raw", "separator", "near", "node-meta"]);
     let is_root = uri.path().trim_end_matches('/') == "/v1/kv";
     if is_root && !lists_keys && !is_recursive {
         return Err(ConsulError::bad_request(

@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 use super::error::ConsulError;
 use super::json::node_id;
 use super::parameters::Parameters;
-use super::reads::READ_PARAMETERS;
 use super::state::ConsulState;
 
-/// The release of Consul whose answers this API follows, marked as Coterie's. Clients select features by it.
-const VERSION: &str = concat!("1.7.3+coterie.", env!("CARGO_PKG_VERSION"));
+/// The release of Consul that this API claims, marked as Coterie's. Nomad places no service beside an earlier one.
+const VERSION: &str = concat!("1.8.0+coterie.", env!("CARGO_PKG_VERSION"));
+
+/// That release and a revision, as Consul's members announce them. Nomad selects features by this tag.
+const BUILD: &str = "1.8.0:coterie";
 
 /// The status of a member that is alive.
 const ALIVE: u8 = 1;
@@ -32,7 +34,7 @@ fn member_json(
         ("dc", state.datacenter()),
         ("id", &id),
         ("segment", ""),
-        ("build", "coterie"),
+        ("build", BUILD),
         ("vsn", "2"),
     ];
     let mut tags: Tags = member.map(|member| member.tags.clone()).unwrap_or_default();
@@ -55,10 +57,8 @@ fn member_json(
 /// Describes this node. A peer needs its view, because its name depends on the other members.
 pub(super) async fn own(
     State(state): State<ConsulState>,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Response, ConsulError> {
-    parameters.accept(&READ_PARAMETERS);
-    parameters.finish()?;
     let (role, address) = (state.http.options.role, state.address());
     let view = if role == Role::Peer { Some(state.http.view()?) } else { None };
     let member = view.as_ref().and_then(|view| view.at(address));
@@ -72,7 +72,7 @@ pub(super) async fn own(
             "Server": role == Role::Seed,
             "Version": VERSION,
         },
-        "DebugConfig": {},
+        "DebugConfig": { "ConnectEnabled": false },
         "Coord": null,
         "Member": member_json(&state, &name, address, member, role),
         "Stats": { "coterie": { "release": env!("CARGO_PKG_VERSION"), "role": role.lower() } },
@@ -93,8 +93,9 @@ pub(super) async fn members(
             "network segments are not supported; omit the parameter `segment`",
         ));
     }
-    parameters.accept(&READ_PARAMETERS);
-    parameters.finish()?;
+    if parameters.text("filter")?.is_some() {
+        return Err(ConsulError::bad_request("this route has no `filter`; use catalog/nodes"));
+    }
     let directory = state.directory()?;
     let members = directory.view().members().map(|member| {
         member_json(&state, &directory.names().name(member), member.id.address, Some(member), Role::Peer)

@@ -18,6 +18,8 @@ mod error;
 #[cfg(feature = "consul")]
 mod extractors;
 #[cfg(feature = "consul")]
+mod filter;
+#[cfg(feature = "consul")]
 pub(crate) mod fuzz;
 #[cfg(feature = "consul")]
 mod health;

@@ -1,4 +1,4 @@
-//! The query parameters of a request. A handler takes those that it implements, and the rest are rejected.
+//! The query parameters of a request. A handler takes those that it implements, and the rest are ignored, as in Consul.
 
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
 use super::error::ConsulError;
+use super::filter::Filter;
+use super::filter::fields::Field;
 use super::state::ConsulState;
 
 /// The parameters that no handler has taken yet.
@@ -43,7 +45,6 @@ impl Parameters {
 
     /// Takes the parameters that every route accepts.
     pub(super) fn take_common(&mut self, datacenter: &str) -> Result<(), ConsulError> {
-        self.accept(&["token"]);
         self.is_pretty = self.flag("pretty")?.unwrap_or(false);
         if let Some(other) = self.text("dc")?.filter(|name| name != datacenter) {
             // Consul has this status for a datacenter that it does not know.
@@ -57,15 +58,12 @@ impl Parameters {
         for (key, name) in [("ns", "namespace"), ("partition", "partition")] {
             check_default(name, &self.text(key)?.unwrap_or_default())?;
         }
-        if self.text("peer")?.is_some() {
-            return Err(ConsulError::bad_request(
-                "cluster peering is not supported; omit the parameter `peer`",
-            ));
-        }
-        if self.text("filter")?.is_some() {
-            return Err(ConsulError::bad_request(
-                "the parameter `filter` is not supported; select instances with `tag`, `node-meta` and `passing`",
-            ));
+        for key in ["peer", "sameness-group"] {
+            if self.text(key)?.is_some() {
+                return Err(ConsulError::bad_request(format!(
+                    "cluster peering is not supported; omit the parameter `{key}`"
+                )));
+            }
         }
         Ok(())
     }
@@ -108,19 +106,10 @@ impl Parameters {
         parsed.map_err(|reason| ConsulError::bad_request(format!("parameter `{name}`: {reason}")))
     }
 
-    /// Takes parameters that cannot change the result of the route.
-    pub(super) fn accept(&mut self, names: &[&str]) {
-        self.pairs.retain(|(key, _)| !names.contains(&key.as_str()));
-    }
-
-    /// Fails if a parameter is left. Ignoring it could select the wrong instances.
-    pub(super) fn finish(&self) -> Result<(), ConsulError> {
-        match self.pairs.first() {
-            Some((key, _)) => Err(ConsulError::bad_request(format!(
-                "the parameter {key:?} is not supported on this route; omit it"
-            ))),
-            None => Ok(()),
-        }
+    /// Takes `filter`, for results of the type `fields`.
+    pub(super) fn filter(&mut self, fields: &Field) -> Result<Filter, ConsulError> {
+        let parsed = Filter::parse(&self.text("filter")?.unwrap_or_default(), fields);
+        parsed.map_err(|reason| ConsulError::bad_request(format!("parameter `filter`: {reason}")))
     }
 
     /// Returns a response with `value` as its body.

@@ -24,9 +24,12 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 /// How long a read waits for the view that belongs to the node's newest catalog. It normally arrives in microseconds.
 const VIEW_LAG_MAX: Duration = Duration::from_secs(1);
 
-/// The parameters of [`Read`]. A route that reports the node's present state accepts them without effect.
-pub(super) const READ_PARAMETERS: [&str; 7] =
-    ["index", "wait", "stale", "consistent", "leader", "cached", "max_stale"];
+/// How long a query waits if its index is higher than the node's, and may come from another history. An immediate answer
+/// would make a client spin between two nodes.
+const UNKNOWN_INDEX_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a query waits with a higher index that fits the node's history. That can be a coincidence after a loss of data.
+const HIGHER_INDEX_WAIT: Duration = Duration::from_secs(30);
 
 /// A read request. The handler takes its own parameters, and then calls [`respond`](Read::respond).
 pub(super) struct Read {
@@ -87,13 +90,12 @@ impl Read {
         subject: Subject,
         render: impl FnOnce(Renderer<'_>, &Parameters) -> Response,
     ) -> Result<Response, ConsulError> {
-        self.parameters.finish()?;
         self.await_own_writes().await?;
         let mut stale_for = self.check_age().await?;
         let query = self.block(&subject)?;
-        if let Some(mut query) = query {
+        if let Some((mut query, wait)) = query {
             // An expired wait is no error. The client gets the same result again.
-            if timeout(self.wait, query.changed()).await.is_ok() {
+            if timeout(wait, query.changed()).await.is_ok() {
                 self.state.counters().wakeups.fetch_add(1, Ordering::Relaxed);
             }
             drop(query);
@@ -129,14 +131,23 @@ impl Read {
         quorum.catch_up(http).await.map(|()| None)
     }
 
-    /// Starts to wait, unless the client's index differs from the present one. A higher index also differs, because
-    /// the client may have it from another node or another cluster.
-    fn block<'a>(&'a self, subject: &'a Subject) -> Result<Option<BlockingQuery<'a>>, ConsulError> {
+    /// Starts to wait, unless the subject has changed after the client's index. Returns the query and its time limit.
+    fn block<'a>(
+        &'a self,
+        subject: &'a Subject,
+    ) -> Result<Option<(BlockingQuery<'a>, Duration)>, ConsulError> {
         let mut directory = self.state.directory()?;
-        if directory.index(subject) != self.index {
+        if self.index < directory.index(subject) {
             return Ok(None);
         }
-        BlockingQuery::start(&self.state, &mut directory, subject).map(Some)
+        let wait = if self.index == directory.index(subject) {
+            self.wait
+        } else if directory.is_unchanged_since(subject, self.index) {
+            self.wait.min(HIGHER_INDEX_WAIT)
+        } else {
+            self.wait.min(UNKNOWN_INDEX_WAIT)
+        };
+        Ok(Some((BlockingQuery::start(&self.state, &mut directory, subject)?, wait)))
     }
 
     fn add_headers(&self, response: &mut Response, index: u64, stale_for: Option<Duration>) {

@@ -32,6 +32,8 @@ impl ToSchema for TagEditsJson {}
 pub(crate) struct DrainQuery {
     #[serde(default)]
     resign: bool,
+    #[serde(default)]
+    persist: bool,
 }
 
 /// Start maintenance mode
@@ -40,14 +42,30 @@ pub(crate) struct DrainQuery {
 #[utoipa::path(
     put,
     path = "/v1/drain",
-    params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends")),
+    params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
+        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`, and excludes `resign`")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
 pub(crate) async fn drain(
     State(shared): State<HttpState>,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    commit(&shared, MemberChange::Drain { resigns: query?.resign }).await
+    let DrainQuery { resign, persist } = query?.0;
+    let store = shared.node.registrations().filter(|_| persist);
+    if store.as_ref().is_some_and(|store| resign || !store.has_file()) {
+        let detail = "persist=true needs a peer with --registrations-file, and excludes resign=true";
+        return Err(Problem(StatusCode::CONFLICT, detail.to_owned()));
+    }
+    // The drain continues if the client disconnects, so it must be saved then too.
+    let task = tokio::spawn(async move {
+        let committed = commit(&shared, MemberChange::Drain { resigns: resign }).await;
+        // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
+        if let Some(store) = store {
+            store.set_node_drain(Some(String::new())).await?;
+        }
+        committed
+    });
+    task.await.map_err(|error| Problem(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?
 }
 
 /// End maintenance mode
@@ -55,7 +73,11 @@ pub(crate) async fn drain(
 /// The response follows the commit.
 #[utoipa::path(delete, path = "/v1/drain", responses((status = 204, description = "The peer is not draining"), Problem))]
 pub(crate) async fn end_drain(State(shared): State<HttpState>) -> Result<StatusCode, Problem> {
-    commit(&shared, MemberChange::Draining(false)).await
+    let status = commit(&shared, MemberChange::Draining(false)).await?;
+    if let Some(store) = shared.node.registrations() {
+        store.set_node_drain(None).await?;
+    }
+    Ok(status)
 }
 
 /// Set and remove tags

@@ -18,7 +18,7 @@ use crate::registrations::Registrations;
 use crate::registrations::check::Check;
 use crate::registrations::definition::{Definition, HealthJson};
 use crate::registrations::error::RegistrationError;
-use crate::registrations::table::{OtherChecks, Registration};
+use crate::registrations::table::{OtherChecks, Registration, Report};
 
 /// The ID in a route's path.
 type Id = Result<Path<String>, PathRejection>;
@@ -40,7 +40,7 @@ pub(crate) struct RegistrationJson {
     metadata: BTreeMap<String, String>,
     /// The weight at the present health.
     weight: u16,
-    /// The worst health among the checks.
+    /// The worst health among its checks and those of the node.
     #[schema(value_type = HealthJson)]
     health: Health,
     /// Whether this instance is in maintenance mode. The peer's own maintenance mode does not count.
@@ -60,7 +60,7 @@ struct RegisteredCheckJson {
     name: String,
     /// A description for people.
     notes: String,
-    /// `ttl`, `http` or `tcp`.
+    /// `ttl`, `http`, `tcp` or `grpc`.
     kind: &'static str,
     /// The health of the check.
     #[schema(value_type = HealthJson)]
@@ -236,7 +236,10 @@ pub(crate) async fn report(
     let given: Option<HealthReportJson> =
         if body.trim_ascii().is_empty() { None } else { parse(&body, example)? };
     let HealthReportJson { health, output } = given.unwrap_or_default();
-    store.report(&id?, query?.check.as_deref(), health, &output).await?;
+    let (id, query) = (id?, query?);
+    store
+        .report(&id, Report { check: query.check.as_deref(), health, output: &output, is_saved: false })
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

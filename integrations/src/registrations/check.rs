@@ -5,17 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
-use coterie_common::{Health, Instant};
+use coterie_common::{Health, Instant, Timestamp};
 use coterie_supervision::{HttpRequest, NetworkCheck, TlsOptions};
 
 use super::definition::{CheckDefinition, Time};
+use super::file::SavedReport;
 
 /// The range of all durations of a check. The minimum bounds the load of a peer's probes.
 const TIME_RANGE: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(365 * 24 * 3_600);
 
 /// The range of `rise`, `fall` and `degraded_fall`.
-const COUNT_RANGE: RangeInclusive<u32> = 1..=100;
+const COUNT_RANGE: RangeInclusive<u32> = 1..=100_000;
+
+/// The number of bytes of a report's output that the file keeps.
+const SAVED_OUTPUT_BYTES_MAX: usize = 1 << 10;
 
 /// The defaults of a probe. They equal those of `--health-check`.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,6 +38,21 @@ pub(super) struct Probe {
     pub(super) degraded_fall: u32,
 }
 
+/// What a probe or a report has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CheckResult {
+    pub(super) health: Health,
+    /// Whether the probe or report has failed. A check that passes can still be held unhealthy.
+    pub(super) has_failed: bool,
+    pub(super) output: String,
+}
+
+impl CheckResult {
+    pub(super) fn new(health: Health, output: impl Into<String>) -> Self {
+        CheckResult { health, has_failed: health == Health::Unhealthy, output: output.into() }
+    }
+}
+
 /// A check and its last result.
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
@@ -45,10 +64,13 @@ pub(crate) struct Check {
     pub(super) probe: Option<Arc<Probe>>,
     /// Identifies the task that runs `probe`. A changed probe gets a new number.
     pub(super) serial: u64,
-    /// The time of the last result, or else of the registration.
-    updated_at: Instant,
-    /// While the check is unhealthy, the time from which `deregister_after` counts.
-    failing_since: Instant,
+    registered_at: Instant,
+    /// When the last report or the initial health runs out. It is `Instant::NEVER` for a probe.
+    expires_at: Instant,
+    /// The time from which `deregister_after` counts, if the check is failing. A new TTL check is failing until its first report.
+    failing_since: Option<Instant>,
+    /// Whether the file keeps the last report over a restart.
+    pub(super) is_report_saved: bool,
 }
 
 impl Check {
@@ -57,14 +79,18 @@ impl Check {
         check_size(&definition)?;
         let probe =
             parse_probe(&definition).map_err(|error| format!("check {:?}: {error}", definition.id))?;
+        let health = definition.initial_health.take().unwrap_or(Health::Unhealthy);
+        definition.restarts_ttl = false;
         Ok(Check {
-            health: definition.initial_health.take().unwrap_or(Health::Unhealthy),
+            health,
+            failing_since: (definition.ttl.is_some() && health == Health::Unhealthy).then_some(now),
+            expires_at: definition.ttl.map_or(Instant::NEVER, |Time(ttl)| now + ttl),
             definition: Arc::new(definition),
             output: String::new(),
             probe: probe.map(Arc::new),
             serial,
-            updated_at: now,
-            failing_since: now,
+            registered_at: now,
+            is_report_saved: false,
         })
     }
 
@@ -72,12 +98,13 @@ impl Check {
         &self.definition.id
     }
 
-    /// Returns `ttl`, `http` or `tcp`.
+    /// Returns `ttl`, `http`, `tcp` or `grpc`.
     pub(crate) fn kind(&self) -> &'static str {
-        match (&self.probe, &self.definition.http) {
-            (None, _) => "ttl",
-            (Some(_), Some(_)) => "http",
-            (Some(_), None) => "tcp",
+        match &*self.definition {
+            CheckDefinition { http: Some(_), .. } => "http",
+            CheckDefinition { tcp: Some(_), .. } => "tcp",
+            CheckDefinition { grpc: Some(_), .. } => "grpc",
+            CheckDefinition { .. } => "ttl",
         }
     }
 
@@ -85,44 +112,74 @@ impl Check {
     ///
     /// The time until deregistration starts again, because a program that registers has probably just restarted.
     pub(super) fn continue_from(&mut self, old: &Check) {
-        if self.definition.http == old.definition.http && self.definition.tcp == old.definition.tcp {
+        let (own, other) = (&self.definition, &old.definition);
+        if own.http == other.http && own.tcp == other.tcp && own.grpc == other.grpc {
+            self.failing_since = old.failing_since.map(|since| since.max(self.registered_at));
             self.health = old.health;
             self.output.clone_from(&old.output);
-            self.updated_at = old.updated_at;
-            self.failing_since = self.failing_since.max(old.failing_since);
+            if let Some((Time(ttl), Time(old_ttl))) = own.ttl.zip(other.ttl) {
+                self.expires_at = Instant::START + (old.expires_at + ttl).since(Instant::START + old_ttl);
+            }
+            self.is_report_saved = old.is_report_saved;
             if self.probe == old.probe {
                 self.serial = old.serial;
             }
         }
     }
 
+    pub(super) fn restart_ttl(&mut self, now: Instant) {
+        self.expires_at = self.definition.ttl.map_or(Instant::NEVER, |Time(ttl)| now + ttl);
+    }
+
     /// Records a result. A long output is cut off.
-    pub(super) fn set_result(&mut self, now: Instant, health: Health, output: &str) {
-        if self.health != Health::Unhealthy {
-            self.failing_since = now;
-        }
-        self.health = health;
+    pub(super) fn set_result(&mut self, now: Instant, result: &CheckResult) {
+        let CheckResult { health, has_failed, output } = result;
+        let since = self.failing_since.unwrap_or(now).min(now);
+        self.failing_since = (*has_failed && *health == Health::Unhealthy).then_some(since);
+        self.health = *health;
         output[..output.floor_char_boundary(CHECK_OUTPUT_BYTES_MAX)].clone_into(&mut self.output);
-        self.updated_at = now;
+        self.restart_ttl(now);
     }
 
     /// Fails a TTL check whose last report is too old.
     pub(super) fn poll_ttl(&mut self, now: Instant) {
         if let Some(ttl) = self.definition.ttl.filter(|_| now >= self.ttl_deadline()) {
-            self.set_result(now, Health::Unhealthy, &format!("no report within {}", String::from(ttl)));
+            let output = format!("no report within {}", String::from(ttl));
+            self.set_result(now, &CheckResult::new(Health::Unhealthy, output));
+            self.is_report_saved = false;
+        }
+    }
+
+    /// Returns the last report as the file keeps it. `wall` is the system's time at `now`.
+    pub(super) fn saved_report(&self, now: Instant, wall: Timestamp) -> Option<SavedReport> {
+        self.is_report_saved.then(|| SavedReport {
+            health: self.health,
+            output: self.output[..self.output.floor_char_boundary(SAVED_OUTPUT_BYTES_MAX)].to_owned(),
+            expires_at: wall.after(self.expires_at.since(now)),
+        })
+    }
+
+    /// Continues a check after a restart, with the report from the file unless that has expired.
+    ///
+    /// A report lasts at most one TTL, even if the clock was set back. Without one, the program has one TTL to report.
+    pub(super) fn restore(&mut self, now: Instant, wall: Timestamp, report: Option<&SavedReport>) {
+        let Some(Time(ttl)) = self.definition.ttl else { return };
+        self.failing_since = Some(now + ttl);
+        if let Some(report) = report.filter(|report| report.expires_at > wall) {
+            self.set_result(now, &CheckResult::new(report.health, report.output.as_str()));
+            (self.expires_at, self.is_report_saved) = (now + report.expires_at.since(wall).min(ttl), true);
         }
     }
 
     /// Returns when the last report runs out.
     pub(super) fn ttl_deadline(&self) -> Instant {
-        let ttl = self.definition.ttl.filter(|_| self.health != Health::Unhealthy);
-        ttl.map_or(Instant::NEVER, |Time(ttl)| self.updated_at + ttl)
+        if self.health == Health::Unhealthy { Instant::NEVER } else { self.expires_at }
     }
 
     /// Returns when this check's failure deregisters the instance.
     pub(super) fn deregistration_deadline(&self) -> Instant {
-        let time = self.definition.deregister_after.filter(|_| self.health == Health::Unhealthy);
-        time.map_or(Instant::NEVER, |Time(time)| self.failing_since + time)
+        let failing = self.failing_since.zip(self.definition.deregister_after);
+        failing.map_or(Instant::NEVER, |(since, Time(time))| since + time)
     }
 }
 
@@ -139,13 +196,13 @@ fn check_size(definition: &CheckDefinition) -> Result<(), String> {
     }
 }
 
-/// Validates the options, and returns the probe of an HTTP or TCP check.
+/// Validates the options, and returns the probe unless it is a TTL check.
 fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
     check_ranges(check)?;
     let tls = TlsOptions { is_verified: !check.tls_skip_verify, server_name: check.tls_server_name.clone() };
-    let target = match (check.ttl, &check.http, &check.tcp) {
-        (Some(_), None, None) => None,
-        (None, Some(url), None) => {
+    let target = match (check.ttl, &check.http, &check.tcp, &check.grpc) {
+        (Some(_), None, None, None) => None,
+        (None, Some(url), None, None) => {
             let request = HttpRequest {
                 method: check.method.clone().unwrap_or_else(|| "GET".to_owned()),
                 headers: check.headers.clone().into_iter().collect(),
@@ -154,8 +211,9 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
             };
             Some(NetworkCheck::http(url, request, tls)?)
         }
-        (None, None, Some(address)) => Some(NetworkCheck::tcp(address, check.tls.then_some(tls))?),
-        _ => return Err("a check needs exactly one of ttl, http and tcp".to_owned()),
+        (None, None, None, Some(target)) => Some(NetworkCheck::grpc(target, check.tls.then_some(tls))?),
+        (None, None, Some(address), None) => Some(NetworkCheck::tcp(address, check.tls.then_some(tls))?),
+        _ => return Err("a check needs exactly one of ttl, http, tcp and grpc".to_owned()),
     };
     check_options_apply(check)?;
     let fall = check.fall.unwrap_or(FALL);
@@ -191,9 +249,9 @@ fn check_ranges(check: &CheckDefinition) -> Result<(), String> {
 
 /// Rejects an option that has no meaning for the kind of the check.
 fn check_options_apply(check: &CheckDefinition) -> Result<(), String> {
-    let probe = (check.ttl.is_none(), "an http or tcp check");
+    let probe = (check.ttl.is_none(), "an http, tcp or grpc check");
     let http = (check.http.is_some(), "an http check");
-    let tls = (check.http.is_some() || check.tls, "an http check, or a tcp check with tls");
+    let tls = (check.http.is_some() || check.tls, "an http check, or a tcp or grpc check with tls");
     for (name, is_given, (applies, kinds)) in [
         ("interval", check.interval.is_some(), probe),
         ("timeout", check.timeout.is_some(), probe),
@@ -204,7 +262,7 @@ fn check_options_apply(check: &CheckDefinition) -> Result<(), String> {
         ("headers", !check.headers.is_empty(), http),
         ("body", !check.body.is_empty(), http),
         ("follow_redirects", check.follow_redirects, http),
-        ("tls", check.tls, (check.tcp.is_some(), "a tcp check")),
+        ("tls", check.tls, (check.tcp.is_some() || check.grpc.is_some(), "a tcp or grpc check")),
         ("tls_skip_verify", check.tls_skip_verify, tls),
         ("tls_server_name", check.tls_server_name.is_some(), tls),
     ] {

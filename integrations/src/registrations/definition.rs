@@ -8,6 +8,10 @@ use coterie_common::{Health, ServiceInstance};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
+/// The ID of the registration that stands for the whole node. It has the node's checks and its persistent drain, and
+/// publishes no instance. No instance can have this ID.
+pub(crate) const NODE: &str = "";
+
 /// An instance of a service, and its checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -54,7 +58,7 @@ impl Definition {
     }
 }
 
-/// A health check. It has exactly one of `ttl`, `http` and `tcp`.
+/// A health check. It has exactly one of `ttl`, `http`, `tcp` and `grpc`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schema(as = CheckRequest)]
@@ -77,6 +81,9 @@ pub(crate) struct CheckDefinition {
     /// The peer connects to this `HOST:PORT`.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) tcp: Option<String>,
+    /// The peer asks the gRPC server at `HOST:PORT` for its health, or at `HOST:PORT/SERVICE` for that of one service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) grpc: Option<String>,
     /// The time from the end of one probe to the start of the next. The default is 2s.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) interval: Option<Time>,
@@ -104,7 +111,7 @@ pub(crate) struct CheckDefinition {
     /// Whether an HTTP check follows redirects on the same host.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) follow_redirects: bool,
-    /// Whether a TCP check also performs a TLS handshake.
+    /// Whether a TCP check also performs a TLS handshake, or a gRPC check uses TLS.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) tls: bool,
     /// Whether the check accepts any certificate.
@@ -113,13 +120,17 @@ pub(crate) struct CheckDefinition {
     /// The name that the certificate must have. The default is the host.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) tls_server_name: Option<String>,
-    /// The peer deregisters the instance when this check has been unhealthy for this duration.
+    /// The peer deregisters the instance when this check has been unhealthy and failing for this duration.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) deregister_after: Option<Time>,
     /// The health of a new check until its first result. The default is `unhealthy`, which also applies after a restart.
+    /// A probe that is added to an available instance at the same address starts with that instance's health.
     #[serde(skip_serializing)]
     #[schema(value_type = Option<HealthJson>)]
     pub(crate) initial_health: Option<Health>,
+    /// Whether registering this check again restarts its TTL, as on Consul's port.
+    #[serde(skip)]
+    pub(crate) restarts_ttl: bool,
 }
 
 /// The health of a check or an instance. A degraded instance still takes requests.

@@ -1,9 +1,11 @@
 //! Runs the timers and the probes of the registrations, waits for the seeds' decisions, and saves the file.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::{Backoff, Health, Instant};
 use coterie_supervision::{CheckFailure, HealthChange, HealthTracker, spawn_checks_thread};
@@ -12,7 +14,9 @@ use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout_at};
 
 use super::InstanceHost;
-use super::check::Probe;
+use super::capacity::stale_warning;
+use super::check::{CheckResult, Probe};
+use super::definition::NODE;
 use super::file::{RegistrationsFile, SaveProgress};
 use super::store::Registrations;
 use super::table::Table;
@@ -23,6 +27,9 @@ const START_RETRY: Duration = Duration::from_millis(100);
 /// The delay after a failed write of the file.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
 
+/// The time between two looks at the causes of a health warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The HTTP status by which an instance reports that it is degraded.
 const TOO_MANY_REQUESTS: u16 = 429;
 
@@ -31,6 +38,9 @@ impl Registrations {
     /// published the services of its command line.
     pub fn start(host: Arc<dyn InstanceHost>, mut file: Option<RegistrationsFile>) -> Result<Self, Failure> {
         let store = Registrations::restore(host, file.as_mut())?;
+        for copy in file.iter().flat_map(RegistrationsFile::copy_paths).filter(|copy| copy.exists()) {
+            tokio::spawn(warn_of_edit(Arc::clone(&store.0.host), copy));
+        }
         tokio::spawn(start(store.clone(), file));
         Ok(store)
     }
@@ -51,7 +61,37 @@ async fn start(store: Registrations, file: Option<RegistrationsFile>) {
     if let Some((file, saved)) = file.zip(store.0.saved.clone()) {
         runtime.spawn(keep_saving(store.clone(), Arc::new(file), saved));
     }
+    runtime.spawn(warn_of_stale_registrations(store.clone()));
+    runtime.spawn(follow_node_drain(store.clone()));
     runtime.spawn(run(store));
+}
+
+async fn warn_of_stale_registrations(store: Registrations) {
+    let (mut changes, mut last) = (store.changes(), None);
+    loop {
+        changes.mark_unchanged();
+        let warning = stale_warning(&store.table());
+        if warning != last {
+            last.clone_from(&warning);
+            store.0.host.set_warning("unhealthy registrations fill this peer".to_owned(), warning).await;
+        }
+        sleep(WARNING_INTERVAL).await;
+        let _ = changes.changed().await;
+    }
+}
+
+/// Forgets the node's persistent drain when the peer stops draining, whichever request has caused that.
+async fn follow_node_drain(store: Registrations) {
+    let (mut changes, host) = (store.changes(), &store.0.host);
+    while changes.wait_for(|()| store.table().has_node_drain()).await.is_ok() {
+        host.drain_ended().await;
+        let forget =
+            |table: &mut Table, _| host.advertisement().is_draining || table.set_drain(NODE, None).is_ok();
+        // The table rejects the change only while the peer stops.
+        if !store.edit(forget) {
+            return;
+        }
+    }
 }
 
 async fn run(store: Registrations) {
@@ -126,9 +166,15 @@ async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<
             Err(CheckFailure { status: Some(TOO_MANY_REQUESTS), reason }) => (Health::Degraded, reason),
             Err(CheckFailure { reason, .. }) => (Health::Unhealthy, reason),
         };
-        let result = (results.handle(store.0.clock.now(), found), output);
+        let now = store.0.clock.now();
+        let health = results.handle(now, found);
+        let has_failed = found == Health::Unhealthy;
+        let is_held = !has_failed && results.tracker.is_held(now);
+        let output =
+            if is_held { format!("{output}; held unhealthy after repeated failures") } else { output };
+        let result = CheckResult { health, has_failed, output };
         if last.as_ref() != Some(&result) {
-            store.edit(|table, now| table.handle_probe(now, &id, serial, result.0, &result.1));
+            store.edit(|table, now| table.handle_probe(now, &id, serial, &result));
             last = Some(result);
         }
         sleep(if results.tracker.is_starting() { start_retry.next_delay() } else { probe.interval }).await;
@@ -177,10 +223,12 @@ async fn keep_saving(store: Registrations, file: Arc<RegistrationsFile>, saved: 
         }
         let (revision, instances) = {
             let table = store.table();
-            (table.revision, table.to_saved())
+            (table.revision, table.to_saved(store.0.clock.now(), wall()))
         };
         let file = Arc::clone(&file);
-        let written = spawn_blocking(move || file.write(instances)).await;
+        let host = Arc::clone(&store.0.host);
+        let on_edit = move |copy| drop(tokio::spawn(warn_of_edit(host, copy)));
+        let written = spawn_blocking(move || file.write(instances, on_edit)).await;
         let error = written.unwrap_or_else(|error| Err(error.to_string())).err();
         let failures = failures + u64::from(error.is_some());
         saved.send_replace(SaveProgress { revision, error: error.clone(), failures });
@@ -188,4 +236,17 @@ async fn keep_saving(store: Registrations, file: Arc<RegistrationsFile>, saved: 
             store.0.host.set_warning("the registrations are not saved".to_owned(), error).await;
         }
     }
+}
+
+/// Warns of an overwritten edit of the file, for as long as its copy exists.
+async fn warn_of_edit(host: Arc<dyn InstanceHost>, copy: PathBuf) {
+    let subject = format!("an edit of the registrations file was moved to {}", copy.display());
+    let advice =
+        "the peer reads its file only at the start; register the changes over HTTP, and delete that copy";
+    tracing::warn!("{subject}: {advice}");
+    host.set_warning(subject.clone(), Some(advice.to_owned())).await;
+    while copy.exists() {
+        sleep(WARNING_INTERVAL).await;
+    }
+    host.set_warning(subject, None).await;
 }

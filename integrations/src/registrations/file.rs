@@ -1,20 +1,26 @@
 //! The file of `--registrations-file`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use coterie_common::net::Failure;
 use coterie_common::net::platform::{FileLock, Readers, read_text, regular_target, replace_file};
+use coterie_common::{Health, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::definition::Definition;
+use super::definition::{CheckDefinition, Definition, NODE};
 
-/// The version of the format that this release reads and writes.
-const FORMAT: u64 = 1;
+/// The versions of the format. The second adds `node`, `reports` and gRPC checks, and is written only if they occur.
+const FIRST_FORMAT: u64 = 1;
+const LATEST_FORMAT: u64 = 2;
+
+/// The maximum number of edited files that the peer keeps.
+const EDITED_COPIES_MAX: u32 = 100;
 
 /// The advice for a file that the peer cannot use.
 const REMEDY: &str = "the peer does not overwrite it, so repair it, move it away or name another file";
@@ -25,9 +31,60 @@ struct Content {
     /// The version of the format. Its key identifies the file.
     coterie_registrations: u64,
     instances: Vec<SavedInstance>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    node: Option<SavedNode>,
 }
 
-/// One registration in the file. The results of its checks are not saved.
+impl Content {
+    fn of(mut instances: Vec<SavedInstance>) -> Self {
+        let node = instances.extract_if(.., |it| it.id == NODE).next();
+        let node = node.map(|it| SavedNode {
+            checks: it.registration.checks,
+            drain_reason: it.drain_reason,
+            reports: it.reports,
+        });
+        let node = node.filter(|it| !it.checks.is_empty() || it.drain_reason.is_some());
+        let is_new = |it: &SavedInstance| {
+            !it.reports.is_empty() || it.registration.checks.iter().any(|it| it.grpc.is_some())
+        };
+        let format =
+            if node.is_some() || instances.iter().any(is_new) { LATEST_FORMAT } else { FIRST_FORMAT };
+        Content { coterie_registrations: format, instances, node }
+    }
+
+    /// Returns the registrations. That of the node comes first, so that no instance is published without its checks.
+    fn into_registrations(self) -> Vec<SavedInstance> {
+        let node = self.node.map(|SavedNode { checks, drain_reason, reports }| SavedInstance {
+            id: NODE.to_owned(),
+            registration: Definition { checks, ..Definition::default() },
+            drain_reason,
+            reports,
+        });
+        node.into_iter().chain(self.instances).collect()
+    }
+}
+
+/// The checks and the persistent drain of the whole node.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct SavedNode {
+    checks: Vec<CheckDefinition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drain_reason: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    reports: BTreeMap<String, SavedReport>,
+}
+
+/// The last report of a TTL check.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedReport {
+    pub(super) health: Health,
+    pub(super) output: String,
+    pub(super) expires_at: Timestamp,
+}
+
+/// One registration in the file. The results of its probes are not saved.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedInstance {
@@ -36,6 +93,9 @@ pub(super) struct SavedInstance {
     /// Present while the instance is in maintenance mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) drain_reason: Option<String>,
+    /// The reports that came through Consul's port, by the ID of their check.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) reports: BTreeMap<String, SavedReport>,
 }
 
 /// The result of the last attempt to write the file.
@@ -53,6 +113,8 @@ pub(super) struct SaveProgress {
 pub struct RegistrationsFile {
     path: PathBuf,
     instances: Vec<SavedInstance>,
+    /// The text that this process last read or wrote.
+    known: Mutex<String>,
     /// Each write replaces the file itself, so the lock is on `FILE.lock`.
     _lock: FileLock,
 }
@@ -66,9 +128,15 @@ impl RegistrationsFile {
             // Reading first leaves no lock file beside another program's file.
             read(path)?;
             let lock = lock(&target)?;
-            Ok(RegistrationsFile { path: path.to_owned(), instances: read(path)?, _lock: lock })
+            let (text, instances) = read(path)?;
+            Ok(RegistrationsFile { path: path.to_owned(), instances, known: Mutex::new(text), _lock: lock })
         };
         open().map_err(|problem: String| Failure::usage(describe(path, problem)))
+    }
+
+    /// Makes the TTL checks start without their saved reports.
+    pub fn discard_reports(&mut self) {
+        self.instances.iter_mut().for_each(|instance| instance.reports.clear());
     }
 
     pub(super) fn take_instances(&mut self) -> Vec<SavedInstance> {
@@ -81,15 +149,45 @@ impl RegistrationsFile {
     }
 
     /// Replaces the file, and returns when the disk has it. Fails if the file has become damaged or foreign.
-    pub(super) fn write(&self, instances: Vec<SavedInstance>) -> Result<(), String> {
+    ///
+    /// If another program has edited the file, this first copies it and passes the copy's path to `on_edit`.
+    pub(super) fn write(
+        &self,
+        instances: Vec<SavedInstance>,
+        on_edit: impl FnOnce(PathBuf),
+    ) -> Result<(), String> {
         if !regular_target(&self.path).is_ok_and(|target| target.is_some()) {
             return Err(self.error("this is no longer a regular file"));
         }
-        read(&self.path).map_err(|problem| self.error(problem))?;
-        let content = Content { coterie_registrations: FORMAT, instances };
-        let text = serde_json::to_string_pretty(&content).map_err(|error| self.error(error))? + "\n";
+        let (found, _) = read(&self.path).map_err(|problem| self.error(problem))?;
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if found != *known && !found.trim().is_empty() && parse(&found) != parse(&known) {
+            on_edit(self.keep_edited(&found)?);
+            *known = found;
+        }
+        let text =
+            serde_json::to_string_pretty(&Content::of(instances)).map_err(|error| self.error(error))? + "\n";
         replace_file(&self.path, text.as_bytes(), Readers::Owner)
-            .map_err(|error| self.error(format!("cannot write: {error}")))
+            .map_err(|error| self.error(format!("cannot write: {error}")))?;
+        *known = text;
+        Ok(())
+    }
+
+    /// Returns the paths that the copies of edited files can have.
+    pub(super) fn copy_paths(&self) -> impl Iterator<Item = PathBuf> {
+        (1..=EDITED_COPIES_MAX).map(|number| self.path.with_added_extension(format!("edited-{number}")))
+    }
+
+    fn keep_edited(&self, text: &str) -> Result<PathBuf, String> {
+        let full = || {
+            self.error(format!(
+                "the file was edited, and {EDITED_COPIES_MAX} edited copies exist; delete them"
+            ))
+        };
+        let copy = self.copy_paths().find(|copy| !copy.exists()).ok_or_else(full)?;
+        replace_file(&copy, text.as_bytes(), Readers::Owner)
+            .map_err(|error| self.error(format!("the file was edited, and cannot be copied: {error}")))?;
+        Ok(copy)
     }
 }
 
@@ -112,10 +210,11 @@ fn lock(target: &Path) -> Result<FileLock, String> {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<SavedInstance>, String> {
+/// Returns the file's text and its registrations.
+fn read(path: &Path) -> Result<(String, Vec<SavedInstance>), String> {
     match read_text(path) {
-        Ok(text) => parse(&text).map_err(|problem| format!("{problem}; {REMEDY}")),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Ok(text) => parse(&text).map(|saved| (text, saved)).map_err(|problem| format!("{problem}; {REMEDY}")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Default::default()),
         Err(error) => Err(format!("cannot read: {error}")),
     }
 }
@@ -133,8 +232,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
                     .into(),
             );
         }
-        Some(format) if format.is_u64() && *format != FORMAT => {
-            return Err(format!("the file has format {format}, and this release reads only format {FORMAT}"));
+        Some(format) if format.is_u64() && *format != FIRST_FORMAT && *format != LATEST_FORMAT => {
+            return Err(format!(
+                "the file has format {format}, and this release reads formats up to {LATEST_FORMAT}"
+            ));
         }
         Some(_) => {}
     }
@@ -143,7 +244,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
     let mut ids = BTreeSet::new();
     match content.instances.iter().find(|instance| !ids.insert(&instance.id)) {
         Some(repeated) => Err(format!("two instances have the ID {:?}", repeated.id)),
-        None => Ok(content.instances),
+        None if content.instances.iter().any(|it| it.id == NODE) => {
+            Err("an instance has an empty ID".to_owned())
+        }
+        None => Ok(content.into_registrations()),
     }
 }
 
@@ -182,9 +286,24 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             let mut file = RegistrationsFile::open(&path).unwrap();
             let instances = file.take_instances();
-            file.write(instances).unwrap();
+            file.write(instances, |_| panic!("the file was not edited")).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), SAVED);
         }
+    }
+
+    #[test]
+    fn each_edit_is_copied_before_it_is_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        let file = RegistrationsFile::open(&path).unwrap();
+        let mut copies = Vec::new();
+        let edits = [SAVED.to_owned(), SAVED.replace("80", "81")];
+        for edit in &edits {
+            std::fs::write(&path, edit).unwrap();
+            (0..2).for_each(|_| file.write(Vec::new(), |copy| copies.push(copy)).unwrap());
+        }
+        assert_eq!(copies, ["file.edited-1", "file.edited-2"].map(|name| directory.path().join(name)));
+        assert_eq!(Vec::from_iter(copies.iter().map(|copy| std::fs::read_to_string(copy).unwrap())), edits);
     }
 
     #[test]
@@ -194,7 +313,8 @@ mod tests {
         for (text, cause) in [
             (SAVED[..100].to_owned(), "not valid JSON: EOF while parsing"),
             (r#"{"services": []}"#.to_owned(), "not a file of registrations"),
-            (SAVED.replace(": 1,", ": 2,"), "has format 2"),
+            (SAVED.replace(": 1,", ": 3,"), "has format 3"),
+            (SAVED.replace("web/é", ""), "an empty ID"),
             (SAVED.replace("\"port\"", "\"prot\""), "unknown field `prot`"),
             (SAVED.replace("1m 30s", "90"), "a duration with a unit, such as 250ms, 5s or 2m at line 1"),
             (format!(r#"{{"coterie_registrations": 1, "instances": [{twice}, {twice}]}}"#), "two instances"),

@@ -5,7 +5,9 @@
 //! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
 //! - `driver` runs the timers and the probes, and rolls back a registration that the seeds refuse.
 //! - `file` keeps the registrations over a restart.
+//! - `capacity` finds that stale registrations fill the peer.
 
+mod capacity;
 pub(crate) mod check;
 pub(crate) mod definition;
 mod driver;
@@ -38,6 +40,12 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the peer's plain services, and whether it is draining.
     fn advertisement(&self) -> Advertisement;
+
+    /// Starts the peer's maintenance mode without waiting.
+    fn start_draining(&self) -> Result<(), ServiceError>;
+
+    /// Waits until the peer is not draining.
+    fn drain_ended(&self) -> NodeFuture<()>;
 
     /// Waits without a time limit until the seeds have committed or refused the present state of an instance.
     fn committed(&self, id: String) -> NodeFuture<Result<(), ServiceError>>;

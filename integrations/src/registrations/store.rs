@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, wall};
 use coterie_common::net::Failure;
 use coterie_common::{Health, Instant};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::InstanceHost;
-use super::definition::Definition;
+use super::definition::{Definition, NODE};
 use super::error::{RegistrationError, WAIT_TIME_MAX};
 use super::file::{RegistrationsFile, SaveProgress};
-use super::table::{OtherChecks, Registration, Table};
+use super::table::{OtherChecks, Registration, Report, Table};
 use crate::Metric;
 
 /// How long a report that changes an instance waits for the commit. A longer wait could delay the next report.
@@ -46,8 +46,13 @@ impl Registrations {
         if let Some(file) = &mut file {
             for saved in file.take_instances() {
                 let id = saved.id.clone();
-                let restored = table.restore(clock.now(), saved);
-                restored.map_err(|error| Failure::usage(file.error(format!("instance {id:?}: {error}"))))?;
+                let subject = if id == NODE { "node".to_owned() } else { format!("instance {id:?}") };
+                let failure =
+                    |error: RegistrationError| Failure::usage(file.error(format!("{subject}: {error}")));
+                table.restore(clock.now(), wall(), saved).map_err(failure)?;
+                if id == NODE && table.has_node_drain() {
+                    host.start_draining().map_err(|error| failure(error.into()))?;
+                }
             }
         }
         let progress = SaveProgress { revision: table.revision, error: None, failures: 0 };
@@ -61,6 +66,14 @@ impl Registrations {
         self.edit(|table, _| table.stop());
     }
 
+    /// Waits until the file has the latest reports. Call it before the peer exits.
+    pub async fn flush(&self) {
+        self.edit(|table, _| table.save_reports());
+        if let Err(error) = self.complete(async { Ok(()) }).await {
+            tracing::warn!("the registrations file is out of date: {error}");
+        }
+    }
+
     /// Returns the metrics of `store`, or zero values without one.
     pub fn metrics(store: Option<&Self>) -> [Metric; 5] {
         let mut checks =
@@ -70,7 +83,7 @@ impl Registrations {
             for check in table.registrations.values().flat_map(|it| &it.checks) {
                 *checks.entry(check.health).or_default() += 1;
             }
-            (instances, refused, expired) = (table.registrations.len() as u64, table.refused, table.expired);
+            (instances, refused, expired) = (table.instances().count() as u64, table.refused, table.expired);
         }
         let checks = checks.into_iter().map(|(health, count)| (vec![("health", health.to_string())], count));
         let failures =
@@ -108,7 +121,7 @@ impl Registrations {
 
     /// Returns all registrations, ordered by ID.
     pub(crate) fn list(&self) -> Vec<Registration> {
-        self.table().registrations.values().cloned().collect()
+        self.table().instances().cloned().collect()
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Registration, RegistrationError> {
@@ -153,15 +166,23 @@ impl Registrations {
         self.change(id, |table, _| table.set_drain(id, reason)).await
     }
 
-    /// Records a report for the TTL check `check`, or for the instance's only one. It succeeds without a quorum too.
-    pub(crate) async fn report(
-        &self,
-        id: &str,
-        check: Option<&str>,
-        health: Health,
-        output: &str,
-    ) -> Result<(), RegistrationError> {
-        if self.edit(|table, now| table.report(now, id, check, health, output))? {
+    /// Makes the peer's drain outlast a restart, or not if `reason` is `None`. Every end of the drain ends that too.
+    pub(crate) async fn set_node_drain(&self, reason: Option<String>) -> Result<(), RegistrationError> {
+        if reason.is_none() && !self.table().registrations.contains_key(NODE) {
+            return Ok(());
+        }
+        self.edit(|table, _| table.set_drain(NODE, reason))?;
+        self.complete(async { Ok(()) }).await
+    }
+
+    /// Returns whether the peer has a registrations file.
+    pub(crate) fn has_file(&self) -> bool {
+        self.0.saved.is_some()
+    }
+
+    /// Records a report for a TTL check. It succeeds without a quorum too.
+    pub(crate) async fn report(&self, id: &str, report: Report<'_>) -> Result<(), RegistrationError> {
+        if self.edit(|table, now| table.report(now, id, report))? {
             let _ = timeout(REPORT_WAIT_TIME_MAX, self.0.host.committed(id.to_owned())).await;
         }
         Ok(())

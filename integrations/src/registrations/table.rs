@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coterie_common::limits::{CHECKS_PER_MEMBER_MAX, DRAIN_REASON_BYTES_MAX};
-use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance};
+use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
 use tokio::sync::watch;
 
 use super::InstanceHost;
-use super::check::Check;
-use super::definition::{CheckDefinition, Definition};
+use super::check::{Check, CheckResult};
+use super::definition::{CheckDefinition, Definition, NODE, Time};
 use super::error::RegistrationError::{
     self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
 };
@@ -20,6 +21,9 @@ use super::unlogged::UnloggedEvents;
 
 /// The number of bytes of a check's output that a log event shows.
 const LOGGED_OUTPUT_BYTES_MAX: usize = 300;
+
+/// The longest time for which the file may lack a report that changes no health. Such reports share one write.
+const REPORT_SAVE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The seeds' decision about a registration, or `None` while it is open.
 pub(super) type Decision = Option<Result<(), RegistrationError>>;
@@ -31,8 +35,19 @@ pub(crate) enum OtherChecks {
     Keep,
 }
 
+/// A program's report for a TTL check.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Report<'a> {
+    /// The ID of the check, or `None` for the instance's only TTL check.
+    pub(crate) check: Option<&'a str>,
+    pub(crate) health: Health,
+    pub(crate) output: &'a str,
+    /// Whether the report outlasts a restart of the peer, as on Consul's port.
+    pub(crate) is_saved: bool,
+}
+
 /// A registered instance.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Registration {
     pub(crate) id: String,
     /// The definition, without its checks.
@@ -40,15 +55,20 @@ pub(crate) struct Registration {
     pub(crate) checks: Vec<Check>,
     /// The reason for the instance's maintenance mode, which may be empty. `None` outside that mode.
     pub(crate) drain_reason: Option<String>,
+    /// The worst health among the checks of the node.
+    node_health: Health,
 }
 
 impl Registration {
     /// Returns the instance that the peer publishes.
     pub(crate) fn instance(&self) -> ServiceInstance {
-        let health = self.checks.iter().map(|check| check.health).max().unwrap_or(Health::Healthy);
-        let mut instance = self.definition.to_instance(&self.id, health);
+        let mut instance = self.definition.to_instance(&self.id, self.own_health().max(self.node_health));
         instance.is_draining = self.drain_reason.is_some();
         instance
+    }
+
+    pub(super) fn own_health(&self) -> Health {
+        self.checks.iter().map(|check| check.health).max().unwrap_or(Health::Healthy)
     }
 
     fn check(&self, id: &str) -> Option<&Check> {
@@ -89,6 +109,8 @@ pub(super) struct Table {
     pub(super) undecided: BTreeMap<String, Undecided>,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
+    /// When the reports that the file lacks must be written.
+    save_reports_at: Instant,
     /// The lines that the driver has not logged yet.
     pub(super) events: UnloggedEvents,
     /// The number of registrations that the seeds have refused.
@@ -108,6 +130,7 @@ impl Table {
             owners: BTreeMap::new(),
             undecided: BTreeMap::new(),
             revision: 0,
+            save_reports_at: Instant::NEVER,
             events: UnloggedEvents::default(),
             refused: 0,
             expired: 0,
@@ -137,11 +160,24 @@ impl Table {
     }
 
     /// Adds an instance from the file. The seeds' refusal does not remove it, because no client would learn of that.
-    pub(super) fn restore(&mut self, now: Instant, saved: SavedInstance) -> Result<(), RegistrationError> {
-        let SavedInstance { id, mut registration, drain_reason } = saved;
+    pub(super) fn restore(
+        &mut self,
+        now: Instant,
+        wall: Timestamp,
+        saved: SavedInstance,
+    ) -> Result<(), RegistrationError> {
+        let SavedInstance { id, mut registration, drain_reason, reports } = saved;
         registration.checks.iter_mut().for_each(|check| check.initial_health = None);
         drain_reason.as_deref().map(check_drain_reason).transpose()?;
-        let new = self.build(now, &id, registration, OtherChecks::Remove)?;
+        let mut new = Registration::default();
+        if id == NODE {
+            self.merge_checks(now, &mut new, registration.checks)?;
+        } else {
+            new = self.build(now, &id, registration, OtherChecks::Remove)?;
+        }
+        for check in &mut new.checks {
+            check.restore(now, wall, reports.get(check.id()));
+        }
         self.put(&id, Some(Registration { drain_reason, ..new }))
     }
 
@@ -156,10 +192,12 @@ impl Table {
         &mut self,
         now: Instant,
         id: &str,
-        check: CheckDefinition,
+        mut check: CheckDefinition,
     ) -> Result<(), RegistrationError> {
-        let old = self.get(id)?;
-        let mut new = old.clone();
+        let mut new = self.get(id)?;
+        if check.ttl.is_none() {
+            check.initial_health.get_or_insert(new.own_health());
+        }
         self.merge_checks(now, &mut new, vec![check])?;
         self.put(id, Some(new))
     }
@@ -167,33 +205,40 @@ impl Table {
     /// Removes one check of an instance.
     #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
     pub(super) fn remove_check(&mut self, id: &str, check: &str) -> Result<(), RegistrationError> {
-        let mut new = self.get(id)?.clone();
+        let mut new = self.get(id)?;
         new.checks.retain(|it| it.id() != check);
         self.put(id, Some(new))
     }
 
     /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
     pub(super) fn set_drain(&mut self, id: &str, reason: Option<String>) -> Result<(), RegistrationError> {
-        let old = self.get(id)?.clone();
+        let old = self.get(id)?;
         reason.as_deref().map(check_drain_reason).transpose()?;
         self.put(id, Some(Registration { drain_reason: reason, ..old }))
     }
 
-    /// Records a report for the TTL check `check`, or for the only one. Returns whether the instance has changed.
+    /// Records a report. Returns whether it has changed the health of the instance or the node.
     pub(super) fn report(
         &mut self,
         now: Instant,
         id: &str,
-        check: Option<&str>,
-        health: Health,
-        output: &str,
+        report: Report<'_>,
     ) -> Result<bool, RegistrationError> {
-        let mut new = self.get(id)?.clone();
-        let before = new.instance();
+        let Report { check, health, output, is_saved } = report;
+        let mut new = self.get(id)?;
+        let before = new.own_health();
         let mut matching =
             new.checks.iter_mut().filter(|it| it.probe.is_none() && check.is_none_or(|id| it.id() == id));
         match (matching.next(), matching.next(), check) {
-            (Some(found), None, _) => found.set_result(now, health, output),
+            (Some(found), None, _) => {
+                if is_saved != found.is_report_saved || (is_saved && health != found.health) {
+                    self.revision += 1;
+                } else {
+                    self.save_reports_at = self.save_reports_at.min(save_deadline(found, now));
+                }
+                found.set_result(now, &CheckResult::new(health, output));
+                found.is_report_saved = is_saved;
+            }
             (Some(_), Some(_), _) => {
                 return Err(Invalid(format!(
                     "instance {id:?} has several TTL checks; name one with ?check=ID"
@@ -204,7 +249,7 @@ impl Table {
             }
             (None, _, None) => return Err(UnknownCheck(format!("instance {id:?} has no TTL check"))),
         }
-        let is_changed = new.instance() != before;
+        let is_changed = new.own_health() != before;
         self.put_health(id, new);
         if self.is_stopped { Err(Stopping) } else { Ok(is_changed) }
     }
@@ -212,7 +257,7 @@ impl Table {
     /// Marks every instance unhealthy, and rejects all further changes. The file keeps the registrations.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
-        for (id, registration) in &self.registrations {
+        for (id, registration) in self.registrations.iter().filter(|(id, _)| *id != NODE) {
             // This fails only if the peer has stopped.
             let _ = self.host.set_instance(id, Some(registration.instance().with_health(Health::Unhealthy)));
         }
@@ -221,10 +266,10 @@ impl Table {
     // ---- inputs from the driver ----
 
     /// Records the result of the probe with `serial`, unless that probe was replaced.
-    pub(super) fn handle_probe(&mut self, now: Instant, id: &str, serial: u64, health: Health, output: &str) {
+    pub(super) fn handle_probe(&mut self, now: Instant, id: &str, serial: u64, result: &CheckResult) {
         let Some(mut new) = self.registrations.get(id).cloned() else { return };
         let Some(check) = new.checks.iter_mut().find(|check| check.serial == serial) else { return };
-        check.set_result(now, health, output);
+        check.set_result(now, result);
         self.put_health(id, new);
     }
 
@@ -263,6 +308,9 @@ impl Table {
 
     /// Fails the TTL checks that have run out, and deregisters the instances that have failed for too long.
     pub(super) fn poll(&mut self, now: Instant) {
+        if now >= self.save_reports_at {
+            self.save_reports();
+        }
         let due = self.deadlines.iter().take_while(|(deadline, _)| now >= *deadline);
         let due = due.filter_map(|(_, id)| self.registrations.get(id));
         for mut registration in due.cloned().collect::<Vec<_>>() {
@@ -276,10 +324,20 @@ impl Table {
         }
     }
 
+    /// Makes a write due if the file lacks a report.
+    pub(super) fn save_reports(&mut self) {
+        self.revision +=
+            u64::from(std::mem::replace(&mut self.save_reports_at, Instant::NEVER) < Instant::NEVER);
+    }
+
     /// Returns when `poll` is next due.
     pub(super) fn deadline(&self) -> Instant {
         let first = self.deadlines.first().map(|(deadline, _)| *deadline);
-        first.filter(|_| !self.is_stopped).unwrap_or(Instant::NEVER)
+        if self.is_stopped {
+            Instant::NEVER
+        } else {
+            first.unwrap_or(Instant::NEVER).min(self.save_reports_at)
+        }
     }
 
     /// Returns a value that changes whenever the probes or the undecided registrations do, but not with any health.
@@ -287,21 +345,35 @@ impl Table {
         (self.revision, self.last_serial, self.undecided.len())
     }
 
-    /// Returns the content of the file.
-    pub(super) fn to_saved(&self) -> Vec<SavedInstance> {
+    /// Returns the registrations of instances, ordered by ID.
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Registration> {
+        self.registrations.values().filter(|it| it.id != NODE)
+    }
+
+    /// Returns whether the node has a drain that outlasts a restart.
+    pub(super) fn has_node_drain(&self) -> bool {
+        self.registrations.get(NODE).is_some_and(|node| node.drain_reason.is_some())
+    }
+
+    /// Returns the content of the file. `wall` is the system's time at `now`.
+    pub(super) fn to_saved(&self, now: Instant, wall: Timestamp) -> Vec<SavedInstance> {
         let save = |it: &Registration| {
             let checks = it.checks.iter().map(|check| (*check.definition).clone()).collect();
             let registration = Definition { checks, ..(*it.definition).clone() };
-            SavedInstance { id: it.id.clone(), registration, drain_reason: it.drain_reason.clone() }
+            let report = |check: &Check| Some((check.id().to_owned(), check.saved_report(now, wall)?));
+            let reports = it.checks.iter().filter_map(report).collect();
+            SavedInstance { id: it.id.clone(), registration, drain_reason: it.drain_reason.clone(), reports }
         };
         self.registrations.values().map(save).collect()
     }
 
     // ---- helpers ----
 
-    fn get(&self, id: &str) -> Result<&Registration, RegistrationError> {
+    /// Returns a copy of a registration. That of the node always exists.
+    fn get(&self, id: &str) -> Result<Registration, RegistrationError> {
         self.check_is_not_configured(id)?;
-        self.registrations.get(id).ok_or_else(|| UnknownInstance(id.to_owned()))
+        let found = self.registrations.get(id).cloned().or_else(|| (id == NODE).then(Registration::default));
+        found.ok_or_else(|| UnknownInstance(id.to_owned()))
     }
 
     /// Fails if `id` belongs to the peer's command line.
@@ -342,6 +414,12 @@ impl Table {
         let has_moved = old.is_some_and(|old| {
             old.definition.port != definition.port || old.definition.address != definition.address
         });
+        // An added probe counts from its first result, so that an edit withdraws no working instance.
+        if let Some(old) = old.filter(|_| !has_moved) {
+            for probe in checks.iter_mut().filter(|check| check.ttl.is_none()) {
+                probe.initial_health.get_or_insert(old.own_health());
+            }
+        }
         kept.retain(|old| {
             if checks.iter().any(|check| check.id == old.id()) {
                 old.probe.is_some() || !has_moved
@@ -350,8 +428,13 @@ impl Table {
             }
         });
         let drain_reason = old.and_then(|old| old.drain_reason.clone());
-        let mut new =
-            Registration { id: id.to_owned(), definition: Arc::new(definition), checks: kept, drain_reason };
+        let mut new = Registration {
+            id: id.to_owned(),
+            definition: Arc::new(definition),
+            checks: kept,
+            drain_reason,
+            node_health: Health::Healthy,
+        };
         self.merge_checks(now, &mut new, checks)?;
         Ok(new)
     }
@@ -365,7 +448,10 @@ impl Table {
     ) -> Result<(), RegistrationError> {
         check_count(checks.len())?;
         let mut given = BTreeSet::new();
-        for definition in checks {
+        for mut definition in checks {
+            // A failing check of the node deregisters nothing.
+            definition.deregister_after.take_if(|_| registration.id == NODE);
+            let restarts_ttl = definition.restarts_ttl;
             let mut check = Check::new(definition, self.next_serial(), now).map_err(Invalid)?;
             if !given.insert(check.id().to_owned()) {
                 return Err(Invalid(format!("two checks have the ID {:?}", check.id())));
@@ -373,6 +459,10 @@ impl Table {
             match registration.checks.iter_mut().find(|old| old.id() == check.id()) {
                 Some(old) => {
                     check.continue_from(old);
+                    if restarts_ttl {
+                        check.restart_ttl(now);
+                        self.save_reports_at = self.save_reports_at.min(save_deadline(&check, now));
+                    }
                     *old = check;
                 }
                 None => registration.checks.push(check),
@@ -387,10 +477,11 @@ impl Table {
         for other in self.registrations.values().filter(|other| other.id != registration.id) {
             count += other.checks.len();
             if let Some(taken) = other.checks.iter().find(|check| registration.check(check.id()).is_some()) {
+                let owner =
+                    if other.id == NODE { "the node".to_owned() } else { format!("instance {:?}", other.id) };
+                let id = taken.id();
                 return Err(Refused(format!(
-                    "instance {:?} already has a check with the ID {:?}; use another ID",
-                    other.id,
-                    taken.id()
+                    "{owner} already has a check with the ID {id:?}; use another ID"
                 )));
             }
         }
@@ -408,8 +499,13 @@ impl Table {
         Ok(())
     }
 
+    fn node_health(&self) -> Health {
+        self.registrations.get(NODE).map_or(Health::Healthy, Registration::own_health)
+    }
+
     /// Stores new results of an instance's checks.
-    fn put_health(&mut self, id: &str, new: Registration) {
+    fn put_health(&mut self, id: &str, mut new: Registration) {
+        new.node_health = self.node_health();
         // The weight of a degraded instance can take more bytes, and exceed the member's limit. The health matters more.
         if self.put(id, Some(new.clone())).is_err() && !self.is_stopped {
             let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)));
@@ -422,9 +518,11 @@ impl Table {
         if self.is_stopped {
             return Err(Stopping);
         }
+        let node_health = self.node_health();
+        let new = new.map(|new| Registration { node_health, ..new });
         let old = self.registrations.get(id);
         let instance = new.as_ref().map(Registration::instance);
-        if instance != old.map(Registration::instance) {
+        if id != NODE && instance != old.map(Registration::instance) {
             self.host.set_instance(id, instance)?;
         }
         let Some(new) = new else {
@@ -435,16 +533,16 @@ impl Table {
         let is_redefined = old.is_none_or(|old| !old.has_definitions_of(&new));
         let is_drain_changed = old.and_then(|old| old.drain_reason.as_ref()) != new.drain_reason.as_ref();
         self.revision += u64::from(is_redefined || is_drain_changed);
-        if is_redefined {
+        if is_redefined && id != NODE {
             self.events.push(new.event("INSTANCE_REGISTERED").with("checks", new.checks.len()));
         }
-        if is_drain_changed {
+        if is_drain_changed && id != NODE {
             let event = new.event("INSTANCE_DRAINING").show("draining", new.drain_reason.is_some());
             self.events.push(event.with("reason", new.drain_reason.as_deref().unwrap_or_default()));
         }
         for check in &new.checks {
             let Some(before) = old.and_then(|old| old.check(check.id())) else { continue };
-            // A probe starts unhealthy, so its first failure is no change of health.
+            // A probe can start unhealthy, so its first failure is no change of health.
             let is_first_probe =
                 check.probe.is_some() && before.output.is_empty() && !check.output.is_empty();
             if before.health != check.health || is_first_probe {
@@ -455,6 +553,11 @@ impl Table {
             }
         }
         self.store(id, Some(new));
+        if self.node_health() != node_health {
+            for registration in self.instances().cloned().collect::<Vec<_>>() {
+                self.put_health(&registration.id.clone(), registration);
+            }
+        }
         Ok(())
     }
 
@@ -472,6 +575,12 @@ impl Table {
             self.registrations.insert(id.to_owned(), new);
         }
     }
+}
+
+/// Returns when the file must have a TTL of `check` that restarts at `now`.
+fn save_deadline(check: &Check, now: Instant) -> Instant {
+    let ttl = check.definition.ttl.filter(|_| check.is_report_saved);
+    ttl.map_or(Instant::NEVER, |Time(ttl)| now + REPORT_SAVE_DELAY_MAX.min(ttl / 4))
 }
 
 fn deadline_of(registration: &Registration) -> Instant {

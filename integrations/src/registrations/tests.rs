@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use coterie_common::Health::{Degraded, Healthy, Unhealthy};
 use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
-use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance};
+use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
 use serde_json::{Value, from_value, json};
 
 use super::InstanceHost;
-use super::check::Check;
+use super::capacity::stale_warning;
+use super::check::{Check, CheckResult};
+use super::definition::{CheckDefinition, Definition, NODE};
 use super::driver::ProbeResults;
 use super::error::RegistrationError;
-use super::table::{OtherChecks, Table};
+use super::table::{OtherChecks, Report, Table};
 use crate::NodeFuture;
 
 /// A peer that records the changes of its instances.
@@ -32,6 +34,14 @@ impl InstanceHost for Host {
 
     fn advertisement(&self) -> Advertisement {
         Advertisement::default()
+    }
+
+    fn start_draining(&self) -> Result<(), ServiceError> {
+        unreachable!("the table never drains the peer")
+    }
+
+    fn drain_ended(&self) -> NodeFuture<()> {
+        unreachable!("the table never waits")
     }
 
     fn committed(&self, _: String) -> NodeFuture<Result<(), ServiceError>> {
@@ -69,7 +79,35 @@ impl Peer {
     }
 
     fn report(&mut self, check: Option<&str>, health: Health) -> Result<bool, RegistrationError> {
-        self.table.report(self.now, "web", check, health, "")
+        self.table.report(self.now, "web", Report { check, health, output: "", is_saved: false })
+    }
+
+    /// Reports as a client of Consul's port does.
+    fn report_saved(&mut self, id: &str, health: Health) {
+        self.table
+            .report(self.now, id, Report { check: None, health, output: "text", is_saved: true })
+            .unwrap();
+    }
+
+    /// Records a result of the first check of `web`.
+    fn probe(&mut self, health: Health, has_failed: bool) {
+        let serial = self.table.registrations["web"].checks[0].serial;
+        self.table.handle_probe(
+            self.now,
+            "web",
+            serial,
+            &CheckResult { health, has_failed, output: String::new() },
+        );
+    }
+
+    /// Returns the peer that starts from this one's file after the system's clock has advanced by `seconds`.
+    fn restart(&self, seconds: i64) -> Peer {
+        let wall = |seconds: i64| Timestamp::from_micros((1_000_000 + seconds) as u64 * 1_000_000);
+        let mut next = Peer::new();
+        for saved in self.table.to_saved(self.now, wall(0)) {
+            next.table.restore(next.now, wall(seconds), saved).unwrap();
+        }
+        next
     }
 
     fn decide(&mut self, result: Result<(), ServiceError>) {
@@ -165,13 +203,13 @@ fn probe_keeps_its_result_unless_its_target_changes() {
     let serial = |peer: &Peer| peer.table.registrations["web"].checks[0].serial;
     peer.web(&json!([{"tcp": "127.0.0.1:1"}])).unwrap();
     let first = serial(&peer);
-    peer.table.handle_probe(peer.now, "web", first, Healthy, "");
+    peer.table.handle_probe(peer.now, "web", first, &CheckResult::new(Healthy, ""));
     peer.web(&json!([{"tcp": "127.0.0.1:1", "notes": "new"}])).unwrap();
     assert_eq!(serial(&peer), first);
     peer.web(&json!([{"tcp": "127.0.0.1:1", "interval": "9s"}])).unwrap();
-    peer.table.handle_probe(peer.now, "web", first, Unhealthy, "from the replaced probe");
+    peer.table.handle_probe(peer.now, "web", first, &CheckResult::new(Unhealthy, "from the replaced probe"));
     assert_eq!(peer.healths(), [Some(Unhealthy), Some(Healthy)]);
-    peer.web(&json!([{"tcp": "127.0.0.1:2"}])).unwrap();
+    peer.web(&json!([{"tcp": "127.0.0.1:2", "initial_health": "unhealthy"}])).unwrap();
     assert_eq!(peer.healths(), [Some(Unhealthy)]);
 }
 
@@ -243,7 +281,10 @@ fn stopped_table_publishes_no_recovery() {
     peer.table.stop();
     assert_eq!(peer.report(None, Degraded), Err(RegistrationError::Stopping));
     peer.wait(9);
-    assert_eq!((peer.healths(), peer.table.to_saved().len()), (vec![Some(Healthy), Some(Unhealthy)], 1));
+    assert_eq!(
+        (peer.healths(), peer.table.to_saved(peer.now, Timestamp::default()).len()),
+        (vec![Some(Healthy), Some(Unhealthy)], 1)
+    );
 }
 
 #[test]
@@ -259,7 +300,7 @@ fn invalid_registration_changes_nothing() {
         (json!([{"ttl": "366days"}]), "use 100ms to 365 days"),
         (json!([{"ttl": "1s", "interval": "1s"}]), "interval applies only to"),
         (json!([{"tcp": "127.0.0.1:1", "tls_skip_verify": true}]), "tls_skip_verify applies only to"),
-        (json!([{"tcp": "127.0.0.1:1", "fall": 101}]), "fall is 101"),
+        (json!([{"tcp": "127.0.0.1:1", "fall": 100_001}]), "fall is 100001"),
         (json!([{"tcp": "127.0.0.1"}]), "the port is missing"),
         (json!([{"http": "http://127.0.0.1", "headers": {"A": "b\r\n"}}]), "control character"),
         (json!([{"http": "http://127.0.0.1", "headers": headers}]), "33 headers"),
@@ -279,7 +320,10 @@ fn invalid_registration_changes_nothing() {
     assert!(peer.table.set_drain("other", Some("a".repeat(1_025))).is_err());
     assert_eq!(peer.published().len(), 1);
     peer.web(&many(CHECKS_PER_MEMBER_MAX - 1)).unwrap();
-    peer.table.report(peer.now, "other", None, Healthy, &format!("a{}", "é".repeat(9_000))).unwrap();
+    let output = &format!("a{}", "é".repeat(9_000));
+    peer.table
+        .report(peer.now, "other", Report { check: None, health: Healthy, output, is_saved: false })
+        .unwrap();
     assert_eq!(peer.table.registrations["other"].checks[0].output.len(), CHECK_OUTPUT_BYTES_MAX - 1);
 }
 
@@ -295,4 +339,127 @@ fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
     assert_eq!(run(json!({"tcp": ":1", "fall": 3, "degraded_fall": 2}), &found), expected);
     let flapping = run(json!({"tcp": ":1", "fall": 1, "rise": 1}), &[Healthy, Unhealthy].repeat(4));
     assert_eq!(flapping[4..], [Healthy, Unhealthy, Unhealthy, Unhealthy]);
+}
+
+#[test]
+fn probe_counts_toward_deregistration_only_while_it_fails() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"tcp": ":1", "deregister_after": "1m"}])).unwrap();
+    peer.wait(100);
+    peer.probe(Unhealthy, true);
+    peer.wait(59);
+    // The probe passes during a hold.
+    peer.probe(Unhealthy, false);
+    peer.wait(120);
+    peer.probe(Unhealthy, true);
+    peer.wait(59);
+    assert_eq!(peer.healths(), [Some(Unhealthy)]);
+    peer.wait(1);
+    assert_eq!(peer.healths(), [None]);
+}
+
+#[test]
+fn restored_ttl_check_counts_toward_deregistration_after_one_ttl() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"ttl": "10m", "deregister_after": "1m"}])).unwrap();
+    peer.report(None, Healthy).unwrap();
+    let mut peer = peer.restart(0);
+    peer.wait(659);
+    assert_eq!(peer.healths(), [Some(Unhealthy)]);
+    peer.wait(1);
+    assert_eq!(peer.healths(), [None]);
+}
+
+#[test]
+fn saved_report_lasts_for_the_rest_of_its_ttl() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"ttl": "100s"}])).unwrap();
+    peer.report_saved("web", Degraded);
+    peer.wait(10);
+    for (downtime, left) in [(30, 60), (-1_000, 100)] {
+        let mut next = peer.restart(downtime).restart(0);
+        assert_eq!(next.table.registrations["web"].checks[0].output, "text");
+        next.wait(left - 1);
+        assert_eq!(next.healths(), [Some(Degraded)]);
+        next.wait(1);
+        assert_eq!(next.healths(), [Some(Unhealthy)]);
+    }
+    assert_eq!(peer.restart(90).healths(), [Some(Unhealthy)]);
+}
+
+#[test]
+fn unchanged_reports_share_a_write() {
+    let mut peer = Peer::new();
+    peer.web(&json!([{"ttl": "100s"}])).unwrap();
+    peer.report_saved("web", Healthy);
+    let revision = peer.table.revision;
+    for _ in 0..50 {
+        peer.report_saved("web", Healthy);
+        peer.wait(1);
+    }
+    assert_eq!(peer.table.revision, revision + 10);
+    peer.report_saved("web", Unhealthy);
+    assert_eq!(peer.table.revision, revision + 11);
+}
+
+#[test]
+fn registration_at_consuls_port_restarts_the_ttl() {
+    let mut peer = Peer::new();
+    for _ in 0..3 {
+        let check = from_value(json!({"ttl": "10s", "initial_health": "healthy"})).unwrap();
+        let checks = vec![CheckDefinition { restarts_ttl: true, ..check }];
+        let definition = Definition { service: "web".to_owned(), checks, ..Definition::default() };
+        peer.table.register(peer.now, "web", definition, OtherChecks::Keep).unwrap();
+        peer.wait(9);
+    }
+    assert_eq!(peer.healths(), [Some(Healthy)]);
+}
+
+#[test]
+fn only_a_probe_added_at_the_same_address_waits_for_its_first_result() {
+    for (port, check, expected) in [
+        (0, json!({"tcp": ":1"}), Healthy),
+        (1, json!({"tcp": ":1"}), Unhealthy),
+        (0, json!({"tcp": ":1", "initial_health": "unhealthy"}), Unhealthy),
+        (0, json!({"ttl": "1s"}), Unhealthy),
+    ] {
+        let mut peer = Peer::new();
+        peer.web(&json!([])).unwrap();
+        peer.register("web", json!({"service": "web", "port": port, "checks": [check]})).unwrap();
+        assert_eq!(peer.healths().pop(), Some(Some(expected)), "{port} {check}");
+    }
+}
+
+#[test]
+fn check_of_the_node_applies_to_every_instance_and_deregisters_none() {
+    let mut peer = Peer::new();
+    peer.web(&json!([])).unwrap();
+    let disk = json!({"id": "disk", "ttl": "10s", "deregister_after": "1s"});
+    peer.table.add_check(peer.now, NODE, from_value(disk).unwrap()).unwrap();
+    peer.register("db", json!({"service": "db"})).unwrap();
+    peer.wait(100);
+    assert_eq!(peer.healths(), [Healthy, Unhealthy, Unhealthy].map(Some));
+    peer.report_saved(NODE, Degraded);
+    assert_eq!(
+        (peer.healths(), peer.restart(1).healths()),
+        (vec![Some(Degraded); 2], vec![Some(Degraded); 2])
+    );
+    assert!(
+        peer.web(&json!([{"id": "disk", "ttl": "1s"}])).unwrap_err().to_string().contains("the node already")
+    );
+    peer.table.remove_check(NODE, "disk").unwrap();
+    assert_eq!((peer.healths(), peer.table.instances().count()), (vec![Some(Healthy); 2], 2));
+}
+
+#[test]
+fn warning_needs_a_nearly_full_peer_with_unhealthy_instances() {
+    for (healthy, stale, warns) in [(128, 0, false), (0, 95, false), (73, 23, false), (72, 24, true)] {
+        let mut peer = Peer::new();
+        for number in 0..healthy + stale {
+            let checks = if number < stale { json!([{"ttl": "1s"}]) } else { json!([]) };
+            peer.register(&number.to_string(), json!({"service": "orders", "checks": checks})).unwrap();
+        }
+        let warning = stale_warning(&peer.table).map(|text| text.contains("96 of 128 instances"));
+        assert_eq!(warning, warns.then_some(true), "{healthy} {stale}");
+    }
 }

@@ -187,7 +187,7 @@ impl PeerArgs {
         let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
-        let registrations_file = self.registrations.open()?;
+        let registrations_file = self.registrations.open(wrapper.is_some())?;
         let integrations = self.integrations.prepare(&auth)?;
         let startup = self.member.begin_startup();
         let preparing = self.member.prepare(&self.node, &place, list, auth.clone(), &startup);
@@ -230,6 +230,7 @@ impl PeerArgs {
         };
         // After a failure, waiting would delay the restart.
         if status == 0 {
+            registrations.flush().await;
             hooks.finish().await;
         }
         Ok(status)

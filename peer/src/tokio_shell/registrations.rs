@@ -16,16 +16,19 @@ use super::node::Handle;
 pub(super) struct RegistrationArgs {
     /// Keep the instances that programs register over HTTP in this file, so that they survive a restart
     ///
-    /// After a restart, an instance with checks is unhealthy until they pass. A new file gets mode 0600, because the
-    /// headers of a check may hold secrets. The peer also creates FILE.lock, and never overwrites a damaged file.
+    /// After a restart, an instance with checks is unhealthy until they pass, but a report to --consul lasts for its TTL.
+    /// A new file gets mode 0600, because the headers of a check may hold secrets. The peer
+    /// also creates FILE.lock, and never overwrites a damaged file.
     #[arg(long, value_name = "FILE", env = "COTERIE_REGISTRATIONS_FILE", help_heading = "Services")]
     registrations_file: Option<PathBuf>,
 }
 
 impl RegistrationArgs {
-    /// Reads and locks the file, if there is one.
-    pub(super) fn open(&self) -> Result<Option<RegistrationsFile>, Failure> {
-        self.registrations_file.as_deref().map(RegistrationsFile::open).transpose()
+    /// Reads and locks the file, if there is one. If the peer `has_command`, the saved reports came from an earlier run of it.
+    pub(super) fn open(&self, has_command: bool) -> Result<Option<RegistrationsFile>, Failure> {
+        let mut file = self.registrations_file.as_deref().map(RegistrationsFile::open).transpose()?;
+        file.iter_mut().filter(|_| has_command).for_each(RegistrationsFile::discard_reports);
+        Ok(file)
     }
 }
 
@@ -59,6 +62,15 @@ impl InstanceHost for PeerHost {
 
     fn advertisement(&self) -> Advertisement {
         self.0.services().desired()
+    }
+
+    fn start_draining(&self) -> Result<(), ServiceError> {
+        self.0.services().update(|own| own.is_draining = true)
+    }
+
+    fn drain_ended(&self) -> NodeFuture<()> {
+        let services = self.0.services().clone();
+        Box::pin(async move { services.drain_ended().await })
     }
 
     fn committed(&self, id: String) -> NodeFuture<Result<(), ServiceError>> {

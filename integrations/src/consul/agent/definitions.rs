@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::fields::Fields;
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::json::{CRITICAL, PASSING, WARNING};
-use crate::registrations::definition::{CheckDefinition, Definition, Time};
+use crate::registrations::definition::{CheckDefinition, Definition, NODE, Time};
 
 /// Consul raises a shorter interval to this one.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -21,6 +21,9 @@ const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 
 /// Consul's timeout for a check that names none.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Consul's client sets these headers of a check itself, as ours does.
+const FRAMING_HEADERS: [&str; 3] = ["connection", "content-length", "transfer-encoding"];
 
 type Object = Map<String, Value>;
 
@@ -62,7 +65,7 @@ pub(in crate::consul) fn parse_service(body: &[u8]) -> Result<(String, Definitio
     Ok((id, definition))
 }
 
-/// Parses the body of `agent/check/register` into the ID of an instance and a definition.
+/// Parses the body of `agent/check/register` into the ID of an instance, or `NODE`, and a definition.
 pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), String> {
     let mut fields = Fields::parse(body)?;
     let (id, instance) = (fields.text("ID")?, fields.text("ServiceID")?);
@@ -73,9 +76,7 @@ pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, Chec
     if check.id.is_empty() {
         check.id = check_id(check.name.clone())?;
     }
-    let of_node =
-        "checks of a whole node are not supported; set ServiceID, or drain the node with agent/maintenance";
-    Ok((instance.ok_or(of_node)?, check))
+    Ok((instance.unwrap_or_else(|| NODE.to_owned()), check))
 }
 
 /// Parses the body of `agent/check/update` into a health and an output.
@@ -111,7 +112,9 @@ fn parse_checks_of(
     let mut given = given.map(Fields::new).collect::<Result<Vec<_>, _>>()?;
     given.retain(|fields| !fields.is_unset());
     let is_single = given.len() == 1;
-    let parse = |(position, fields): (usize, Fields)| {
+    let parse = |(position, mut fields): (usize, Fields)| {
+        // The check belongs to this service, whichever one the field names.
+        fields.text("ServiceID")?;
         let mut check = parse_check(fields, None)?;
         if check.id.is_empty() {
             check.id = if is_single { format!("service:{id}") } else { format!("service:{id}:{position}") };
@@ -128,27 +131,33 @@ fn parse_checks_of(
 fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition, String> {
     fields.refuse(
         &["Args", "ScriptArgs", "Script", "DockerContainerID"],
-        "script checks are refused, because they would let a client run commands; use a TTL, HTTP or TCP check",
+        "script checks are refused, because they would let a client run commands; use a TTL, HTTP, TCP or gRPC check",
     )?;
     fields.refuse(
-        &["GRPC", "H2PING", "UDP", "OSService", "AliasService", "AliasNode"],
-        "this kind of check is not supported; use a TTL, HTTP or TCP check",
+        &["H2PING", "UDP", "OSService", "AliasService", "AliasNode"],
+        "this kind of check is not supported; use a TTL, HTTP, TCP or gRPC check",
     )?;
     // These belong to the kinds above.
-    for name in ["Shell", "GRPCUseTLS", "H2PingUseTLS"] {
+    for name in ["Shell", "H2PingUseTLS"] {
         fields.take::<Value>(name)?;
     }
     if ![0, CHECK_OUTPUT_BYTES_MAX].contains(&fields.take("OutputMaxSize")?) {
         return Err(format!("field OutputMaxSize: the size is always {CHECK_OUTPUT_BYTES_MAX}"));
     }
     let deregister_after = fields.duration("DeregisterCriticalServiceAfter")?;
+    // Of several targets, Consul uses the first in this order.
+    let http = fields.text("HTTP")?;
+    let tcp = fields.text("TCP")?.filter(|_| http.is_none());
+    let grpc = fields.text("GRPC")?.filter(|_| http.is_none() && tcp.is_none());
     let check = CheckDefinition {
         id: check_id(id.or(fields.text("CheckID")?).unwrap_or_default())?,
         name: fields.take("Name")?,
         notes: fields.take("Notes")?,
         ttl: fields.duration("TTL")?.map(Time),
-        http: fields.text("HTTP")?,
-        tcp: fields.text("TCP")?,
+        restarts_ttl: true,
+        http,
+        tcp,
+        grpc,
         deregister_after: deregister_after.map(|time| Time(time.max(DEREGISTER_AFTER_MIN))),
         initial_health: fields.text("Status")?.as_deref().map(parse_status).transpose()?,
         ..CheckDefinition::default()
@@ -162,7 +171,8 @@ fn with_schedule(check: CheckDefinition, fields: &mut Fields) -> Result<CheckDef
     let rise: u32 = fields.take("SuccessBeforePassing")?;
     let fall: u32 = fields.take("FailuresBeforeCritical")?;
     let degraded_fall: u32 = fields.take("FailuresBeforeWarning")?;
-    match (check.ttl.is_some(), check.http.is_some() != check.tcp.is_some(), interval) {
+    match (check.ttl.is_some(), check.http.is_some() || check.tcp.is_some() || check.grpc.is_some(), interval)
+    {
         (true, false, None) => Ok(check),
         (false, true, Some(interval)) => Ok(CheckDefinition {
             interval: Some(Time(interval.max(INTERVAL_MIN))),
@@ -172,7 +182,10 @@ fn with_schedule(check: CheckDefinition, fields: &mut Fields) -> Result<CheckDef
             degraded_fall: Some(degraded_fall).filter(|count| *count > 0),
             ..check
         }),
-        _ => Err("a check needs either TTL, or Interval with one of HTTP and TCP".to_owned()),
+        _ => Err(
+            "a check needs either TTL, or Interval with one of HTTP, TCP and GRPC; script checks are refused"
+                .to_owned(),
+        ),
     }
 }
 
@@ -184,7 +197,8 @@ fn with_request(mut check: CheckDefinition, fields: &mut Fields) -> Result<Check
         let headers = headers.into_iter().filter_map(|(name, values)| join_header(name, values?)).collect();
         check = CheckDefinition { method, body, headers, follow_redirects: !disables_redirects, ..check };
     }
-    check.tls = fields.take::<bool>("TCPUseTLS")? && check.tcp.is_some();
+    let (of_tcp, of_grpc): (bool, bool) = (fields.take("TCPUseTLS")?, fields.take("GRPCUseTLS")?);
+    check.tls = (of_tcp && check.tcp.is_some()) || (of_grpc && check.grpc.is_some());
     let tls = (fields.take("TLSSkipVerify")?, fields.text("TLSServerName")?);
     if check.http.is_some() || check.tls {
         (check.tls_skip_verify, check.tls_server_name) = tls;
@@ -192,9 +206,10 @@ fn with_request(mut check: CheckDefinition, fields: &mut Fields) -> Result<Check
     Ok(check)
 }
 
-/// Returns a header with its values on one line, or `None` if it has none.
+/// Returns a header with its values on one line, or `None` if it has none or the client sets it.
 fn join_header(name: String, values: HeaderValues) -> Option<(String, String)> {
     let value = match values {
+        _ if FRAMING_HEADERS.iter().any(|framing| name.eq_ignore_ascii_case(framing)) => return None,
         HeaderValues::One(value) => value,
         HeaderValues::Many(values) if values.is_empty() => return None,
         HeaderValues::Many(values) => {
@@ -288,7 +303,7 @@ mod tests {
             ("TaggedAddresses", json!({"wan": {"Address": "a"}}), "one address"),
             ("Namespace", json!("team"), "one catalog"),
             ("Check", json!({"args": ["true"], "interval": "1s"}), "script checks are refused"),
-            ("Check", json!({"GRPC": "localhost:1", "Interval": "1s"}), "field GRPC: this kind"),
+            ("Check", json!({"UDP": "localhost:1", "Interval": "1s"}), "field UDP: this kind"),
             ("Check", json!({"TCP": "localhost:1"}), "needs either TTL, or Interval"),
             ("Check", json!({"TTL": "1s", "Interval": "1s"}), "needs either TTL, or Interval"),
             ("Check", json!({"TTL": "soon"}), "field TTL: invalid duration"),
@@ -299,6 +314,20 @@ mod tests {
             let error = convert(&json!({"Name": "web", key: value})).unwrap_err();
             assert!(error.contains(cause), "{error}");
         }
-        assert!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap_err().contains("whole node"));
+    }
+
+    #[test]
+    fn checks_that_consul_runs_are_accepted() {
+        for (check, key, expected) in [
+            (json!({"HTTP": "http://a/", "TCP": "a:1"}), "tcp", Value::Null),
+            (json!({"HTTP": "http://a/", "Header": {"Connection": ["keep-alive"]}}), "headers", Value::Null),
+            (json!({"GRPC": "a:1/b", "GRPCUseTLS": true, "ServiceID": "web"}), "tls", json!(true)),
+            (json!({"TCP": "a:1", "Timeout": 2e9}), "timeout", json!("2s")),
+        ] {
+            let mut body = json!({"Name": "web", "Check": check});
+            body["Check"]["Interval"] = json!("1s");
+            assert_eq!(convert(&body).unwrap().1["checks"][0][key], expected, "{body}");
+        }
+        assert_eq!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap().0, NODE);
     }
 }

@@ -54,6 +54,7 @@ impl Fields {
             value if is_unset(&value) => Ok(Duration::ZERO),
             value => value
                 .as_u64()
+                .or_else(|| value.as_f64().filter(|nanos| *nanos > 0.0).map(|nanos| nanos as u64))
                 .map(Duration::from_nanos)
                 .ok_or_else(|| "expected a duration such as \"10s\"".into()),
         };

@@ -8,12 +8,9 @@ mod fields;
 mod reads;
 mod writes;
 
-use std::sync::Arc;
-
+use axum::Router;
 use axum::http::Uri;
 use axum::routing::{get, put};
-use axum::{Extension, Router};
-use tokio::sync::watch;
 
 use super::error::ConsulError;
 use super::state::ConsulState;
@@ -21,9 +18,6 @@ use super::state::ConsulState;
 /// The IDs under which maintenance mode appears as a check. The second is followed by the instance's ID.
 const NODE_MAINTENANCE: &str = "_node_maintenance";
 const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
-
-/// The reason that a client gave for this peer's maintenance mode. The cluster does not store it.
-type NodeReason = Arc<watch::Sender<String>>;
 
 pub(super) fn routes() -> Router<ConsulState> {
     let mut router = Router::new()
@@ -48,7 +42,7 @@ pub(super) fn routes() -> Router<ConsulState> {
             .route(&format!("/v1/agent/{path}/"), incomplete)
             .route(&format!("/v1/agent/{path}/{{*id}}"), handler);
     }
-    router.layer(Extension(NodeReason::default()))
+    router
 }
 
 async fn missing_id(uri: Uri) -> ConsulError {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use axum::Extension;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
@@ -14,20 +13,20 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{NODE_MAINTENANCE, NodeReason, SERVICE_MAINTENANCE};
+use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::Name;
+use crate::consul::filter::fields::{CHECK, SERVICE};
 use crate::consul::json::{CRITICAL, EmptyJson, INSTANCE_DRAIN_CHECK, ServiceJson, service_tags, status};
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
+use crate::registrations::check::Check;
+use crate::registrations::definition::NODE;
 use crate::registrations::table::Registration;
 
 /// The default and the maximum of `wait`.
 const WAIT: Duration = Duration::from_secs(300);
 const WAIT_MAX: Duration = Duration::from_secs(600);
-
-/// The parameters that choose a server. Clients send them on every route, and an agent asks no server for its own state.
-const CONSISTENCY: [&str; 3] = ["stale", "consistent", "cached"];
 
 /// An instance of this peer.
 struct Local {
@@ -58,6 +57,18 @@ struct CheckJson {
 }
 
 impl CheckJson {
+    fn into_registered(self, check: &Check) -> Self {
+        CheckJson {
+            check_id: check.id().to_owned(),
+            name: check.definition.name.clone(),
+            status: status(check.health),
+            notes: check.definition.notes.clone(),
+            output: check.output.clone(),
+            r#type: check.kind(),
+            ..self
+        }
+    }
+
     /// Some clients recognise maintenance mode by the name of its check.
     fn into_maintenance(self, check_id: String, name: &str, notes: String) -> Self {
         CheckJson { check_id, name: name.to_owned(), status: CRITICAL, notes, r#type: "maintenance", ..self }
@@ -123,15 +134,7 @@ impl Local {
             let (check_id, name) = (format!("service:{id}"), format!("Health of {service}"));
             return vec![CheckJson { check_id, name, status: status(*health), ..base }];
         };
-        let checks = registration.checks.iter().map(|check| CheckJson {
-            check_id: check.id().to_owned(),
-            name: check.definition.name.clone(),
-            status: status(check.health),
-            notes: check.definition.notes.clone(),
-            output: check.output.clone(),
-            r#type: check.kind(),
-            ..base.clone()
-        });
+        let checks = registration.checks.iter().map(|check| base.clone().into_registered(check));
         let drain = registration.drain_reason.clone().map(|reason| {
             base.clone().into_maintenance(format!("{SERVICE_MAINTENANCE}{id}"), INSTANCE_DRAIN_CHECK, reason)
         });
@@ -139,39 +142,39 @@ impl Local {
     }
 }
 
-/// Returns the check that stands for this peer's maintenance mode, if it is draining.
-fn node_check(state: &ConsulState, node: &str, reason: &NodeReason) -> Option<CheckJson> {
-    let base = CheckJson { node: node.to_owned(), ..CheckJson::default() };
-    let is_draining = state.http.node.registrations()?.host().advertisement().is_draining;
-    is_draining.then(|| {
-        base.into_maintenance(NODE_MAINTENANCE.to_owned(), "Node Maintenance Mode", reason.borrow().clone())
-    })
+fn is_node_draining(state: &ConsulState) -> bool {
+    state.http.node.registrations().is_some_and(|store| store.host().advertisement().is_draining)
 }
 
-fn finish(parameters: &mut Parameters) -> Result<(), ConsulError> {
-    parameters.accept(&CONSISTENCY);
-    parameters.finish()
+/// Returns the checks of the whole node, with the one that stands for its maintenance mode.
+fn node_checks(state: &ConsulState, node: &str) -> Vec<CheckJson> {
+    let base = CheckJson { node: node.to_owned(), ..CheckJson::default() };
+    let own = state.http.node.registrations().and_then(|store| store.get(NODE).ok()).unwrap_or_default();
+    let drain = is_node_draining(state).then(|| {
+        let reason = own.drain_reason.clone().unwrap_or_default();
+        base.clone().into_maintenance(NODE_MAINTENANCE.to_owned(), "Node Maintenance Mode", reason)
+    });
+    own.checks.iter().map(|check| base.clone().into_registered(check)).chain(drain).collect()
 }
 
 pub(super) async fn services(
     State(state): State<ConsulState>,
     mut parameters: Parameters,
 ) -> Result<Response, ConsulError> {
-    finish(&mut parameters)?;
-    let services: BTreeMap<_, _> =
-        Local::all(&state).into_iter().map(|(id, it)| (id, it.service())).collect();
+    let filter = parameters.filter(&SERVICE)?;
+    let services = Local::all(&state).into_iter().map(|(id, it)| (id, it.service()));
+    let services: BTreeMap<_, _> = services.filter(|(_, service)| filter.selects(service)).collect();
     Ok(parameters.json(&services))
 }
 
 pub(super) async fn checks(
     State(state): State<ConsulState>,
-    Extension(reason): Extension<NodeReason>,
     mut parameters: Parameters,
 ) -> Result<Response, ConsulError> {
-    finish(&mut parameters)?;
+    let filter = parameters.filter(&CHECK)?;
     let node = state.node_name();
     let of_services = Local::all(&state).into_values().flat_map(|local| local.checks(&node));
-    let checks = of_services.chain(node_check(&state, &node, &reason));
+    let checks = of_services.chain(node_checks(&state, &node)).filter(|check| filter.selects(check));
     Ok(parameters.json(&checks.map(|check| (check.check_id.clone(), check)).collect::<BTreeMap<_, _>>()))
 }
 
@@ -183,7 +186,6 @@ pub(super) async fn service(
 ) -> Result<Response, ConsulError> {
     let known = parameters.text("hash")?;
     let wait = parameters.duration("wait")?.filter(|wait| !wait.is_zero()).unwrap_or(WAIT).min(WAIT_MAX);
-    finish(&mut parameters)?;
     let read = || {
         let service = Local::find(&state, &id)?.service();
         let mut hasher = DefaultHasher::new();
@@ -234,16 +236,15 @@ impl Summary {
 /// Returns the worst state among the selected instances, and an entry for each.
 fn health_of(
     state: &ConsulState,
-    reason: &NodeReason,
     is_selected: impl Fn(&ServiceInstance) -> bool,
 ) -> (Option<Summary>, Vec<Value>) {
     let node = state.node_name();
-    let node_check = node_check(state, &node, reason);
+    let (of_node, is_node_draining) = (node_checks(state, &node), is_node_draining(state));
     let (mut worst, mut entries) = (None, Vec::new());
     for local in Local::all(state).into_values().filter(|local| is_selected(&local.instance)) {
-        let is_draining = node_check.is_some() || local.instance.is_draining;
+        let is_draining = is_node_draining || local.instance.is_draining;
         let summary = if is_draining { Summary::Draining } else { Summary::Checked(local.instance.health) };
-        let checks: Vec<_> = local.checks(&node).into_iter().chain(node_check.clone()).collect();
+        let checks: Vec<_> = local.checks(&node).into_iter().chain(of_node.clone()).collect();
         entries
             .push(json!({"AggregatedStatus": summary.text(), "Service": local.service(), "Checks": checks}));
         worst = worst.max(Some(summary));
@@ -266,7 +267,6 @@ fn answer_health(
             return Err(ConsulError::bad_request(format!("invalid format={other:?}; use text or json")));
         }
     };
-    finish(&mut parameters)?;
     match summary {
         Ok(summary) if wants_text => {
             Ok((summary.status_code(), [(CONTENT_TYPE, "text/plain")], summary.text()).into_response())
@@ -279,12 +279,11 @@ fn answer_health(
 
 pub(super) async fn health_by_id(
     State(state): State<ConsulState>,
-    Extension(reason): Extension<NodeReason>,
     Name(id): Name,
     parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, ConsulError> {
-    let (summary, mut entries) = health_of(&state, &reason, |instance| instance.id == id);
+    let (summary, mut entries) = health_of(&state, |instance| instance.id == id);
     let body = entries
         .pop()
         .unwrap_or_else(|| json!({"AggregatedStatus": CRITICAL, "Service": null, "Checks": null}));
@@ -293,12 +292,10 @@ pub(super) async fn health_by_id(
 
 pub(super) async fn health_by_name(
     State(state): State<ConsulState>,
-    Extension(reason): Extension<NodeReason>,
     Name(name): Name,
     parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, ConsulError> {
-    let (summary, entries) =
-        health_of(&state, &reason, |instance| instance.service.eq_ignore_ascii_case(&name));
+    let (summary, entries) = health_of(&state, |instance| instance.service.eq_ignore_ascii_case(&name));
     answer_health(parameters, &headers, summary.ok_or_else(|| unknown("name", &name)), &Value::Array(entries))
 }

@@ -1,6 +1,5 @@
 //! The agent's routes that change registrations, checks and maintenance mode. Success has an empty body.
 
-use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use coterie_common::limits::DRAIN_REASON_BYTES_MAX;
@@ -8,14 +7,14 @@ use coterie_common::message::MemberChange;
 use coterie_common::{Health, RejectReason};
 
 use super::definitions::{parse_report, parse_service, parse_single_check};
-use super::{NODE_MAINTENANCE, NodeReason, SERVICE_MAINTENANCE};
+use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::{Body, Name};
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
 use crate::registrations::Registrations;
 use crate::registrations::error::RegistrationError;
-use crate::registrations::table::OtherChecks;
+use crate::registrations::table::{OtherChecks, Report};
 
 type Written = Result<(), ConsulError>;
 
@@ -23,9 +22,8 @@ fn not_a_peer() -> ConsulError {
     ConsulError::unsupported("a seed has no services or checks of its own; send this request to a peer")
 }
 
-/// Returns the store. Fails on a seed, and if a parameter is left.
-fn store(state: &ConsulState, parameters: &Parameters) -> Result<Registrations, ConsulError> {
-    parameters.finish()?;
+/// Returns the store. Fails on a seed.
+fn store(state: &ConsulState) -> Result<Registrations, ConsulError> {
     state.http.node.registrations().ok_or_else(not_a_peer)
 }
 
@@ -61,26 +59,22 @@ pub(super) async fn register(
     Body(body): Body,
 ) -> Written {
     let replaces_checks = parameters.flag("replace-existing-checks")?.unwrap_or(false);
-    let store = store(&state, &parameters)?;
+    let store = store(&state)?;
     let (id, definition) = parse_service(&body).map_err(ConsulError::bad_request)?;
     let others = if replaces_checks { OtherChecks::Remove } else { OtherChecks::Keep };
     answer(store.register(&id, definition, others).await)
 }
 
-pub(super) async fn deregister(
-    State(state): State<ConsulState>,
-    Name(id): Name,
-    parameters: Parameters,
-) -> Written {
-    answer_removal(store(&state, &parameters)?.deregister(&id).await)
+pub(super) async fn deregister(State(state): State<ConsulState>, Name(id): Name, _: Parameters) -> Written {
+    answer_removal(store(&state)?.deregister(&id).await)
 }
 
 pub(super) async fn register_check(
     State(state): State<ConsulState>,
-    parameters: Parameters,
+    _: Parameters,
     Body(body): Body,
 ) -> Written {
-    let store = store(&state, &parameters)?;
+    let store = store(&state)?;
     let (instance, check) = parse_single_check(&body).map_err(ConsulError::bad_request)?;
     answer(store.add_check(&instance, check).await)
 }
@@ -88,18 +82,17 @@ pub(super) async fn register_check(
 /// Removing the check that stands for a maintenance mode ends that mode.
 pub(super) async fn deregister_check(
     State(state): State<ConsulState>,
-    Extension(node_reason): Extension<NodeReason>,
     Name(check): Name,
-    parameters: Parameters,
+    _: Parameters,
 ) -> Written {
-    let store = store(&state, &parameters)?;
+    let store = store(&state)?;
     if let Some(instance) = store.owner_of(&check) {
         answer_removal(store.remove_check(&instance, &check).await)
-    } else if let Some(instance) = check.strip_prefix(SERVICE_MAINTENANCE) {
+    } else if let Some(instance) = check.strip_prefix(SERVICE_MAINTENANCE).filter(|id| !id.is_empty()) {
         answer_removal(store.set_drain(instance, None).await)
     } else if check == NODE_MAINTENANCE {
-        drain_node(&state, &node_reason, None).await
-    } else if let Some(instance) = check.strip_prefix("service:") {
+        drain_node(&state, None).await
+    } else if let Some(instance) = check.strip_prefix("service:").filter(|id| !id.is_empty()) {
         // This fails for the check of a service that the command line defines.
         answer_removal(store.remove_check(instance, &check).await)
     } else {
@@ -134,10 +127,10 @@ pub(super) async fn fail(
 pub(super) async fn update(
     State(state): State<ConsulState>,
     Name(check): Name,
-    parameters: Parameters,
+    _: Parameters,
     Body(body): Body,
 ) -> Written {
-    let store = store(&state, &parameters)?;
+    let store = store(&state)?;
     let (health, output) = parse_report(&body).map_err(ConsulError::bad_request)?;
     report(&store, &check, health, &output).await
 }
@@ -149,13 +142,13 @@ async fn report_with_note(
     health: Health,
 ) -> Written {
     let note = parameters.text("note")?.unwrap_or_default();
-    report(&store(state, &parameters)?, check, health, &note).await
+    report(&store(state)?, check, health, &note).await
 }
 
 async fn report(store: &Registrations, check: &str, health: Health, output: &str) -> Written {
     let unknown = || failed(format!("this peer has no TTL check {check:?}; register its service again"));
     let instance = store.owner_of(check).ok_or_else(unknown)?;
-    answer(store.report(&instance, Some(check), health, output).await)
+    answer(store.report(&instance, Report { check: Some(check), health, output, is_saved: true }).await)
 }
 
 /// Returns the reason if the request starts a maintenance mode, and `None` if it ends one.
@@ -181,7 +174,7 @@ pub(super) async fn service_maintenance(
     mut parameters: Parameters,
 ) -> Written {
     let reason = take_maintenance(&mut parameters)?;
-    match store(&state, &parameters)?.set_drain(&id, reason).await {
+    match store(&state)?.set_drain(&id, reason).await {
         Err(error @ RegistrationError::UnknownInstance(_)) => Err(ConsulError::not_found(error.to_string())),
         result => answer(result),
     }
@@ -189,19 +182,21 @@ pub(super) async fn service_maintenance(
 
 pub(super) async fn node_maintenance(
     State(state): State<ConsulState>,
-    Extension(node_reason): Extension<NodeReason>,
     mut parameters: Parameters,
 ) -> Written {
     let reason = take_maintenance(&mut parameters)?;
-    parameters.finish()?;
-    drain_node(&state, &node_reason, reason).await
+    drain_node(&state, reason).await
 }
 
-async fn drain_node(state: &ConsulState, node_reason: &NodeReason, reason: Option<String>) -> Written {
+async fn drain_node(state: &ConsulState, reason: Option<String>) -> Written {
     let committed = state.http.node.change_member(MemberChange::Draining(reason.is_some()));
-    node_reason.send_replace(reason.unwrap_or_default());
-    match committed.ok_or_else(not_a_peer)?.await {
-        Err(rejection) if rejection.reason != RejectReason::NoQuorum => Err(failed(rejection.message())),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    let (committed, store) = (committed.ok_or_else(not_a_peer)?, store(state)?);
+    // The drain continues if the client disconnects, so it must be saved then too.
+    let task = tokio::spawn(async move {
+        match committed.await {
+            Err(rejection) if rejection.reason != RejectReason::NoQuorum => Err(failed(rejection.message())),
+            Ok(()) | Err(_) => answer(store.set_node_drain(reason).await),
+        }
+    });
+    task.await.map_err(|error| ConsulError::unavailable(error.to_string()))?
 }

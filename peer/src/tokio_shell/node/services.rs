@@ -68,6 +68,12 @@ impl Services {
         self.desired.borrow().advertisement.clone()
     }
 
+    /// Waits until the desired advertisement is not draining.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn drain_ended(&self) {
+        let _ = self.desired.subscribe().wait_for(|desired| !desired.advertisement.is_draining).await;
+    }
+
     /// Changes the desired advertisement without waiting. The peer sends it until it is committed, and again after each
     /// rejoin. `change` must not call this handle.
     ///
