@@ -46,14 +46,14 @@ INTENDED = [
         ("GET coordinate/nodes", "status", 501),
         ("GET connect/intentions", "status", 501),
         ("register: alias check", "status", 400),
-        ("register: gRPC check", "status", 400),
-        ("a check of the node", "status", 400),
     ),
     *differences(
-        "A parameter or field that is not implemented is rejected, because it could change the result.",
-        ("GET *?filter=*", "status", 400),
-        ("GET *?unknown=1", "status", 400),
+        "A field that is not implemented is rejected, because it could change the result.",
         ("register: service mesh", "status", 400),
+    ),
+    *differences(
+        "An invalid filter is a fault of the request. Consul answers 500.",
+        ("GET *?filter=Service.Colour*|GET *?filter=Service.Port%20%3D%3D", "status", 400),
     ),
     *differences(
         "Both refuse a script check. Coterie has no setting that allows one, so the request is at fault.",
@@ -95,8 +95,8 @@ INTENDED = [
         "The default names of checks are Coterie's own words.",
         ("GET health/*", "body*.[* serfHealth].Name", "Cluster membership"),
         ("GET health/*", "body*.[* service:*].Name", "Health of the instance"),
-        ("GET agent/checks", "body.service:web-*.Name", "Health of web"),
-        ("register: *", "checks.own.Name|checks.service:new:1.Name", "Health of new"),
+        ("GET agent/checks*", "body.service:web-*.Name", "Health of web"),
+        ("register: *", "checks.own.Name|checks.service:new*.Name", "Health of new"),
         ("step *", "checks.service:w/1:a.Name", "Health of w"),
     ),
     *differences(
@@ -106,13 +106,13 @@ INTENDED = [
     ),
     *differences(
         "Empty metadata is always an object. Consul writes null on some routes.",
-        ("GET health/service/*|GET catalog/node/one", "body.*.Service.Meta|body.Services.*.Meta", {}),
+        ("GET health/service/*|GET catalog/node/one*", "body.*.Service.Meta|body.Services.*.Meta", {}),
     ),
     *differences(
         "These describe the program and its gossip protocol.",
         ("GET agent/self", "body.Config.Version|body.Stats.*", VARIES),
         ("GET agent/self", "body.DebugConfig.*", ABSENT),
-        ("GET agent/self|GET agent/members", "body.*.Tags.build", "coterie"),
+        ("GET agent/self|GET agent/members", "body.*.Tags.build", "1.8.0:coterie"),
         ("GET agent/self|GET agent/members", "body.*.Tags.acls|body.*.Tags.vsn_m*", ABSENT),
         ("GET agent/self|GET agent/members", "body.*.Tags.name|body.*.Tags.zone|body.*.Port", VARIES),
     ),

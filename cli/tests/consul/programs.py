@@ -22,7 +22,8 @@ HOST = "127.0.0.1"
 ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()
-    if not name.upper().startswith(("COTERIE_", "CONSUL_", "VAULT_", "TRAEFIK_")) and "PROXY" not in name.upper()
+    if not name.upper().startswith(("COTERIE_", "CONSUL_", "NOMAD_", "VAULT_", "TRAEFIK_"))
+    and "PROXY" not in name.upper()
 } | {"CHECKPOINT_DISABLE": "1"}
 
 # Answers /health with the status in the file argv[3], and every other path with the name argv[2].

@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import time
+from urllib.parse import quote
 
 from programs import DEADLINE, HOST, wait_for
 
@@ -33,7 +34,32 @@ SERVICES = {
     ],
 }
 
+FILTERS = {
+    "health/service/web": [
+        '"blue" in Service.Tags',
+        "Service.Tags not contains blue",
+        'Service.Meta.version == "1.2"',
+        'Service.Meta["version"] != `1.2`',
+        "version in Service.Meta or Node.Meta.zone == b",
+        "Service.Meta is empty and not Service.Port == 8002",
+        'not (Node.Node == one and Service.Address != "")',
+        'Service.ID matches "-[12]$"',
+        '"0.0.3" in Service.Address',
+        "Checks.Status == warning",
+        "Checks.Status != passing",
+        "Service.Port == 8001 or Service.Port == 8002 and Node.Node == two",
+        "Service.Colour == blue",
+        "Service.Port ==",
+    ],
+    "health/checks/web": ["Status != critical"],
+    "health/node/one": ["ServiceName == web"],
+    "catalog/service/web": ["NodeMeta.zone == a and green not in ServiceTags"],
+    "catalog/nodes": ["Meta.zone == b"],
+    "catalog/node/one": ["Port == 5432"],
+}
+
 READS = [
+    *(f"{route}?filter={quote(text, safe='')}" for route, filters in FILTERS.items() for text in filters),
     "status/leader",
     "status/peers",
     "catalog/datacenters",
@@ -78,6 +104,8 @@ READS = [
     "health/service/db?pretty",
     "health/service/db?cached",
     "health/service/db?unknown=1",
+    "health/service/db?merge-central-config",
+    "catalog/service/web?passing",
     "health/service/db?index=soon",
     "health/service/db?index=1&wait=soon",
     "health/service/db?index=0&wait=1m",
@@ -111,6 +139,7 @@ AGENT_READS = [
     "agent/members",
     "agent/self",
     "agent/services?filter=Port%3D%3D8001",
+    "agent/checks?filter=Status%3D%3Dwarning&wait=30s",
 ]
 
 # Each of these is registered under the ID `new`, read back from the agent, and deregistered.
@@ -122,6 +151,7 @@ REGISTRATIONS = {
     "two checks": {"Checks": [PASSING, {"TTL": "1h", "Name": "second", "Notes": "a note"}]},
     "check with an ID": {"Check": {"CheckID": "own", "TTL": "90s", "DeregisterCriticalServiceAfter": "1h"}},
     "text": {"Tags": ["<b>", "a b", "größe"], "Meta": {"note": 'a "b"\n'}},
+    "check that names its service": {"Check": PASSING | {"ServiceID": "new"}},
     "no name": {"Name": ""},
     "upper-case name": {"Name": "MyService"},
     "underscore in the name": {"Name": "my_service"},
@@ -364,8 +394,7 @@ class Scenario:
         self.record(case, outcome)
 
     def writes(self):
-        grpc = {"gRPC check": {"Check": {"GRPC": self.two.address, "Interval": "1h"}}}
-        for case, fields in (REGISTRATIONS | grpc).items():
+        for case, fields in REGISTRATIONS.items():
             self.write(f"register: {case}", "new", "agent/service/register", {"ID": "new", "Name": "new"} | fields)
             self.one.request("PUT", "agent/service/deregister/new")
         for step, (path, body) in enumerate(CHECK_WRITES, 1):
@@ -373,7 +402,11 @@ class Scenario:
         for method, path, body in OTHER_WRITES:
             suffix = f" with the body '{body}'" if isinstance(body, str) else ""
             self.send(self.one, method, path, body, case=f"{method} {path}{suffix}")
-        self.send(self.one, "PUT", "agent/check/register", {"Name": "disk"} | PASSING, case="a check of the node")
+        self.write("a check of the node", "", "agent/check/register", {"Name": "disk", "TTL": "1h"})
+        wait_for("the check of the node", lambda: self.two.passing("db"), [])
+        self.write("its report", "", "agent/check/pass/disk", None)
+        wait_for("the report", lambda: self.two.passing("db"), ["db"])
+        self.write("its deregistration", "", "agent/check/deregister/disk", None)
         self.send(self.server, "PUT", "agent/service/register", {"Name": "new"}, case="register at the server")
 
     def death(self):
