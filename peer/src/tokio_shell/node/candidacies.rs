@@ -7,8 +7,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use coterie_common::Rejection;
+use coterie_common::clock::time_including_suspend;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 
 use super::activity::ActiveUntil;
 use super::dropped::Dropped;
@@ -37,7 +37,7 @@ pub enum CandidacyState {
 #[derive(Debug, Default)]
 struct Offers {
     /// Each has the time of its grant.
-    shards: BTreeMap<u32, (ShardHandle, Instant)>,
+    shards: BTreeMap<u32, (ShardHandle, Duration)>,
     is_closed: bool,
     /// Whether the next withdrawal is only the drop of an accepted candidacy's handle.
     is_dropped: bool,
@@ -134,7 +134,7 @@ impl CandidacyHandle {
         let mut offers = lock(&self.offers);
         while let Some((index, (shard, granted_at))) = offers.shards.pop_first() {
             if shard.state() == ShardState::Owned {
-                if granted_at.elapsed() >= REPORTED_WAIT {
+                if time_including_suspend() >= granted_at + REPORTED_WAIT {
                     let taken = CandidacyRequest::Taken { shard: index, token: shard.token };
                     let _ = self.requests.send((self.id, taken));
                 }
@@ -290,7 +290,7 @@ impl CandidacyTable {
                         state,
                         requests,
                     };
-                    (index, (shard, Instant::now()))
+                    (index, (shard, time_including_suspend()))
                 };
                 let granted: Vec<_> = shards.into_iter().map(offer).collect();
                 return published.change_offers(|offers| offers.shards.extend(granted));

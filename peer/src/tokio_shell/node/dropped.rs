@@ -4,9 +4,10 @@
 //! in between, they would take the failure for an end on purpose. With the delay, they see the death of a candidate.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Sleep, sleep};
 
 /// The delay (a guess). It covers the shutdown of the application's runtime, whose tasks can keep the member running.
 const DELAY: Duration = Duration::from_millis(50);
@@ -14,8 +15,8 @@ const DELAY: Duration = Duration::from_millis(50);
 /// The IDs of the dropped handles. The owner ends them early if the application goes on to start another, or to leave.
 #[derive(Debug)]
 pub(super) struct Dropped<Id> {
-    /// Each has the end of its delay.
-    ids: VecDeque<(Id, Instant)>,
+    /// Each has its own delay.
+    ids: VecDeque<(Id, Pin<Box<Sleep>>)>,
 }
 
 impl<Id> Dropped<Id> {
@@ -24,7 +25,7 @@ impl<Id> Dropped<Id> {
     }
 
     pub(super) fn push(&mut self, id: Id) {
-        self.ids.push_back((id, Instant::now() + DELAY));
+        self.ids.push_back((id, Box::pin(sleep(DELAY))));
     }
 
     /// Takes the oldest ID without waiting for the delay.
@@ -34,7 +35,7 @@ impl<Id> Dropped<Id> {
 
     /// Waits for the delay of the oldest ID, and takes it. Returns `None` at once if there is none.
     pub(super) async fn next(&mut self) -> Option<Id> {
-        sleep_until(self.ids.front()?.1).await;
+        self.ids.front_mut()?.1.as_mut().await;
         self.pop()
     }
 }
