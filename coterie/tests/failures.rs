@@ -1,9 +1,10 @@
 //! Which ends of a worker the seeds show as an outage, and what happens to work that keeps failing.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Candidacy, Leadership, LocalMember};
+use coterie_common::clock::time_including_suspend;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_test_support::{eventually, with_deadline};
@@ -97,12 +98,12 @@ async fn dropped_candidacy_ends_before_the_next_one_starts() {
 async fn supervised_worker_that_keeps_panicking_joins_after_a_pause() {
     let cluster = TestCluster::start(1).await.unwrap();
     let member = member(&cluster).await;
-    let mut failed_at = Instant::now();
+    let mut failed_at = time_including_suspend();
     for failures in 0..=5 {
         let mut shards = with_deadline("the candidacy", member.shard_group(JOBS, 1).join()).await.unwrap();
-        assert!(failures < 5 || failed_at.elapsed() >= Duration::from_secs(1));
+        assert!(failures < 5 || time_including_suspend() >= failed_at + Duration::from_secs(1));
         let shard = with_deadline("the shard", shards.next()).await.unwrap();
-        failed_at = Instant::now();
+        failed_at = time_including_suspend();
         let task = tokio::spawn(async move {
             let _handles = (shard, shards);
             panic!("the work failed");
@@ -122,8 +123,8 @@ async fn wait_in_the_stream_does_not_count_as_work() {
     }
     tokio::time::sleep(Duration::from_millis(5_500)).await;
     let shard = with_deadline("the fifth grant", shards.next()).await.unwrap();
-    let failed_at = Instant::now();
+    let failed_at = time_including_suspend();
     drop(shard);
     let _retried = with_deadline("the grant after the pause", shards.next()).await.unwrap();
-    assert!(failed_at.elapsed() >= Duration::from_secs(1));
+    assert!(time_including_suspend() >= failed_at + Duration::from_secs(1));
 }

@@ -39,11 +39,11 @@ pub(super) fn tamper_with_marks(
 /// Returns `action` without what `bug` makes the registry ignore.
 pub(super) fn without_ignored(bug: InjectedBug, mut action: OwnAction) -> OwnAction {
     match (bug, &mut action) {
-        (InjectedBug::OtherGroupsIgnored, action) => {
-            if let OwnAction::Record(RecordUpdate { record: Record::ShardGroups(candidacies), .. }) = action {
-                *candidacies = candidacies.pop().into_iter().collect();
-            }
-        }
+        (
+            InjectedBug::OtherGroupsIgnored,
+            OwnAction::Record(RecordUpdate { record: Record::ShardGroups(all), .. }),
+        ) => *all = all.pop().into_iter().collect(),
+        (InjectedBug::OtherGroupsIgnored, _) => {}
         (InjectedBug::FailuresIgnored, OwnAction::FailedCampaigns { failed, .. }) => failed.clear(),
         (_, OwnAction::Record(RecordUpdate { record: Record::FailingShardGroups(record), .. })) => {
             if bug == InjectedBug::DeclinesIgnored {
