@@ -115,7 +115,8 @@ class ScriptedNeighbourTest(FaultTest):
         other_work.assert_called()
 
     async def test_stalled_neighbour_is_awaited_once_and_repaired_later(self):
-        self.set("gossip.shell.BACKLOG_BYTES_MAX", 1 << 20)
+        # The limit exceeds one frame, so the healthy link is not congested if the kernel takes little of it.
+        self.set("gossip.shell.BACKLOG_BYTES_MAX", 2 << 20)
         stalled, healthy = await self.link(), await self.link("127.0.0.1:2")
         own_end = self.member._links[OTHER.address].connection
         own_end._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
