@@ -20,7 +20,7 @@ impl Group {
         let (network, address) = (lab.network(seed).unwrap(), lab.hosts[seed].address.to_string());
         let ask = async move {
             let mut observer = Observer::open(&Authenticator::default(), &address).await.ok()?;
-            // The status tells the observer that the seed has shard groups.
+            // The observer requests groups only after `status` has set its cluster version.
             observer.status().await.ok()?;
             let candidates = observer.shard_groups().await.ok()?.pop()?.candidates;
             Some(Group { candidates, unreachable: observer.failures().unreachable.clone() })
