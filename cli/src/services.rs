@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use coterie_common::log_event::{Value, quoted};
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Endpoint, Health, MemberId, Version, View, check_service_name, format_tags};
+use coterie_common::{Endpoint, Health, MemberId, Version, View, check_catalog_name, format_tags};
 use coterie_integrations::ServicesJson;
 
 use crate::members::{FORMULA_STARTS, tags_cell};
@@ -42,7 +42,7 @@ enum ServicesFormat {
 }
 
 fn parse_name(name: &str) -> Result<String, String> {
-    check_service_name(name).map(|()| name.to_owned()).map_err(|error| error.to_string())
+    check_catalog_name(name).map(|()| name.to_owned())
 }
 
 /// Prints the instances that one seed knows.

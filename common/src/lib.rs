@@ -95,10 +95,10 @@ pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use scope::{Amounts, Pattern, Quota, Scope};
 pub use service::{
-    Advertisement, Availability, Catalog, CatalogUpdate, Endpoint, Health, Instance, InstanceChanges,
-    InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog, Service, ServiceError,
-    ServiceInstance, ServiceUpdate, check_instance_totals, check_instances, check_service_name,
-    differing_ids, differing_instances, find_instance,
+    Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, Instance,
+    InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog, Service,
+    ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name, check_instance_totals,
+    check_instances, check_service_name, differing_ids, differing_instances, find_instance,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};

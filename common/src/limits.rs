@@ -482,6 +482,9 @@ pub const INSTANCE_ID_BYTES_MAX: usize = 255;
 /// The maximum size of one registered instance with its tags and metadata, in bytes.
 pub const INSTANCE_BYTES_MAX: usize = 8 << 10;
 
+/// Replaces [`INSTANCE_BYTES_MAX`] in Consul's API, at cluster version 6. Some frameworks add a tag for each method.
+pub const CONSUL_INSTANCE_BYTES_MAX: usize = 32 << 10;
+
 /// The maximum number of registered instances of one member.
 pub const INSTANCES_PER_MEMBER_MAX: usize = 128;
 
@@ -505,6 +508,12 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// The maximum length of the reason for a maintenance mode, in bytes.
 pub const DRAIN_REASON_BYTES_MAX: usize = 1 << 10;
+
+/// The maximum number of files in `--services-dir`. It allows one for each instance and each check.
+pub const DEFINITION_FILES_MAX: usize = 1_024;
+
+/// The maximum size of those files together, in bytes. The peer reads them every second.
+pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
 
 // ---- tokens ----
 

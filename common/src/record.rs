@@ -95,7 +95,10 @@ impl Record {
     /// Returns the first cluster version that has this form of a record.
     pub fn version(&self) -> Version {
         match self {
-            Record::ShardGroups(_) | Record::Instances(_) => self.kind().version(),
+            Record::ShardGroups(_) => self.kind().version(),
+            Record::Instances(instances) => {
+                instances.iter().map(ServiceInstance::version).fold(self.kind().version(), Version::max)
+            }
             Record::InstanceChanges(_) | Record::FailingShardGroups(_) => Version::SIXTH,
         }
     }

@@ -14,7 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::election::check_name;
 use crate::service::is_host;
-use crate::{RejectReason, Rejection, ServiceInstance, Tags, Value, check_service_name, tag_bytes};
+use crate::{
+    RejectReason, Rejection, ServiceInstance, TaggedAddress, Tags, Value, Version, check_catalog_name,
+    tag_bytes,
+};
 
 pub use pattern::Pattern;
 pub use quota::{Amounts, Quota};
@@ -59,7 +62,7 @@ impl Default for Scope {
 impl Scope {
     /// Checks that every entry can match something, and that one member fits within the quotas.
     pub fn check(&self) -> Result<(), String> {
-        check_patterns("service", &self.services, |name| check_service_name(name).is_ok())?;
+        check_patterns("service", &self.services, |name| check_catalog_name(name).is_ok())?;
         check_patterns("election", &self.elections, |name| check_name(name).is_ok())?;
         check_patterns("shard group", &self.shard_groups, |name| check_name(name).is_ok())?;
         let fixed_bytes = tag_bytes(&self.fixed_tags);
@@ -81,6 +84,12 @@ impl Scope {
         }
     }
 
+    /// Returns the first cluster version that accepts this scope.
+    pub(crate) fn version(&self) -> Version {
+        let has_wide_name = self.services.iter().any(|pattern| pattern.as_str().contains(['_', '.']));
+        if has_wide_name { Version::SIXTH } else { Version::FIFTH }
+    }
+
     /// Checks that a member may advertise the service `name`.
     pub fn check_service(&self, name: &str) -> Result<(), Rejection> {
         check_listed("service", name, &self.services)
@@ -99,10 +108,15 @@ impl Scope {
     /// Checks that the member at `own` may register `instance`.
     pub fn check_instance(&self, own: IpAddr, instance: &ServiceInstance) -> Result<(), Rejection> {
         self.check_service(&instance.service)?;
-        let Some(address) = instance.address.as_deref() else { return Ok(()) };
-        if address.parse() == Ok(own) || self.addresses.iter().any(|rule| allows_address(rule, address)) {
-            return Ok(());
-        }
+        let tagged =
+            instance.consul.iter().flat_map(|it| it.tagged_addresses.values()).map(TaggedAddress::host);
+        let is_allowed = |address: &str| {
+            address.is_empty()
+                || address.parse() == Ok(own)
+                || self.addresses.iter().any(|rule| allows_address(rule, address))
+        };
+        let mut addresses = instance.address.as_deref().into_iter().chain(tagged);
+        let Some(address) = addresses.find(|it| !is_allowed(it)).map(shortened) else { return Ok(()) };
         let allowed =
             [format!("the member's own address {own}")].into_iter().chain(self.addresses.iter().cloned());
         Err(not_allowed(format_args!("an instance of service {} at {address}", instance.service), allowed))
@@ -196,7 +210,7 @@ fn allows_address(rule: &str, address: &str) -> bool {
     }
     let canonical = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let (rule, address) = (canonical(rule), canonical(address));
-    rule.strip_prefix('*').map_or(rule == address, |domain| address.ends_with(domain))
+    rule.strip_prefix('*').map_or(rule == address, |domain| is_host(&address) && address.ends_with(domain))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod changes;
+mod consul_fields;
 mod instance;
 mod member_map;
 mod pending;
@@ -22,6 +23,7 @@ pub use catalog::{Availability, Catalog, Instance};
 pub use changes::{
     InstanceChanges, MemberInstanceChanges, differing_ids, differing_instances, find_instance,
 };
+pub use consul_fields::{ConsulFields, TaggedAddress};
 pub(crate) use instance::is_host;
 pub use instance::{
     Endpoint, Health, MemberInstances, ServiceInstance, check_instance_totals, check_instances,
@@ -146,6 +148,18 @@ pub fn check_service_name(name: &str) -> Result<(), InvalidServiceName> {
     }
 }
 
+/// Checks a name that the catalog can have. Consul's API also registers names with `_` and `.`, at cluster version 6.
+pub fn check_catalog_name(name: &str) -> Result<(), String> {
+    if check_service_name(&name.replace(['_', '.'], "-")).is_ok() && !name.contains("..") {
+        return Ok(());
+    }
+    let name: String = name.chars().take(2 * SERVICE_NAME_BYTES_MAX).collect();
+    Err(format!(
+        "invalid service name {name:?}: use 1 to {SERVICE_NAME_BYTES_MAX} lower-case ASCII letters, digits, '-', '_' and \
+         single dots, and start and end with a letter or a digit"
+    ))
+}
+
 /// The error for a string that cannot name a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidServiceName(String);
@@ -218,6 +232,16 @@ mod tests {
         }
         for name in ["", "Web", "-a", "a-", "a.b", "a_b", "é", "a\n", &format!("{longest}a")] {
             assert!(check_service_name(name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn catalog_names_may_have_underscores_and_dots() {
+        for name in ["web-2", "a_b", "a.b_c", "a__b"] {
+            assert_eq!(check_catalog_name(name), Ok(()));
+        }
+        for name in ["", "Web", "_a", "a.", "a..b", "a/b", &"a".repeat(SERVICE_NAME_BYTES_MAX + 1)] {
+            assert!(check_catalog_name(name).is_err(), "{name:?}");
         }
     }
 

@@ -171,7 +171,8 @@ impl Token {
 
     /// Returns the first version whose nodes can decode the token.
     pub fn version(&self) -> Version {
-        if self.restriction.is_some() { Version::FIFTH } else { Version::FIRST }
+        let Some(restriction) = &self.restriction else { return Version::FIRST };
+        restriction.scope().map_or(Version::FIFTH, |scope| scope.version())
     }
 
     /// Returns whether the key in `seed` signed the token.

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use coterie_common::{Catalog, check_service_name};
+use coterie_common::{Catalog, check_catalog_name};
 use futures_core::Stream;
 use tower::discover::Change;
 
@@ -30,7 +30,7 @@ pub(crate) struct BalancerChanges<T: Target> {
 
 impl<T: Target> BalancerChanges<T> {
     pub(crate) fn new(member: &LocalMember, service: &str) -> Result<Self, Error> {
-        check_service_name(service).map_err(|error| Error::Usage(error.to_string()))?;
+        check_catalog_name(service).map_err(Error::Usage)?;
         Ok(BalancerChanges {
             service: service.to_owned(),
             catalogs: member.catalog_changes(),

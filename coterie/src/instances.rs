@@ -42,6 +42,7 @@ impl LocalMember {
     ///
     /// After its first poll, the change continues even if the future is dropped.
     pub async fn register(&self, instance: ServiceInstance) -> Result<(), Error> {
+        instance.check().map_err(to_error)?;
         let instance = Arc::new(instance);
         let id = &instance.id;
         let mut before = None;

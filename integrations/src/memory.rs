@@ -25,7 +25,12 @@ pub(crate) fn advertisement_memory(advertisement: &Advertisement) -> usize {
 
 pub(crate) fn instance_memory(instance: &ServiceInstance) -> usize {
     let texts = [&instance.id, &instance.service].into_iter().chain(&instance.address).chain(&instance.tags);
+    let of_consul = instance.consul.as_ref().map_or(0, |fields| {
+        let addresses = fields.tagged_addresses.iter().flat_map(|(name, it)| [name, &it.address]);
+        MAP_BYTES + addresses.chain(&fields.spelling).map(|text| text_memory(text)).sum::<usize>()
+    });
     size_of::<ServiceInstance>()
+        + of_consul
         + texts.map(|text| text_memory(text)).sum::<usize>()
         + tags_memory(&instance.metadata)
 }

@@ -78,7 +78,7 @@ fn seeds_and_peers_list_and_filter_instances() {
             ("/v1/services?available=yes", "`true` or `false`"),
             ("/v1/services/web?tag=zone", "expected KEY=VALUE"),
             ("/v1/services?wait=long", "wait=long"),
-            ("/v1/prometheus/targets?service=a.b", "a.b"),
+            ("/v1/prometheus/targets?service=a..b", "a..b"),
         ] {
             let (status, _, body) = get(at, path);
             assert!(status == 400 && body.contains(detail), "{path}: {status} {body}");

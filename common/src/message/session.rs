@@ -385,6 +385,11 @@ impl SessionMessage {
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
+            SessionMessage::Instances(records)
+                if records.iter().flat_map(|it| &it.instances).any(|it| it.has_extension()) =>
+            {
+                Version::SIXTH
+            }
             SessionMessage::Outages(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::Instances(_)

@@ -78,3 +78,24 @@ fn default_quotas_leave_seven_eighths_of_the_cluster() {
         assert!(8 * quota.default_limit() <= quota.cluster_limit(), "{quota:?}");
     }
 }
+
+#[test]
+fn tagged_addresses_follow_the_rules_for_addresses() {
+    let scope =
+        Scope { services: vec!["a_*".into()], addresses: vec!["*.a.example".to_owned()], ..Scope::default() };
+    assert_eq!((scope.check(), scope.version()), (Ok(()), Version::SIXTH));
+    for (address, is_allowed) in [
+        ("grpc://10.0.0.1:9000", true),
+        ("db.a.example", true),
+        ("grpc://10.0.0.2:9000", false),
+        ("http://10.0.0.1:80@b.example/", false),
+        (r"http://b.example\.a.example/", false),
+    ] {
+        let tagged = TaggedAddress { address: address.to_owned(), port: 1 };
+        let fields =
+            crate::ConsulFields { tagged_addresses: [("x".to_owned(), tagged)].into(), ..Default::default() };
+        let mut instance = ServiceInstance::new("a_web", 80);
+        instance.consul = Some(fields.into());
+        assert_eq!(scope.check_instance([10, 0, 0, 1].into(), &instance).is_ok(), is_allowed, "{address}");
+    }
+}

@@ -7,12 +7,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Advertisement, Service, ServiceError, check_service_name};
+use super::consul_fields::ConsulFields;
+use super::{Advertisement, Service, ServiceError, check_catalog_name, check_service_name};
 use crate::binary::encoded_size;
 use crate::limits::{
-    INSTANCE_BYTES_MAX, INSTANCE_BYTES_PER_MEMBER_MAX, INSTANCE_ID_BYTES_MAX, INSTANCES_PER_MEMBER_MAX,
+    CONSUL_INSTANCE_BYTES_MAX, INSTANCE_BYTES_MAX, INSTANCE_BYTES_PER_MEMBER_MAX, INSTANCE_ID_BYTES_MAX,
+    INSTANCES_PER_MEMBER_MAX,
 };
-use crate::{Epoch, EventLine, MemberId};
+use crate::{Epoch, EventLine, MemberId, Version};
+
+mod encoding;
 
 /// The maximum length of a host name in DNS, in bytes.
 const HOST_NAME_BYTES_MAX: usize = 253;
@@ -51,7 +55,7 @@ impl fmt::Display for Health {
 }
 
 /// An instance of a service, as its member registers it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ServiceInstance {
     /// The name of this instance among those of its member.
@@ -72,6 +76,9 @@ pub struct ServiceInstance {
     pub health: Health,
     /// Whether this instance alone is in maintenance mode.
     pub is_draining: bool,
+    /// The fields that only Consul's API shows, if any is set.
+    #[doc(hidden)]
+    pub consul: Option<Arc<ConsulFields>>,
 }
 
 impl ServiceInstance {
@@ -88,6 +95,7 @@ impl ServiceInstance {
             weight: 1,
             health: Health::Healthy,
             is_draining: false,
+            consul: None,
         }
     }
 
@@ -142,6 +150,55 @@ impl ServiceInstance {
     /// Checks each field, and the size.
     pub fn check(&self) -> Result<(), ServiceError> {
         check_service_name(&self.service).map_err(|error| ServiceError::Invalid(error.to_string()))?;
+        self.check_fields(INSTANCE_BYTES_MAX)
+    }
+
+    /// Like [`check`](Self::check), but allows the names and the size that Consul's API can register.
+    #[doc(hidden)]
+    pub fn check_for_catalog(&self) -> Result<(), ServiceError> {
+        check_catalog_name(&self.service).map_err(ServiceError::Invalid)?;
+        self.check_fields(CONSUL_INSTANCE_BYTES_MAX)
+    }
+
+    /// Returns the first cluster version that can store this instance.
+    #[doc(hidden)]
+    pub fn version(&self) -> Version {
+        let is_basic = !self.has_extension() && !self.service.contains(['_', '.']);
+        if is_basic && self.size() <= INSTANCE_BYTES_MAX { Version::FIFTH } else { Version::SIXTH }
+    }
+
+    /// Returns whether the instance has a field that a node below version 6 cannot decode.
+    #[doc(hidden)]
+    pub fn has_extension(&self) -> bool {
+        self.consul.is_some()
+    }
+
+    /// Returns the instance without the fields of version 6.
+    #[doc(hidden)]
+    pub fn without_extension(self: &Arc<Self>) -> Arc<Self> {
+        if self.has_extension() {
+            Arc::new(ServiceInstance { consul: None, ..Self::clone(self) })
+        } else {
+            Arc::clone(self)
+        }
+    }
+
+    /// Returns whether both instances receive the same requests.
+    #[doc(hidden)]
+    pub fn has_target_of(&self, other: &ServiceInstance) -> bool {
+        (&self.service, &self.address, self.port) == (&other.service, &other.address, other.port)
+    }
+
+    /// Returns what stays of this instance if its replacement is `refused`: the definition, with the replacement's state.
+    ///
+    /// If the replacement is elsewhere, its health does not describe this instance, which is then unhealthy.
+    #[doc(hidden)]
+    pub fn after_refusal_of(&self, refused: &ServiceInstance) -> Arc<Self> {
+        let health = if self.has_target_of(refused) { refused.health } else { Health::Unhealthy };
+        Arc::new(ServiceInstance { health, is_draining: refused.is_draining, ..self.clone() })
+    }
+
+    fn check_fields(&self, bytes_max: usize) -> Result<(), ServiceError> {
         let has_control = |text: &str| text.chars().any(char::is_control);
         if !(1..=INSTANCE_ID_BYTES_MAX).contains(&self.id.len()) || has_control(&self.id) {
             return Err(ServiceError::Invalid(format!(
@@ -150,9 +207,9 @@ impl ServiceInstance {
             )));
         }
         let (id, size) = (&self.id, self.size());
-        if size > INSTANCE_BYTES_MAX {
+        if size > bytes_max {
             return Err(ServiceError::Limit(format!(
-                "instance {id:?} takes {size} bytes with its tags and metadata; the limit is {INSTANCE_BYTES_MAX}"
+                "instance {id:?} takes {size} bytes with its tags and metadata; the limit is {bytes_max}"
             )));
         }
         let problem = if let Some(address) = self.address.as_deref().filter(|address| !is_host(address)) {
@@ -165,16 +222,19 @@ impl ServiceInstance {
             format!("a control character in the tag {tag:?}")
         } else if let Some(key) = self.metadata.keys().find(|key| key.is_empty() || has_control(key)) {
             format!("the metadata key {key:?}: a key must not be empty or contain a control character")
+        } else if let Some(problem) = self.consul.as_ref().and_then(|it| it.find_problem(&self.service)) {
+            problem
         } else {
             return Ok(());
         };
         Err(ServiceError::Invalid(format!("instance {id:?} has {problem}")))
     }
 
-    /// Returns the instance as a [`Service`] of `member`, if that has the same address.
+    /// Returns the instance as a [`Service`] of `member`, if that has the same name and address.
     fn as_service(&self, member: MemberId) -> Option<Service> {
         let is_at_member = self.address.as_ref().is_none_or(|it| it.parse() == Ok(member.address.ip()));
-        (is_at_member && self.port != 0).then(|| Service { port: self.port, is_healthy: self.is_available() })
+        let is_expressible = is_at_member && self.port != 0 && check_service_name(&self.service).is_ok();
+        is_expressible.then(|| Service { port: self.port, is_healthy: self.is_available() })
     }
 }
 
@@ -199,7 +259,7 @@ pub fn check_instances<'a>(
     instances: impl IntoIterator<Item = &'a ServiceInstance>,
 ) -> Result<(), ServiceError> {
     let instances: Vec<_> = instances.into_iter().collect();
-    instances.iter().try_for_each(|instance| instance.check())?;
+    instances.iter().try_for_each(|instance| instance.check_for_catalog())?;
     check_instance_totals(instances)
 }
 
@@ -243,6 +303,16 @@ pub struct MemberInstances {
 }
 
 impl MemberInstances {
+    /// Returns the record for a client of version 5, which gets each instance without its extension.
+    pub fn for_fifth_version(self: &Arc<Self>) -> Arc<Self> {
+        if self.instances.iter().any(|it| it.has_extension()) {
+            let instances = self.instances.iter().map(ServiceInstance::without_extension).collect();
+            Arc::new(MemberInstances { instances, ..**self })
+        } else {
+            Arc::clone(self)
+        }
+    }
+
     /// Returns the `INSTANCES` line for the event log. `epoch` is that of a view that has the instances.
     pub fn line(&self, epoch: Epoch) -> EventLine {
         EventLine::new("INSTANCES")
@@ -367,6 +437,25 @@ mod tests {
             let error = instance.check().unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn wider_name_and_larger_size_need_version_6() {
+        let sized = |bytes: usize| web().with_tag("a".repeat(bytes - web().size() - 3));
+        assert_eq!(sized(INSTANCE_BYTES_MAX).version(), Version::FIFTH);
+        for instance in [
+            ServiceInstance::new("node_exporter", 1),
+            ServiceInstance::new("go.micro.server", 1),
+            sized(INSTANCE_BYTES_MAX + 1),
+            sized(CONSUL_INSTANCE_BYTES_MAX),
+        ] {
+            assert_eq!((instance.check_for_catalog(), instance.version()), (Ok(()), Version::SIXTH));
+            assert!(instance.check().is_err());
+        }
+        assert!(matches!(
+            sized(CONSUL_INSTANCE_BYTES_MAX + 1).check_for_catalog(),
+            Err(ServiceError::Limit(_))
+        ));
     }
 
     #[test]

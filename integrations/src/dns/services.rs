@@ -3,7 +3,7 @@
 //! The first query after a change of a service builds its index. Changes of other services and members keep it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -108,6 +108,8 @@ struct ServiceIndex {
 #[derive(Debug, Default)]
 pub(super) struct ServiceNames {
     services: BTreeMap<String, ServiceIndex>,
+    /// What follows each dot in the name of a service, once a query has needed that.
+    suffixes: Option<BTreeSet<String>>,
     /// The catalog, the view and the preferred member tag that the indexes reflect.
     catalog: Arc<Catalog>,
     cursor: Option<Cursor>,
@@ -128,7 +130,7 @@ impl ServiceNames {
         }
         if !Arc::ptr_eq(&self.catalog, &catalog) {
             self.services.retain(|name, _| catalog.has_same_endpoints(&self.catalog, name));
-            self.catalog = catalog;
+            (self.catalog, self.suffixes) = (catalog, None);
         }
         // The indexes depend on the members' tags, and on which endpoints are plain services.
         while let Some((cursor, update)) = known.next_update(self.cursor) {
@@ -149,7 +151,29 @@ impl ServiceNames {
     }
 
     /// Returns the records of `name`, or `None` if it does not exist.
+    ///
+    /// The name of a service may have dots, so `a.b.c` has three readings. The one with the shortest service wins.
     pub(super) fn get(&mut self, name: &ServiceName<'_>, view: &View) -> Option<Arc<Records>> {
+        if let Some(records) = self.get_exactly(name, view) {
+            return Some(records);
+        }
+        let suffixes = self.suffixes.get_or_insert_with(|| {
+            let names = self.catalog.endpoint_names();
+            names.flat_map(|name| splits(name).map(|(_, suffix)| suffix.to_owned())).collect()
+        });
+        if !suffixes.contains(name.service) {
+            return None;
+        }
+        let whole = name.tag.iter().map(String::as_str).chain([name.service]).collect::<Vec<_>>().join(".");
+        let is_parent = suffixes.contains(&whole);
+        let tagged = splits(&whole).map(|(tag, service)| (Some(tag.to_owned()), service));
+        let mut readings = tagged.chain([(None, whole.as_str())]);
+        let found = readings
+            .find_map(|(tag, service)| self.get_exactly(&ServiceName { service, tag, ..*name }, view));
+        found.or_else(|| is_parent.then(Arc::default))
+    }
+
+    fn get_exactly(&mut self, name: &ServiceName<'_>, view: &View) -> Option<Arc<Records>> {
         let (services, catalog, preferred) = (&mut self.services, &self.catalog, &self.preferred);
         let available = catalog.available_endpoints(name.service);
         if catalog.endpoints(name.service).is_empty() || (name.needs_available && available.is_empty()) {
@@ -176,6 +200,11 @@ impl ServiceNames {
             Arc::default()
         })
     }
+}
+
+/// Splits `name` at each of its dots, from the last to the first.
+fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    name.rmatch_indices('.').map(|(dot, _)| (&name[..dot], &name[dot + 1..]))
 }
 
 /// Indexes the instances of `service` by tag. The tags of a plain service are those of its member, as `KEY=VALUE`.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coterie_common::log_event::escape_controls;
-use coterie_common::{Catalog, Endpoint, Member, ServiceInstance, View, check_service_name};
+use coterie_common::{Catalog, Endpoint, Member, ServiceInstance, View, check_catalog_name};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Object};
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, context, escape_formatter};
@@ -100,7 +100,7 @@ struct Services(BTreeMap<String, Value>);
 
 impl Object for Services {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let name = key.as_str().filter(|name| check_service_name(name).is_ok())?;
+        let name = key.as_str().filter(|name| check_catalog_name(name).is_ok())?;
         Some(self.0.get(name).cloned().unwrap_or_else(|| Vec::<Value>::new().into()))
     }
 

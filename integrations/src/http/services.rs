@@ -11,7 +11,7 @@ use axum::http::header::ETAG;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::{Catalog, Endpoint, Epoch, Tags, Version, View, check_service_name};
+use coterie_common::{Catalog, Endpoint, Epoch, Tags, Version, View, check_catalog_name};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
@@ -100,7 +100,7 @@ struct InstanceJson<'a> {
 
 /// A service's name.
 #[derive(ToSchema)]
-#[schema(pattern = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")]
+#[schema(pattern = "^[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?$")]
 #[expect(dead_code, reason = "it describes a parameter")]
 pub(crate) struct ServiceName(String);
 
@@ -268,7 +268,7 @@ pub(crate) async fn service(
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
-    check_service_name(name).map_err(|error| Problem::bad_request(error.to_string()))
+    check_catalog_name(name).map_err(Problem::bad_request)
 }
 
 /// Fails while the node has no view, or if the cluster's version has no services.

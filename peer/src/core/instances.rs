@@ -5,6 +5,10 @@
 //!
 //! At cluster version 6, an update that follows a complete one has only its difference from the catalog. If the seeds
 //! cannot apply that, the peer sends the whole record under a new sequence number.
+//!
+//! If the cluster is too old for an instance, the peer changes to a *basic* record until the cluster is upgraded.
+
+mod basic;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use std::sync::Arc;
 use coterie_common::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
     CatalogUpdate, Epoch, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
-    ServiceInstance, differing_ids,
+    ServiceInstance, Version, differing_ids,
 };
 
 use crate::core::context::Context;
@@ -28,8 +32,14 @@ const OPEN_UPDATES_MAX: usize = 64;
 /// This peer's record of instances.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Instances {
-    /// Ordered by ID.
+    /// The application's instances, ordered by ID.
+    given: Vec<Arc<ServiceInstance>>,
+    /// The record for the seeds. It equals `given` unless it is basic.
     desired: Vec<Arc<ServiceInstance>>,
+    /// Whether `desired` is limited to what cluster version 5 can store.
+    is_basic: bool,
+    /// The given instances that a basic record cannot express.
+    unsupported: InstanceErrors,
     /// The number of times that the application has set `desired`.
     revision: u64,
     /// The sequence number and the revision of each update that is not complete, oldest first.
@@ -59,10 +69,37 @@ impl Instances {
     /// Replaces the desired instances. The shell has checked them.
     pub(crate) fn set(&mut self, instances: Vec<Arc<ServiceInstance>>) {
         self.revision += 1;
-        if instances != self.desired {
-            self.desired = instances;
+        self.given = instances;
+        self.update_desired();
+    }
+
+    /// Chooses whether the record is limited to what cluster version 5 can store.
+    pub(crate) fn set_basic(&mut self, is_basic: bool) {
+        if std::mem::replace(&mut self.is_basic, is_basic) != is_basic {
+            self.update_desired();
+        }
+    }
+
+    pub(crate) fn is_basic(&self) -> bool {
+        self.is_basic
+    }
+
+    fn update_desired(&mut self) {
+        let (desired, unsupported) = if self.is_basic {
+            basic::record(&self.given, &self.shown_instances)
+        } else {
+            (self.given.clone(), InstanceErrors::new())
+        };
+        self.unsupported = unsupported;
+        if desired != self.desired {
+            self.desired = desired;
             self.restart();
         }
+    }
+
+    /// Returns whether the whole record needs cluster version 6.
+    fn is_extended(&self) -> bool {
+        self.desired.iter().any(|instance| instance.version() > Version::FIFTH)
     }
 
     fn restart(&mut self) {
@@ -82,10 +119,12 @@ impl Instances {
 
     /// Returns the errors of the desired instances of `me`, or `None` while the seeds have not decided.
     pub(crate) fn outcome(&self, me: Option<MemberId>) -> Option<InstanceErrors> {
-        match me.filter(|me| self.has_sent_as(*me)) {
-            Some(_) => self.outcome.clone(),
-            None => self.desired.is_empty().then(InstanceErrors::default),
-        }
+        let mut errors = match me.filter(|me| self.has_sent_as(*me)) {
+            Some(_) => self.outcome.clone()?,
+            None => self.desired.is_empty().then(InstanceErrors::default)?,
+        };
+        errors.extend(self.unsupported.clone());
+        Some(errors)
     }
 
     /// Returns how many times the application has set the instances since those that the seeds last accepted completely.
@@ -95,7 +134,8 @@ impl Instances {
 
     /// Describes one error of the last outcome, if there is any.
     pub(crate) fn first_error(&self) -> Option<String> {
-        self.outcome.as_ref()?.first_key_value().map(|(id, error)| format!("instance {id:?}: {error}"))
+        let (id, error) = self.outcome.iter().flatten().chain(&self.unsupported).next()?;
+        Some(format!("instance {id:?}: {error}"))
     }
 
     /// Handles the part of the catalog that came with the view at `epoch`. Returns whether it shows a new update from
@@ -150,7 +190,12 @@ impl Instances {
             Err(rejection)
                 if self.sender.is_current(sequence) && rejection.reason == RejectReason::BadRequest =>
             {
-                self.reject(now, &rejection);
+                if self.is_extended() {
+                    self.set_basic(true);
+                    self.sender.expedite();
+                } else {
+                    self.reject(now, &rejection);
+                }
             }
             Err(_) => {}
         }
@@ -252,7 +297,10 @@ impl Instances {
             if self.open.len() == OPEN_UPDATES_MAX {
                 self.open.pop_front();
             }
-            self.open.push_back((sequence, self.revision));
+            // An update that omits an instance does not make its revision accepted.
+            if self.unsupported.is_empty() {
+                self.open.push_back((sequence, self.revision));
+            }
             let changes = base.and_then(|base| {
                 InstanceChanges::of(base, differing_ids(&self.shown_instances, &self.desired), &self.desired)
             });

@@ -2,6 +2,9 @@
 
 use std::future::Future;
 use std::process::ExitCode;
+use std::sync::LazyLock;
+
+use tokio::sync::watch;
 
 use super::{diagnostics, subscriber};
 use crate::limits::DESCRIPTORS_MIN;
@@ -12,15 +15,23 @@ pub use crate::net::platform::{raise_descriptor_limit, survive_file_size_limit};
 /// The environment variable that makes a node die with its parent. Its value must be the parent's PID.
 pub const DIES_WITH: &str = "COTERIE_DIES_WITH";
 
-/// Makes the event logs reopen their files, for a program that handles SIGHUP itself.
-#[cfg(unix)]
-pub fn reopen_log_files() {
+/// Announces each SIGHUP that does not stop the process.
+static RELOADS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// Reopens the log files and wakes the receivers of [`reloads`]. A program that handles SIGHUP itself must call it.
+pub fn reload() {
     super::sink::reopen_files();
+    RELOADS.send_replace(());
 }
 
-/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP reopens the log files.
+/// Returns a receiver that wakes at each [`reload`].
+pub fn reloads() -> watch::Receiver<()> {
+    RELOADS.subscribe()
+}
+
+/// Waits for SIGTERM, Ctrl-C or the loss of the controlling terminal. Any other SIGHUP causes a [`reload`].
 pub async fn stop_signal() {
-    crate::net::platform::stop_signal(super::sink::reopen_files).await;
+    crate::net::platform::stop_signal(reload).await;
 }
 
 /// Flushes the diagnostics and returns the exit code. An error is printed to stderr as `name: cause: cause`.

@@ -247,3 +247,18 @@ fn index_of_a_service_survives_unrelated_changes() {
     cluster.advertise(2, true);
     assert!(!Arc::ptr_eq(&before[0], &records(None)));
 }
+
+#[test]
+fn name_with_dots_is_found_unless_a_tag_has_that_meaning() {
+    let cluster = Cluster::new("coterie", None);
+    cluster.register(
+        0,
+        [ServiceInstance::new("go.micro.web", 80).with_tag("v1"), ServiceInstance::new("a_b", 80)],
+    );
+    let names = "go.micro.web.service.coterie V1.Go.Micro.Web.service.coterie a_b.service.coterie";
+    cluster.assert(names, A, NoError, "10.0.0.1");
+    cluster.assert("micro.web.service.coterie web.service.coterie", A, NoError, "");
+    cluster.assert("v2.go.micro.web.service.coterie x.micro.web.service.coterie", A, NXDomain, "");
+    cluster.register(1, [web("web", 80).with_tag("go.micro")]);
+    cluster.assert("go.micro.web.service.coterie", A, NoError, "10.0.0.2");
+}

@@ -78,3 +78,34 @@ fn refused_change_names_its_instance_and_is_retried() {
     assert_eq!(own.outcome(Some(me())).unwrap().keys().collect::<Vec<_>>(), ["web"]);
     assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
 }
+
+#[test]
+fn record_is_basic_from_a_rejection_until_the_upgrade() {
+    let spelled = coterie_common::ConsulFields { spelling: Some("Api".to_owned()), ..Default::default() };
+    let mut given = pair(80);
+    Arc::make_mut(&mut given[0]).consul = Some(spelled.into());
+    given.push(Arc::new(ServiceInstance::new("x_y", 2)));
+    let record = |instances: &[Arc<ServiceInstance>]| {
+        Record::Instances(instances.iter().map(|it| ServiceInstance::clone(it)).collect())
+    };
+    let mut own = Instances::default();
+    own.set(given.clone());
+    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&given));
+    own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
+    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&pair(80)));
+    commit(&mut own, 2, pair(80), Vec::new());
+    let errors = own.outcome(Some(me())).unwrap();
+    assert!(matches!(errors["x_y"], ServiceError::NeedsUpgrade(_)) && errors.len() == 1, "{errors:?}");
+    assert_eq!((own.changes_since_accepted(), own.deadline(me())), (1, Instant::NEVER));
+
+    own.set_basic(false);
+    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&given));
+}
+
+#[test]
+fn basic_record_keeps_the_definition_that_a_larger_one_cannot_replace() {
+    let large = ServiceInstance::new("web", 80).with_tag("a".repeat(9_000)).with_health(false.into());
+    let (record, errors) = basic::record(&[Arc::new(large)], &pair(80));
+    assert_eq!(record, [Arc::new(ServiceInstance::new("web", 80).with_health(false.into()))]);
+    assert!(errors["web"].to_string().contains("above 8 KiB"));
+}

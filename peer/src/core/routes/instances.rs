@@ -11,9 +11,16 @@ const KIND: RecordKind = RecordKind::Instances;
 impl Peer {
     /// Sends the record if it is due, and warns while the seeds refuse a part of it.
     pub(super) fn poll_instances(&mut self) {
+        if self.instances.is_basic() && self.seeds.have_all_reached(Version::SIXTH) {
+            self.instances.set_basic(false);
+        }
         if let Some(me) = self.member_for_instances().filter(|me| self.cx.now >= self.instances.deadline(*me))
         {
             let seeds = self.seeds.supporting(KIND.version());
+            // A seed of an earlier release could not decode an extension, and its cluster is below version 6.
+            if seeds.iter().any(|seed| self.seeds.version_of(*seed) < Version::SIXTH) {
+                self.instances.set_basic(true);
+            }
             if !seeds.is_empty() {
                 let allows_changes = seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH));
                 let (attempt, update) = self.instances.next_update(self.cx.now, me, allows_changes);

@@ -27,6 +27,11 @@ impl SeedSessions {
         slot.version.min(slot.cluster_version) >= version
     }
 
+    /// Returns whether some seed knows this member, and each that does [has reached](Self::has_reached) `version`.
+    pub(crate) fn have_all_reached(&self, version: Version) -> bool {
+        self.introduced().next().is_some() && self.introduced().all(|seed| self.has_reached(seed, version))
+    }
+
     /// Returns whether this peer can report failed work to the cluster.
     pub(crate) fn accepts_failures(&self) -> bool {
         self.accepts_failures

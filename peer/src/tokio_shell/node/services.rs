@@ -111,7 +111,7 @@ impl Services {
             let mut instances = desired.instances.clone();
             change(&mut instances);
             let mut changed = instances.values().filter(|it| desired.instances.get(&it.id) != Some(it));
-            changed.try_for_each(|instance| instance.check())?;
+            changed.try_for_each(|instance| instance.check_for_catalog())?;
             check_instance_totals(instances.values().map(Arc::as_ref))?;
             check_ids(&desired.advertisement, &instances)?;
             desired.revisions.instances += u64::from(instances != desired.instances);

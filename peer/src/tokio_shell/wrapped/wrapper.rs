@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coterie_common::Health;
 use coterie_common::net::diagnostics::print_line;
-use coterie_common::net::process::reopen_log_files;
+use coterie_common::net::process::reload;
 use coterie_common::net::{Failure, notify};
 use coterie_integrations::Registrations;
 use coterie_supervision::child::{
@@ -195,7 +195,7 @@ impl Child {
                     Request::Stop(signal) => return Event::Stop(signal),
                     Request::Forward(signal) => {
                         if signal == Signal::HUP {
-                            reopen_log_files();
+                            reload();
                         }
                         self.group.forward(signal);
                     }

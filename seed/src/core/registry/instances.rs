@@ -8,7 +8,7 @@ use coterie_common::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
 use coterie_common::record::Refusals;
 use coterie_common::{
-    Epoch, Health, InstanceChanges, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope,
+    Epoch, InstanceChanges, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope,
     ServiceInstance, check_instance_totals, find_instance,
 };
 use serde::{Deserialize, Serialize};
@@ -184,7 +184,7 @@ impl Instances {
                 Err(refusal) => {
                     *refused.entry(refusal).or_default() |= 1 << position;
                     if let Ok(place) = place {
-                        instances[place] = with_health_of(&instances[place], new);
+                        instances[place] = instances[place].after_refusal_of(new);
                     }
                 }
             }
@@ -244,19 +244,6 @@ impl Instances {
     }
 }
 
-/// Returns `old` with the state of `new`. If `new` is elsewhere, its state does not describe `old`, which is then unhealthy.
-fn with_health_of(old: &ServiceInstance, new: &ServiceInstance) -> Arc<ServiceInstance> {
-    let mut instance =
-        old.clone().with_health(if is_same_target(old, new) { new.health } else { Health::Unhealthy });
-    instance.is_draining = new.is_draining;
-    Arc::new(instance)
-}
-
-/// Returns whether both instances receive the same requests.
-pub(super) fn is_same_target(a: &ServiceInstance, b: &ServiceInstance) -> bool {
-    (&a.service, &a.address, a.port) == (&b.service, &b.address, b.port)
-}
-
 impl RecordStore for Instances {
     fn remove_member(&mut self, _index: u64, member: MemberId, _is_planned: bool) {
         if let Some(stored) = self.records.remove(&member) {
@@ -273,7 +260,7 @@ impl RecordStore for Instances {
                 return Err(format!("the instances of {member} do not match its record"));
             }
             for instance in &accepted.instances {
-                instance.check().map_err(|error| format!("{member}: {error}"))?;
+                instance.check_for_catalog().map_err(|error| format!("{member}: {error}"))?;
                 actual.add(instance);
             }
         }

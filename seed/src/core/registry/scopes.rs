@@ -13,7 +13,7 @@ use coterie_common::message::Joiner;
 use coterie_common::record::{Record, RecordUpdate, Refusals, cluster_too_old};
 use coterie_common::{
     Address, Amounts, CampaignUpdate, Member, MemberId, Quota, RejectReason, Rejection, Scope, ServiceUpdate,
-    Tags, tag_bytes,
+    Tags, Version, tag_bytes,
 };
 
 use super::Registry;
@@ -40,7 +40,9 @@ impl Registry {
         } else if !self.is_secure() {
             Err(Rejection::new(RejectReason::NotAllowed, "a scoped token needs a secure cluster"))
         } else if self.version < joiner.version() {
-            Err(cluster_too_old("scoped tokens", joiner.version(), self.version))
+            let is_wide = joiner.version() > Version::FIFTH;
+            let feature = if is_wide { "scopes with `_` or `.` in a service" } else { "scoped tokens" };
+            Err(cluster_too_old(feature, joiner.version(), self.version))
         } else {
             Ok(())
         }

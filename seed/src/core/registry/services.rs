@@ -15,7 +15,7 @@ use coterie_common::{
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
-use super::instances::{Instances, is_same_target};
+use super::instances::Instances;
 use super::limits::Limits;
 use crate::core::entry::Applied;
 
@@ -134,7 +134,7 @@ impl Registry {
         self.update_record(index, member, update)?;
         let after = self.registered_by(member.id);
         let stays =
-            |old: &ServiceInstance| after.iter().any(|new| new.is_available() && is_same_target(old, new));
+            |old: &ServiceInstance| after.iter().any(|new| new.is_available() && old.has_target_of(new));
         if differing_instances(&before, after).any(|it| it.is_available() && !stays(it)) {
             self.services.withdrawn = Epoch(index);
         }

@@ -48,8 +48,11 @@ impl Sessions {
         }
         let mut records = std::mem::take(&mut update.instances);
         if !records.is_empty() {
-            let to = at(Version::FIFTH..=Version::FIFTH).collect();
-            Self::send_shared(cx, to, SessionMessage::Instances(records.as_slice().into()));
+            let to: Vec<SessionId> = at(Version::FIFTH..=Version::FIFTH).collect();
+            if !to.is_empty() {
+                let records = records.iter().map(MemberInstances::for_fifth_version).collect();
+                Self::send_shared(cx, to, SessionMessage::Instances(records));
+            }
             let to: Vec<SessionId> = at(Version::SIXTH..=Version(u8::MAX)).collect();
             let changes =
                 previous.map_or_else(Vec::new, |it| self.recent_instances.extract_changes(it, &mut records));

@@ -2,6 +2,7 @@
 
 use std::net::Ipv6Addr;
 
+use coterie_common::Health;
 use coterie_common::codec::from_bytes;
 use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX};
 use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
