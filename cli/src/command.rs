@@ -18,7 +18,7 @@ use coterie_seed::tokio_shell::SeedArgs;
 
 use crate::backup::BackupCommand;
 use crate::change_member::{DrainArgs, TagArgs, drain, tag};
-use crate::doctor::doctor;
+use crate::doctor::{DoctorArgs, doctor};
 use crate::elections::{ElectionsArgs, elections};
 use crate::explain::{DeathFormat, DeathSelector, explain};
 use crate::keygen::keygen;
@@ -231,11 +231,10 @@ pub enum Command {
     ///
     /// So does a token without a scope in a cluster that has scoped tokens, a token in use that expires within 7 days or
     /// has lost its signer, and a token whose members hold 90% of a quota.
-    #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
-    Doctor {
-        #[command(flatten)]
-        seed: AnySeed,
-    },
+    #[command(
+        after_help = "Examples:\n  coterie doctor --config config.csv\n  coterie doctor --services-dir services"
+    )]
+    Doctor(DoctorArgs),
     /// Broadcast a message to all peers
     ///
     /// Sends the message to a seed, which passes it to one peer for broadcast. The command prints that peer's address
@@ -491,7 +490,7 @@ impl Command {
             Command::Top { seed } => block_on(top(seed)),
             Command::Reach { seed } => block_on(reach(seed)),
             Command::Rtt { from, to, seed } => block_on(rtt(seed, from, to)),
-            Command::Doctor { seed } => block_on(doctor(seed)),
+            Command::Doctor(args) => block_on(doctor(args)),
             Command::Send { seed, words } => block_on(seed_client::send(seed, words.join(" "))),
             Command::Status(args) => block_on(status(args)),
             Command::SeedAdd { address, key, seed } => change(seed, SeedChange::Add { address, key }),

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::Args;
 use coterie_common::Timestamp;
 use coterie_common::clock::wall;
+use coterie_common::log_event::escape_controls;
 use coterie_common::message::{ClusterId, SeedStatus};
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::observer::Observer;
@@ -14,6 +17,7 @@ use coterie_common::net::ports::ephemeral_range;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
 use coterie_common::seed_list::{parse_port, split_host_port};
+use coterie_integrations::open_services_directory;
 
 use crate::availability::Workload;
 use crate::seed_client::{AnySeed, print};
@@ -30,8 +34,43 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// The outcome of one check: what passed, or what failed and its remedy.
 type CheckResult = Result<String, String>;
 
+/// Options of `coterie doctor`.
+#[derive(Args, Clone, Debug)]
+pub struct DoctorArgs {
+    /// Only validate the service definitions in this directory, as `peer --services-dir` does; needs no cluster
+    #[arg(long, value_name = "DIR")]
+    services_dir: Option<PathBuf>,
+    /// Accept script checks in those definitions; the command does not run them
+    #[arg(long, requires = "services_dir")]
+    enable_script_checks: bool,
+    #[command(flatten)]
+    seed: AnySeed,
+}
+
 /// Runs all checks and prints the results. Fails if any check fails.
-pub async fn doctor(seed: AnySeed) -> Result<(), Failure> {
+pub async fn doctor(args: DoctorArgs) -> Result<(), Failure> {
+    match args.services_dir {
+        Some(path) => check_directory(&path, args.enable_script_checks),
+        None => check_cluster(args.seed).await,
+    }
+}
+
+fn check_directory(path: &Path, allows_scripts: bool) -> Result<(), Failure> {
+    match open_services_directory(path, allows_scripts) {
+        Ok(directory) => {
+            directory
+                .notices()
+                .try_for_each(|notice| print(&format!("WARN  {}", escape_controls(&notice))).map(drop))?;
+            print(&format!("ok    {}", directory.summary())).map(drop)
+        }
+        Err(error) => {
+            print(&format!("FAIL  {}", escape_controls(&error)))?;
+            Err(Failure::running("the service definitions are invalid"))
+        }
+    }
+}
+
+async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     let names = seed.addresses()?;
     let mut results = vec![check_descriptor_limit(), check_icmp()];
     results.extend(names.iter().filter_map(|name| check_port(name, ephemeral_range()?)));

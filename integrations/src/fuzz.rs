@@ -5,7 +5,7 @@
 use std::path::Path;
 
 #[cfg(feature = "consul")]
-pub use crate::consul::fuzz::{consul_body, consul_request};
+pub use crate::consul::fuzz::{consul_body, consul_file, consul_request};
 #[cfg(feature = "dns")]
 pub use crate::dns::fuzz::dns_responder;
 use crate::hooks::death_checkpoint::Checkpoint;

@@ -43,6 +43,7 @@ use coterie_test_support as _;
 
 pub use candidates::{CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding};
 pub use confirmed::query_confirmation_times;
+pub use consul::open_services_directory;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;
 pub use hooks::command::RunningHooks;
@@ -60,7 +61,7 @@ pub use metrics::common_metric_catalog;
 pub use node::{KnownTopic, NodeApi};
 pub use node_future::NodeFuture;
 pub use options::IntegrationArgs;
-pub use registrations::{InstanceHost, Registrations, RegistrationsFile};
+pub use registrations::{InstanceHost, Registrations, RegistrationsFile, ServicesDirectory};
 pub use runtime::Integrations;
 pub use seed_topics::SeedTopics;
 pub use versions::{BuildJson, NodeBuild, SurveyScope, VersionSurvey};

@@ -220,7 +220,8 @@ impl Integrations {
             }) => {
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
                 let metrics = Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul });
-                let options = HttpOptions { role, local, token, read_token, orders, auth, metrics };
+                let dns = self.dns.as_ref().map(DnsServer::address);
+                let options = HttpOptions { role, local, dns, token, read_token, orders, auth, metrics };
                 phase.send_replace(Phase::Running(HttpState::new(
                     options,
                     Arc::clone(&node),

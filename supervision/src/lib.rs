@@ -12,6 +12,6 @@ pub mod shell_command;
 #[doc(hidden)]
 pub use checks::fuzz;
 pub use checks::{
-    CheckFailure, CheckTarget, HealthChange, HealthCheck, HealthTracker, HttpRequest, NetworkCheck,
-    TlsOptions, parse_check_time, spawn_checks_thread,
+    CheckFailure, CheckTarget, FailureKind, HealthChange, HealthCheck, HealthTracker, HttpRequest,
+    NetworkCheck, TlsOptions, parse_check_time, run_script, spawn_checks_thread,
 };

@@ -65,7 +65,7 @@ impl HealthArgs {
             match check.run(([0, 0, 0, 0], 0).into(), self.health_timeout).await {
                 Ok(()) => (failures, counts_from) = (0, clock.now()),
                 Err(_) if clock.now() < counts_from => {}
-                Err(reason) if failures + 1 >= self.health_fall => return reason,
+                Err(failure) if failures + 1 >= self.health_fall => return failure.reason,
                 Err(_) => failures += 1,
             }
             tokio::time::sleep(self.health_interval).await;

@@ -1,13 +1,16 @@
 //! The agent routes of Consul's API, with the requests that its clients send.
 
-use std::io::Read;
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 
+use coterie_common::codec::{decode, encode};
+use coterie_common::message::SessionMessage;
+use coterie_common::{Build, Message, Version, Wire};
 use serde_json::json;
 
 use super::{Fixture, PEER, expect};
 use crate::common::http::{get, json, send};
-use crate::common::wait_until;
+use crate::common::{DEADLINE, wait_until};
 use crate::services::backend::Backend;
 
 const CONSUL: [&str; 2] = ["--consul", "0"];
@@ -103,7 +106,7 @@ fn agent_lists_its_services_checks_and_maintenance() {
     let script = r#"{"Name": "web", "Check": {"Args": ["true"], "Interval": "1s"}}"#;
     for (path, body, status, cause) in [
         ("service/register", script, 400, "script checks are refused"),
-        ("service/register", r#"{"Name": "my_service"}"#, 400, "invalid service name"),
+        ("service/register", r#"{"Name": "my service"}"#, 400, "invalid service name"),
         ("service/deregister/db", "", 500, "belongs to --service"),
         ("service/deregister/", "", 400, "incomplete"),
         ("service/maintenance/b/1", "", 400, "enable=true"),
@@ -179,4 +182,71 @@ fn graceful_stop_saves_the_last_report() {
     put(at, "check/pass/service:web?note=second", "");
     assert_eq!(fixture.cluster.stop(PEER), Some(0));
     assert!(has("second"));
+}
+
+/// Returns a registration that uses each field of cluster version 6.
+fn extended() -> serde_json::Value {
+    json!({"ID": "a", "Name": "Catalog.API_v2", "EnableTagOverride": true, "Tags": vec!["t".repeat(336); 90],
+        "TaggedAddresses": {"grpc": {"Address": "grpc://127.0.0.1:9000", "Port": 9000}}})
+}
+
+#[test]
+fn registration_reads_back_as_written_and_our_api_has_the_lower_case_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registrations.json");
+    let mut fixture =
+        Fixture::start(&CONSUL, &[&CONSUL[..], &["--registrations-file", file.to_str().unwrap()]].concat());
+    let given = extended();
+    put(fixture.cluster.server_address(PEER, "consul"), "service/register", &given.to_string());
+    fixture.cluster.stop(PEER);
+    fixture.start_peer();
+    let seed = fixture.cluster.server_address(0, "consul");
+    let read = || json(seed, "/v1/health/service/CATALOG.api_v2")[0]["Service"].clone();
+    wait_until("the instance", || read()["Service"] == given["Name"]);
+    for field in ["ID", "EnableTagOverride", "Tags", "TaggedAddresses"] {
+        assert_eq!(read()[field], given[field]);
+    }
+    assert!(json(seed, "/v1/catalog/services")["Catalog.API_v2"].is_array());
+    wait_until("the reader's catalog", || fixture.reader.catalog().endpoints("catalog.api_v2").len() == 1);
+    wait_until("the peer's catalog", || get(fixture.http(), "/v1/services/catalog.api_v2").2.contains("ttt"));
+    let own = ["/v1/services", "/v1/registrations"].map(|path| get(fixture.http(), path).2).concat();
+    assert!(!own.contains("Catalog") && !own.contains("grpc"), "{own}");
+    expect(fixture.http(), "PUT /v1/registrations/b", r#"{"service": "a_b"}"#, 400, "invalid service name");
+}
+
+#[test]
+fn cluster_version_5_drops_the_spelling_and_refuses_the_rest() {
+    let fixture = Fixture::start(&["--max-cluster-version", "5"], &CONSUL);
+    let at = fixture.cluster.server_address(PEER, "consul");
+    put(at, "service/register", r#"{"ID": "a", "Name": "Web", "EnableTagOverride": true}"#);
+    fixture.wait_for(&["a healthy"]);
+    assert_eq!(json(at, "/v1/health/service/web")[0]["Service"]["Service"], "web");
+    for field in ["Name", "Tags", "TaggedAddresses"] {
+        let mut body = json!({"ID": "a", "Name": "web"});
+        body[field] = extended()[field].clone();
+        expect(at, "PUT /v1/agent/service/register", &body.to_string(), 500, "cluster version 6");
+        fixture.wait_for(&["a healthy"]);
+    }
+}
+
+#[test]
+fn member_of_version_5_gets_the_instance_without_the_fields_of_version_6() {
+    let fixture = Fixture::start(&[], &CONSUL);
+    put(fixture.cluster.server_address(PEER, "consul"), "service/register", &extended().to_string());
+    let mut session = TcpStream::connect(fixture.cluster.socket(0)).unwrap();
+    session.set_read_timeout(Some(DEADLINE)).unwrap();
+    let observe = SessionMessage::Observe { linearizable: true };
+    for message in [Message::Versions(Build::own(Version::FIFTH)), Message::Session(observe)] {
+        session.write_all(&encode(&message, Wire::Native, fixture.cluster.address(0))).unwrap();
+    }
+    let instance = loop {
+        let mut length = [0; 4];
+        session.read_exact(&mut length).unwrap();
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        session.read_exact(&mut frame).unwrap();
+        if let Some(Message::Session(SessionMessage::Instances(records))) = decode(&frame).unwrap().message {
+            break records[0].instances[0].clone();
+        }
+    };
+    assert_eq!((instance.service.as_str(), instance.has_extension()), ("catalog.api_v2", false));
 }

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "consul")]
 mod consul;
+#[cfg(all(unix, feature = "consul"))]
+mod directory;
 mod file;
 mod outages;
 mod routes;

@@ -10,7 +10,7 @@ use super::directory::Subject;
 use super::error::ConsulError;
 use super::extractors::Name;
 use super::filter::fields::{CATALOG_SERVICE, NODE, SERVICE};
-use super::json::{CatalogServiceJson, NodeJson, NodeServiceJson};
+use super::json::{CatalogServiceJson, NodeJson, NodeServiceJson, service_name};
 use super::parameters::Parameters;
 use super::reads::Read;
 use super::selection::{Selection, find_node};
@@ -46,6 +46,7 @@ pub(super) async fn services(mut read: Read) -> Result<Response, ConsulError> {
                 if let Some(member) = view.get(endpoint.member).filter(|member| selection.has_node(member))
                     && (filter.selects_all() || filter.selects(&entry(member)))
                 {
+                    let name = service_name(&endpoint.instance);
                     services.entry(name).or_default().extend(renderer.tags(member, endpoint));
                 }
             }

@@ -1,11 +1,13 @@
 //! The fuzz entry points for Consul's API.
 
 use super::agent::definitions::{parse_report, parse_service, parse_single_check};
+use super::files::parse_files;
 use super::filter::fields::INSTANCE;
 use super::parameters::Parameters;
 use super::reads::cache_age_max;
 use super::routes::consul_token;
 use crate::http::fuzz::request_of;
+use crate::registrations::directory::DefinitionFile;
 use crate::registrations::fuzz::{validate_check, validate_definition};
 
 /// Parses `body` as a service, as a check and as a report.
@@ -17,6 +19,13 @@ pub fn consul_body(body: &[u8]) {
         validate_check(check);
     }
     let _ = parse_report(body);
+}
+
+/// Parses `text` as a file of definitions, in JSON and in HCL.
+pub fn consul_file(text: &str) {
+    for is_hcl in [false, true] {
+        let _ = parse_files(&[DefinitionFile { path: "file".into(), is_hcl, text: text.to_owned() }], true);
+    }
 }
 
 /// Parses the parameters and headers of a request. The first line of `head` is the target, and the rest are headers.

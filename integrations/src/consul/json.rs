@@ -30,6 +30,11 @@ pub(super) fn service_tags(instance: &ServiceInstance, member_tags: Option<&Tags
     instance.tags.iter().cloned().chain(of_member).collect()
 }
 
+/// Returns the name of an instance's service as its client wrote it.
+pub(super) fn service_name(instance: &ServiceInstance) -> &str {
+    instance.consul.as_ref().and_then(|it| it.spelling.as_deref()).unwrap_or(&instance.service)
+}
+
 /// Returns an ID in the form of a UUID. It differs for each admission of a member.
 pub(super) fn node_id(member: &Member) -> String {
     let (run, port) = (member.life.0, member.id.address.port());
@@ -82,8 +87,8 @@ pub(super) struct NodeJson<'a> {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct TaggedAddressJson {
-    address: IpAddr,
+struct TaggedAddressJson<'a> {
+    address: &'a str,
     port: u16,
 }
 
@@ -105,7 +110,7 @@ pub(super) struct ServiceJson<'a> {
     /// Empty if the instance has the address of its node.
     address: &'a str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    tagged_addresses: BTreeMap<&'static str, TaggedAddressJson>,
+    tagged_addresses: BTreeMap<&'a str, TaggedAddressJson<'a>>,
     meta: &'a BTreeMap<String, String>,
     port: u16,
     weights: WeightsJson,
@@ -115,19 +120,22 @@ pub(super) struct ServiceJson<'a> {
 impl<'a> ServiceJson<'a> {
     pub(super) fn new(instance: &'a ServiceInstance, tags: Vec<String>) -> Self {
         let address = instance.address.as_deref().unwrap_or_default();
-        let tagged = address.parse().into_iter().flat_map(|address| {
-            address_keys(address).map(|key| (key, TaggedAddressJson { address, port: instance.port }))
-        });
+        let keys = address.parse().into_iter().flat_map(address_keys);
+        let mut tagged_addresses: BTreeMap<&str, _> =
+            keys.map(|key| (key, TaggedAddressJson { address, port: instance.port })).collect();
+        for (key, given) in instance.consul.iter().flat_map(|it| &it.tagged_addresses) {
+            tagged_addresses.insert(key, TaggedAddressJson { address: &given.address, port: given.port });
+        }
         ServiceJson {
             id: &instance.id,
-            service: &instance.service,
+            service: service_name(instance),
             tags,
             address,
-            tagged_addresses: tagged.collect(),
+            tagged_addresses,
             meta: &instance.metadata,
             port: instance.port,
             weights: WeightsJson { passing: instance.weight, warning: instance.weight },
-            enable_tag_override: false,
+            enable_tag_override: instance.consul.as_ref().is_some_and(|it| it.enable_tag_override),
         }
     }
 }
@@ -162,7 +170,7 @@ pub(super) struct CatalogServiceJson<'a> {
     service_tags: Vec<String>,
     service_address: &'a str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    service_tagged_addresses: BTreeMap<&'static str, TaggedAddressJson>,
+    service_tagged_addresses: BTreeMap<&'a str, TaggedAddressJson<'a>>,
     service_weights: WeightsJson,
     service_meta: &'a BTreeMap<String, String>,
     service_port: u16,
@@ -311,7 +319,7 @@ impl<'a> Renderer<'a> {
             name: "Health of the instance",
             status: status(instance.health),
             service_id: &instance.id,
-            service_name: &instance.service,
+            service_name: service_name(instance),
             service_tags: self.tags(member, endpoint),
             indexes: self.service_indexes(endpoint),
             ..self.membership_check(member)

@@ -62,7 +62,7 @@ pub(super) async fn own(
     let (role, address) = (state.http.options.role, state.address());
     let view = if role == Role::Peer { Some(state.http.view()?) } else { None };
     let member = view.as_ref().and_then(|view| view.at(address));
-    let name = state.node_name();
+    let (name, dns) = (state.node_name(), state.http.options.dns);
     Ok(parameters.json(&json!({
         "Config": {
             "Datacenter": state.datacenter(),
@@ -72,7 +72,11 @@ pub(super) async fn own(
             "Server": role == Role::Seed,
             "Version": VERSION,
         },
-        "DebugConfig": { "ConnectEnabled": false },
+        "DebugConfig": {
+            "ConnectEnabled": false,
+            "DNSPort": dns.map_or(-1, |at| i32::from(at.port())),
+            "DNSAddrs": Vec::from_iter(dns.iter().flat_map(|at| [format!("tcp://{at}"), format!("udp://{at}")])),
+        },
         "Coord": null,
         "Member": member_json(&state, &name, address, member, role),
         "Stats": { "coterie": { "release": env!("CARGO_PKG_VERSION"), "role": role.lower() } },

@@ -18,6 +18,8 @@ mod error;
 #[cfg(feature = "consul")]
 mod extractors;
 #[cfg(feature = "consul")]
+mod files;
+#[cfg(feature = "consul")]
 mod filter;
 #[cfg(feature = "consul")]
 pub(crate) mod fuzz;
@@ -50,8 +52,12 @@ mod state;
 mod status;
 
 pub(crate) use counters::ConsulCounters;
+#[cfg(feature = "consul")]
+pub use files::open_services_directory;
 pub(crate) use options::ConsulArgs;
 #[cfg(not(feature = "consul"))]
 pub(crate) use options::ConsulSettings;
+#[cfg(not(feature = "consul"))]
+pub use options::open_services_directory;
 #[cfg(feature = "consul")]
 pub(crate) use settings::ConsulSettings;

@@ -43,6 +43,19 @@ impl ConsulArgs {
     }
 }
 
+#[cfg(not(feature = "consul"))]
+const NOT_BUILT: &str =
+    "this program was built without Consul's API; build coterie-cli with its feature `consul`";
+
+/// Fails, because this build cannot parse Consul's definitions.
+#[cfg(not(feature = "consul"))]
+pub fn open_services_directory(
+    path: &std::path::Path,
+    _allows_scripts: bool,
+) -> Result<crate::registrations::ServicesDirectory, String> {
+    Err(format!("--services-dir {}: {NOT_BUILT}", path.display()))
+}
+
 /// Takes the place of the settings in a build without the API. It has no values.
 #[cfg(not(feature = "consul"))]
 #[derive(Debug)]
@@ -51,8 +64,7 @@ pub(crate) enum ConsulSettings {}
 #[cfg(not(feature = "consul"))]
 impl ConsulSettings {
     fn new(_datacenter: &str) -> Result<Self, String> {
-        Err("this program was built without Consul's API; build coterie-cli with its feature `consul`"
-            .to_owned())
+        Err(NOT_BUILT.to_owned())
     }
 
     pub(crate) fn start(

@@ -60,7 +60,7 @@ struct RegisteredCheckJson {
     name: String,
     /// A description for people.
     notes: String,
-    /// `ttl`, `http`, `tcp` or `grpc`.
+    /// `ttl`, `http`, `tcp`, `grpc` or `script`.
     kind: &'static str,
     /// The health of the check.
     #[schema(value_type = HealthJson)]
@@ -154,7 +154,7 @@ fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Problem> 
 
 /// List the instances that are registered at this peer
 ///
-/// The services of the peer's command line are not registrations.
+/// The list includes the instances of `--services-dir`, but not those of `--service`.
 #[utoipa::path(get, path = "/v1/registrations", responses((status = 200, description = "The registrations, ordered by ID", body = Vec<RegistrationJson>), Problem))]
 pub(crate) async fn registrations(
     State(shared): State<HttpState>,
@@ -193,8 +193,12 @@ pub(crate) async fn register(
     RequestBody(body): RequestBody,
 ) -> Result<StatusCode, Problem> {
     let store = store(&shared)?;
-    let definition = parse(&body, r#"{"service": "web", "port": 8000, "checks": [{"ttl": "10s"}]}"#)?;
-    store.register(&id?, definition, OtherChecks::Remove).await?;
+    let definition: Definition =
+        parse(&body, r#"{"service": "web", "port": 8000, "checks": [{"ttl": "10s"}]}"#)?;
+    let id = id?;
+    // The store also accepts the names and the size of Consul's API.
+    definition.to_instance(&id, Health::Healthy).check().map_err(RegistrationError::from)?;
+    store.register(&id, definition, OtherChecks::Remove).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -39,6 +39,9 @@ pub(crate) struct HttpOptions {
     pub(crate) role: Role,
     /// The node's cluster address, as reachable from this host.
     pub(crate) local: SocketAddr,
+    /// The address of `--dns`.
+    #[cfg_attr(not(feature = "consul"), expect(dead_code, reason = "only Consul's API shows it"))]
+    pub(crate) dns: Option<SocketAddr>,
     /// The current content of `--http-token`.
     pub(crate) token: Option<watch::Receiver<String>>,
     /// The current content of `--http-read-token`.

@@ -27,10 +27,18 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RISE: u32 = 2;
 const FALL: u32 = 2;
 
+/// What a probe tests.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Network(Box<NetworkCheck>),
+    /// A program and its arguments.
+    Script(Vec<String>),
+}
+
 /// A check that the peer runs itself.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Probe {
-    pub(super) check: NetworkCheck,
+    pub(super) target: Target,
     pub(super) interval: Duration,
     pub(super) timeout: Duration,
     pub(super) rise: u32,
@@ -98,13 +106,14 @@ impl Check {
         &self.definition.id
     }
 
-    /// Returns `ttl`, `http`, `tcp` or `grpc`.
+    /// Returns `ttl`, `http`, `tcp`, `grpc` or `script`.
     pub(crate) fn kind(&self) -> &'static str {
         match &*self.definition {
             CheckDefinition { http: Some(_), .. } => "http",
             CheckDefinition { tcp: Some(_), .. } => "tcp",
             CheckDefinition { grpc: Some(_), .. } => "grpc",
-            CheckDefinition { .. } => "ttl",
+            CheckDefinition { ttl: Some(_), .. } => "ttl",
+            CheckDefinition { .. } => "script",
         }
     }
 
@@ -113,7 +122,11 @@ impl Check {
     /// The time until deregistration starts again, because a program that registers has probably just restarted.
     pub(super) fn continue_from(&mut self, old: &Check) {
         let (own, other) = (&self.definition, &old.definition);
-        if own.http == other.http && own.tcp == other.tcp && own.grpc == other.grpc {
+        if own.http == other.http
+            && own.tcp == other.tcp
+            && own.grpc == other.grpc
+            && own.script == other.script
+        {
             self.failing_since = old.failing_since.map(|since| since.max(self.registered_at));
             self.health = old.health;
             self.output.clone_from(&old.output);
@@ -183,8 +196,15 @@ impl Check {
     }
 }
 
+/// Checks a definition that has an ID.
+#[cfg(feature = "consul")]
+pub(crate) fn validate(definition: &CheckDefinition) -> Result<(), String> {
+    Check::new(definition.clone(), 0, Instant::START).map(drop)
+}
+
 fn check_size(definition: &CheckDefinition) -> Result<(), String> {
-    let bytes = serde_json::to_vec(definition).map_or(0, |json| json.len());
+    let bytes = serde_json::to_vec(definition).map_or(0, |json| json.len())
+        + definition.script.iter().map(String::len).sum::<usize>();
     if bytes > CHECK_BYTES_MAX {
         Err(format!("a check takes {bytes} bytes as JSON; the limit is {CHECK_BYTES_MAX}"))
     } else if definition.headers.len() > CHECK_HEADERS_MAX {
@@ -200,8 +220,9 @@ fn check_size(definition: &CheckDefinition) -> Result<(), String> {
 fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
     check_ranges(check)?;
     let tls = TlsOptions { is_verified: !check.tls_skip_verify, server_name: check.tls_server_name.clone() };
-    let target = match (check.ttl, &check.http, &check.tcp, &check.grpc) {
+    let network = match (check.ttl, &check.http, &check.tcp, &check.grpc) {
         (Some(_), None, None, None) => None,
+        (None, None, None, None) if !check.script.is_empty() => None,
         (None, Some(url), None, None) => {
             let request = HttpRequest {
                 method: check.method.clone().unwrap_or_else(|| "GET".to_owned()),
@@ -217,8 +238,9 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
     };
     check_options_apply(check)?;
     let fall = check.fall.unwrap_or(FALL);
-    Ok(target.map(|target| Probe {
-        check: target,
+    let script = (!check.script.is_empty()).then(|| Target::Script(check.script.clone()));
+    Ok(network.map(Box::new).map(Target::Network).or(script).map(|target| Probe {
+        target,
         interval: check.interval.map_or(INTERVAL, |time| time.0),
         timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
         rise: check.rise.unwrap_or(RISE),

@@ -1,10 +1,11 @@
 //! The JSON form of a registration, which the HTTP API and the file share. The doc comments are public text.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::net::options::parse_duration;
-use coterie_common::{Health, ServiceInstance};
+use coterie_common::{ConsulFields, Health, ServiceInstance};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
@@ -40,11 +41,14 @@ pub(crate) struct Definition {
     /// The checks. The instance has the worst health among them, and is healthy if it has none.
     #[serde(default, deserialize_with = "or_empty", skip_serializing_if = "is_default")]
     pub(crate) checks: Vec<CheckDefinition>,
+    /// The fields that only Consul's API sets.
+    #[serde(skip)]
+    pub(crate) consul: Option<Arc<ConsulFields>>,
 }
 
 impl Definition {
     /// Returns the instance that the peer publishes.
-    pub(super) fn to_instance(&self, id: &str, health: Health) -> ServiceInstance {
+    pub(crate) fn to_instance(&self, id: &str, health: Health) -> ServiceInstance {
         let degraded_weight = self.degraded_weight.filter(|_| health == Health::Degraded);
         let weight = degraded_weight.map(|weight| weight.max(1)).or(self.weight).unwrap_or(1);
         let mut instance = ServiceInstance::new(&self.service, self.port)
@@ -54,6 +58,7 @@ impl Definition {
         instance.address.clone_from(&self.address);
         instance.tags.clone_from(&self.tags);
         instance.metadata.clone_from(&self.metadata);
+        instance.consul.clone_from(&self.consul);
         instance
     }
 }
@@ -131,7 +136,24 @@ pub(crate) struct CheckDefinition {
     /// Whether registering this check again restarts its TTL, as on Consul's port.
     #[serde(skip)]
     pub(crate) restarts_ttl: bool,
+    /// The program and the arguments of a script check. Neither a request nor the registrations file can set them.
+    #[serde(skip)]
+    pub(crate) script: Vec<String>,
+    /// Whether a file of `--services-dir` defines this check.
+    #[serde(skip)]
+    pub(crate) is_declared: bool,
 }
+
+/// An instance with all its checks, or the checks of the node, as the files of `--services-dir` define them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Declaration {
+    /// The file and the line of the definition.
+    pub(crate) origin: String,
+    pub(crate) definition: Definition,
+}
+
+/// All declarations of a peer, by the ID of the instance or by [`NODE`].
+pub(crate) type Declarations = BTreeMap<String, Declaration>;
 
 /// The health of a check or an instance. A degraded instance still takes requests.
 #[derive(Serialize, ToSchema)]

@@ -8,15 +8,18 @@ use std::time::Duration;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::{Backoff, Health, Instant};
-use coterie_supervision::{CheckFailure, HealthChange, HealthTracker, spawn_checks_thread};
+use coterie_supervision::{
+    CheckFailure, FailureKind, HealthChange, HealthTracker, run_script, spawn_checks_thread,
+};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout_at};
 
 use super::InstanceHost;
 use super::capacity::stale_warning;
-use super::check::{CheckResult, Probe};
+use super::check::{CheckResult, Probe, Target};
 use super::definition::NODE;
+use super::directory::ServicesDirectory;
 use super::file::{RegistrationsFile, SaveProgress};
 use super::store::Registrations;
 use super::table::Table;
@@ -30,14 +33,25 @@ const SAVE_RETRY: Duration = Duration::from_secs(1);
 /// The time between two looks at the causes of a health warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The HTTP status by which an instance reports that it is degraded.
-const TOO_MANY_REQUESTS: u16 = 429;
+/// The failures by which an instance reports that it is degraded.
+const WARNINGS: [FailureKind; 2] = [FailureKind::Status(429), FailureKind::Exit(1)];
 
 impl Registrations {
-    /// Publishes the instances in `file`, and starts their checks. Call it on the peer's runtime, after the peer has
-    /// published the services of its command line.
-    pub fn start(host: Arc<dyn InstanceHost>, mut file: Option<RegistrationsFile>) -> Result<Self, Failure> {
-        let store = Registrations::restore(host, file.as_mut())?;
+    /// Publishes the instances in `directory` and in `file`, and starts their checks. Call it on the peer's runtime, after
+    /// the peer has published the services of its command line.
+    pub fn start(
+        host: Arc<dyn InstanceHost>,
+        mut file: Option<RegistrationsFile>,
+        directory: Option<ServicesDirectory>,
+    ) -> Result<Self, Failure> {
+        let store = Registrations::restore(
+            host,
+            file.as_mut(),
+            directory.as_ref().map(ServicesDirectory::declarations),
+        )?;
+        if let Some(directory) = directory {
+            tokio::spawn(directory.follow(store.clone()));
+        }
         for copy in file.iter().flat_map(RegistrationsFile::copy_paths).filter(|copy| copy.exists()) {
             tokio::spawn(warn_of_edit(Arc::clone(&store.0.host), copy));
         }
@@ -161,9 +175,13 @@ async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<
     let mut start_retry = Backoff::new(START_RETRY.min(probe.interval), probe.interval);
     let mut last = None;
     loop {
-        let (found, output) = match probe.check.run(probe.timeout).await {
+        let result = match &probe.target {
+            Target::Network(check) => check.run(probe.timeout).await,
+            Target::Script(arguments) => run_script(arguments, probe.timeout).await,
+        };
+        let (found, output) = match result {
             Ok(output) => (Health::Healthy, output),
-            Err(CheckFailure { status: Some(TOO_MANY_REQUESTS), reason }) => (Health::Degraded, reason),
+            Err(CheckFailure { kind, reason }) if WARNINGS.contains(&kind) => (Health::Degraded, reason),
             Err(CheckFailure { reason, .. }) => (Health::Unhealthy, reason),
         };
         let now = store.0.clock.now();

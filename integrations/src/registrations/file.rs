@@ -5,17 +5,17 @@ use std::fmt::Display;
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use coterie_common::net::Failure;
 use coterie_common::net::platform::{FileLock, Readers, read_text, regular_target, replace_file};
-use coterie_common::{Health, Timestamp};
+use coterie_common::{ConsulFields, Health, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::definition::{CheckDefinition, Definition, NODE};
 
-/// The versions of the format. The second adds `node`, `reports` and gRPC checks, and is written only if they occur.
+/// The versions of the format. The second is written only if the file has something that release 0.2.0 would refuse.
 const FIRST_FORMAT: u64 = 1;
 const LATEST_FORMAT: u64 = 2;
 
@@ -43,9 +43,13 @@ impl Content {
             drain_reason: it.drain_reason,
             reports: it.reports,
         });
-        let node = node.filter(|it| !it.checks.is_empty() || it.drain_reason.is_some());
+        let node =
+            node.filter(|it| !it.checks.is_empty() || it.drain_reason.is_some() || !it.reports.is_empty());
         let is_new = |it: &SavedInstance| {
-            !it.reports.is_empty() || it.registration.checks.iter().any(|it| it.grpc.is_some())
+            !it.reports.is_empty()
+                || it.is_declared
+                || it.registration.checks.iter().any(|it| it.grpc.is_some())
+                || it.registration.to_instance(&it.id, Health::Healthy).version() > Version::FIFTH
         };
         let format =
             if node.is_some() || instances.iter().any(is_new) { LATEST_FORMAT } else { FIRST_FORMAT };
@@ -59,6 +63,7 @@ impl Content {
             registration: Definition { checks, ..Definition::default() },
             drain_reason,
             reports,
+            ..SavedInstance::default()
         });
         node.into_iter().chain(self.instances).collect()
     }
@@ -85,11 +90,17 @@ pub(super) struct SavedReport {
 }
 
 /// One registration in the file. The results of its probes are not saved.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedInstance {
     pub(super) id: String,
     pub(super) registration: Definition,
+    /// The fields of the registration that only Consul's API sets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) consul: Option<Arc<ConsulFields>>,
+    /// Whether `--services-dir` defines the instance. The entry then has only what requests have added.
+    #[serde(default, rename = "from_directory", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_declared: bool,
     /// Present while the instance is in maintenance mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) drain_reason: Option<String>,

@@ -17,7 +17,7 @@ pub fn registration(input: &[u8]) {
 }
 
 pub(crate) fn validate_definition(id: &str, definition: Definition) {
-    let _ = definition.to_instance(id, Health::Degraded).check();
+    let _ = definition.to_instance(id, Health::Degraded).check_for_catalog();
     definition.checks.into_iter().for_each(validate_check);
 }
 

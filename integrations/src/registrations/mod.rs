@@ -1,15 +1,16 @@
-//! The instances that programs register at a peer over HTTP, with their health checks.
+//! The instances that programs register at a peer over HTTP or that files declare, with their health checks.
 //!
 //! - `definition` is what a program registers, and `check` is the state of one check.
 //! - `table` holds all registrations. It publishes each change of an instance through the peer's [`InstanceHost`].
 //! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
 //! - `driver` runs the timers and the probes, and rolls back a registration that the seeds refuse.
-//! - `file` keeps the registrations over a restart.
+//! - `file` keeps the registrations over a restart, and `directory` follows the files of `--services-dir`.
 //! - `capacity` finds that stale registrations fill the peer.
 
 mod capacity;
 pub(crate) mod check;
 pub(crate) mod definition;
+pub(crate) mod directory;
 mod driver;
 pub(crate) mod error;
 mod file;
@@ -27,6 +28,7 @@ use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 
 use crate::node_future::NodeFuture;
 
+pub use directory::ServicesDirectory;
 pub use file::RegistrationsFile;
 pub use store::Registrations;
 

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::InstanceHost;
-use super::definition::{Definition, NODE};
+use super::definition::{Declarations, Definition, NODE};
 use super::error::{RegistrationError, WAIT_TIME_MAX};
 use super::file::{RegistrationsFile, SaveProgress};
 use super::table::{OtherChecks, Registration, Report, Table};
@@ -36,13 +36,15 @@ pub(super) struct Shared {
 }
 
 impl Registrations {
-    /// Publishes the instances in `file`. Their checks do not run yet.
+    /// Publishes the declared instances and those in `file`. Their checks do not run yet.
     pub(super) fn restore(
         host: Arc<dyn InstanceHost>,
         mut file: Option<&mut RegistrationsFile>,
+        declarations: Option<&Declarations>,
     ) -> Result<Self, Failure> {
         let clock = Clock::start();
         let mut table = Table::new(Arc::clone(&host));
+        declarations.map(|it| table.declare(clock.now(), it)).transpose().map_err(Failure::usage)?;
         if let Some(file) = &mut file {
             for saved in file.take_instances() {
                 let id = saved.id.clone();

@@ -1,13 +1,17 @@
 //! The registrations of a peer. The caller passes the time, and nothing here waits.
 //!
 //! Every change goes through `put`, which publishes an instance only if it differs from the last one.
+//! `declared` applies the files of `--services-dir`, and `saved` converts from and to the registrations file.
+
+mod declared;
+mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::limits::{CHECKS_PER_MEMBER_MAX, DRAIN_REASON_BYTES_MAX};
-use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
+use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance};
 use tokio::sync::watch;
 
 use super::InstanceHost;
@@ -16,7 +20,6 @@ use super::definition::{CheckDefinition, Definition, NODE, Time};
 use super::error::RegistrationError::{
     self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
 };
-use super::file::SavedInstance;
 use super::unlogged::UnloggedEvents;
 
 /// The number of bytes of a check's output that a log event shows.
@@ -55,6 +58,8 @@ pub(crate) struct Registration {
     pub(crate) checks: Vec<Check>,
     /// The reason for the instance's maintenance mode, which may be empty. `None` outside that mode.
     pub(crate) drain_reason: Option<String>,
+    /// Whether a file of `--services-dir` defines the instance.
+    is_declared: bool,
     /// The worst health among the checks of the node.
     node_health: Health,
 }
@@ -149,8 +154,13 @@ impl Table {
         definition: Definition,
         others: OtherChecks,
     ) -> Result<watch::Receiver<Decision>, RegistrationError> {
+        if id == NODE {
+            return Err(Invalid("an instance needs an ID".to_owned()));
+        }
+        self.check_is_not_declared(id)?;
         let old = self.registrations.get(id).cloned();
-        let new = self.build(now, id, definition, others)?;
+        let new = self.build(now, id, definition, |_| others == OtherChecks::Keep)?;
+        self.check_among_others(&new)?;
         self.put(id, Some(new))?;
         let serial = self.next_serial();
         let first = || Undecided { serial, fallback: old, decision: watch::Sender::new(None) };
@@ -159,30 +169,9 @@ impl Table {
         Ok(undecided.decision.subscribe())
     }
 
-    /// Adds an instance from the file. The seeds' refusal does not remove it, because no client would learn of that.
-    pub(super) fn restore(
-        &mut self,
-        now: Instant,
-        wall: Timestamp,
-        saved: SavedInstance,
-    ) -> Result<(), RegistrationError> {
-        let SavedInstance { id, mut registration, drain_reason, reports } = saved;
-        registration.checks.iter_mut().for_each(|check| check.initial_health = None);
-        drain_reason.as_deref().map(check_drain_reason).transpose()?;
-        let mut new = Registration::default();
-        if id == NODE {
-            self.merge_checks(now, &mut new, registration.checks)?;
-        } else {
-            new = self.build(now, &id, registration, OtherChecks::Remove)?;
-        }
-        for check in &mut new.checks {
-            check.restore(now, wall, reports.get(check.id()));
-        }
-        self.put(&id, Some(Registration { drain_reason, ..new }))
-    }
-
     pub(super) fn deregister(&mut self, id: &str) -> Result<(), RegistrationError> {
         self.get(id)?;
+        self.check_is_not_declared(id)?;
         self.remove(id, "request")
     }
 
@@ -195,10 +184,12 @@ impl Table {
         mut check: CheckDefinition,
     ) -> Result<(), RegistrationError> {
         let mut new = self.get(id)?;
+        new.check_is_not_declared(&check.id)?;
         if check.ttl.is_none() {
             check.initial_health.get_or_insert(new.own_health());
         }
         self.merge_checks(now, &mut new, vec![check])?;
+        self.check_among_others(&new)?;
         self.put(id, Some(new))
     }
 
@@ -206,6 +197,7 @@ impl Table {
     #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
     pub(super) fn remove_check(&mut self, id: &str, check: &str) -> Result<(), RegistrationError> {
         let mut new = self.get(id)?;
+        new.check_is_not_declared(check)?;
         new.checks.retain(|it| it.id() != check);
         self.put(id, Some(new))
     }
@@ -355,18 +347,6 @@ impl Table {
         self.registrations.get(NODE).is_some_and(|node| node.drain_reason.is_some())
     }
 
-    /// Returns the content of the file. `wall` is the system's time at `now`.
-    pub(super) fn to_saved(&self, now: Instant, wall: Timestamp) -> Vec<SavedInstance> {
-        let save = |it: &Registration| {
-            let checks = it.checks.iter().map(|check| (*check.definition).clone()).collect();
-            let registration = Definition { checks, ..(*it.definition).clone() };
-            let report = |check: &Check| Some((check.id().to_owned(), check.saved_report(now, wall)?));
-            let reports = it.checks.iter().filter_map(report).collect();
-            SavedInstance { id: it.id.clone(), registration, drain_reason: it.drain_reason.clone(), reports }
-        };
-        self.registrations.values().map(save).collect()
-    }
-
     // ---- helpers ----
 
     /// Returns a copy of a registration. That of the node always exists.
@@ -393,16 +373,19 @@ impl Table {
         self.last_serial
     }
 
-    /// Validates a definition, and returns the registration that results.
+    /// Validates a definition, and returns the registration that results. `keeps` decides about each present check that the
+    /// definition lacks.
     fn build(
         &mut self,
         now: Instant,
         id: &str,
         mut definition: Definition,
-        others: OtherChecks,
+        keeps: impl Fn(&Check) -> bool,
     ) -> Result<Registration, RegistrationError> {
-        // The weight of a healthy instance is the one that can be invalid.
-        definition.to_instance(id, Health::Healthy).check()?;
+        if id != NODE {
+            // The weight of a healthy instance is the one that can be invalid.
+            definition.to_instance(id, Health::Healthy).check_for_catalog()?;
+        }
         self.check_is_not_configured(id)?;
         let mut checks = std::mem::take(&mut definition.checks);
         for (position, check) in (1..).zip(&mut checks).filter(|(_, check)| check.id.is_empty()) {
@@ -424,7 +407,7 @@ impl Table {
             if checks.iter().any(|check| check.id == old.id()) {
                 old.probe.is_some() || !has_moved
             } else {
-                others == OtherChecks::Keep
+                keeps(old)
             }
         });
         let drain_reason = old.and_then(|old| old.drain_reason.clone());
@@ -433,6 +416,7 @@ impl Table {
             definition: Arc::new(definition),
             checks: kept,
             drain_reason,
+            is_declared: false,
             node_health: Health::Healthy,
         };
         self.merge_checks(now, &mut new, checks)?;
@@ -449,8 +433,9 @@ impl Table {
         check_count(checks.len())?;
         let mut given = BTreeSet::new();
         for mut definition in checks {
-            // A failing check of the node deregisters nothing.
-            definition.deregister_after.take_if(|_| registration.id == NODE);
+            // The node cannot be deregistered, and no program would register a declared instance again.
+            let is_permanent = registration.id == NODE || registration.is_declared || definition.is_declared;
+            definition.deregister_after.take_if(|_| is_permanent);
             let restarts_ttl = definition.restarts_ttl;
             let mut check = Check::new(definition, self.next_serial(), now).map_err(Invalid)?;
             if !given.insert(check.id().to_owned()) {
@@ -468,24 +453,11 @@ impl Table {
                 None => registration.checks.push(check),
             }
         }
-        self.check_among_others(registration)
+        Ok(())
     }
 
-    /// Checks the number and the IDs of the checks against those of the other instances.
     fn check_among_others(&self, registration: &Registration) -> Result<(), RegistrationError> {
-        let mut count = registration.checks.len();
-        for other in self.registrations.values().filter(|other| other.id != registration.id) {
-            count += other.checks.len();
-            if let Some(taken) = other.checks.iter().find(|check| registration.check(check.id()).is_some()) {
-                let owner =
-                    if other.id == NODE { "the node".to_owned() } else { format!("instance {:?}", other.id) };
-                let id = taken.id();
-                return Err(Refused(format!(
-                    "{owner} already has a check with the ID {id:?}; use another ID"
-                )));
-            }
-        }
-        check_count(count)
+        check_among(&self.registrations, registration)
     }
 
     fn remove(&mut self, id: &str, cause: &str) -> Result<(), RegistrationError> {
@@ -564,8 +536,11 @@ impl Table {
     /// Replaces or removes a registration and its entries in the indexes.
     fn store(&mut self, id: &str, new: Option<Registration>) {
         if let Some(old) = self.registrations.remove(id) {
+            // A check may have moved to another instance.
             for check in &old.checks {
-                self.owners.remove(check.id());
+                if self.owners.get(check.id()).is_some_and(|owner| owner == id) {
+                    self.owners.remove(check.id());
+                }
             }
             self.deadlines.remove(&(deadline_of(&old), old.id));
         }
@@ -575,6 +550,24 @@ impl Table {
             self.registrations.insert(id.to_owned(), new);
         }
     }
+}
+
+/// Checks the number and the IDs of the checks of `registration` against the others in `all`.
+fn check_among(
+    all: &BTreeMap<String, Registration>,
+    registration: &Registration,
+) -> Result<(), RegistrationError> {
+    let mut count = registration.checks.len();
+    for other in all.values().filter(|other| other.id != registration.id) {
+        count += other.checks.len();
+        if let Some(taken) = other.checks.iter().find(|check| registration.check(check.id()).is_some()) {
+            let owner =
+                if other.id == NODE { "the node".to_owned() } else { format!("instance {:?}", other.id) };
+            let id = taken.id();
+            return Err(Refused(format!("{owner} already has a check with the ID {id:?}; use another ID")));
+        }
+    }
+    check_count(count)
 }
 
 /// Returns when the file must have a TTL of `check` that restarts at `now`.

@@ -187,6 +187,7 @@ impl PeerArgs {
         let plan = if wrapper.is_some() { plan.with_default_tcp_check() } else { plan };
         let (place, list) = self.node.place(Role::Peer)?;
         let auth = Authenticator::for_seeds(&list.seeds)?;
+        let services_directory = self.registrations.read_directory()?;
         let registrations_file = self.registrations.open(wrapper.is_some())?;
         let integrations = self.integrations.prepare(&auth)?;
         let startup = self.member.begin_startup();
@@ -216,7 +217,7 @@ impl PeerArgs {
         handle.set_change_policy(self.changes.policy(auth.is_secure())).await;
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;
-        let registrations = start_registrations(&handle, registrations_file)?;
+        let registrations = start_registrations(&handle, registrations_file, services_directory)?;
         let hooks = start_with_registrations(integrations, &handle, auth, Some(registrations.clone()))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));

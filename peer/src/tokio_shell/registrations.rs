@@ -7,11 +7,13 @@ use std::sync::Arc;
 use clap::Args;
 use coterie_common::net::Failure;
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
-use coterie_integrations::{InstanceHost, NodeFuture, Registrations, RegistrationsFile};
+use coterie_integrations::{
+    InstanceHost, NodeFuture, Registrations, RegistrationsFile, ServicesDirectory, open_services_directory,
+};
 
 use super::node::Handle;
 
-/// Command-line options for the instances that programs register over HTTP.
+/// Command-line options for the instances that programs register over HTTP or that files define.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegistrationArgs {
     /// Keep the instances that programs register over HTTP in this file, so that they survive a restart
@@ -21,6 +23,18 @@ pub(super) struct RegistrationArgs {
     /// also creates FILE.lock, and never overwrites a damaged file.
     #[arg(long, value_name = "FILE", env = "COTERIE_REGISTRATIONS_FILE", help_heading = "Services")]
     registrations_file: Option<PathBuf>,
+
+    /// Register the services that the .json and .hcl files in this directory define, in Consul's format
+    ///
+    /// The peer only reads the directory. It applies an edit within about 2 s, or sooner after SIGHUP. An invalid file
+    /// stops the peer at its start. Later it changes nothing, and raises a health warning. `coterie doctor
+    /// --services-dir DIR` validates the files.
+    #[arg(long, value_name = "DIR", env = "COTERIE_SERVICES_DIR", help_heading = "Services")]
+    services_dir: Option<PathBuf>,
+
+    /// Run the script checks that the files of --services-dir define, as this peer's user
+    #[arg(long, env = "COTERIE_ENABLE_SCRIPT_CHECKS", help_heading = "Services")]
+    enable_script_checks: bool,
 }
 
 impl RegistrationArgs {
@@ -30,14 +44,21 @@ impl RegistrationArgs {
         file.iter_mut().filter(|_| has_command).for_each(RegistrationsFile::discard_reports);
         Ok(file)
     }
+
+    /// Reads and validates the directory of definitions, if there is one.
+    pub(super) fn read_directory(&self) -> Result<Option<ServicesDirectory>, Failure> {
+        let open = |path| open_services_directory(path, self.enable_script_checks).map_err(Failure::usage);
+        self.services_dir.as_deref().map(open).transpose()
+    }
 }
 
 /// Starts the store of `peer`, which has already published the services of its command line.
 pub(super) fn start_registrations(
     peer: &Handle,
     file: Option<RegistrationsFile>,
+    directory: Option<ServicesDirectory>,
 ) -> Result<Registrations, Failure> {
-    Registrations::start(Arc::new(PeerHost(peer.clone())), file)
+    Registrations::start(Arc::new(PeerHost(peer.clone())), file, directory)
 }
 
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
 use tokio::time::timeout;
 
 use super::excerpt::excerpt;
+use super::failure::{CheckFailure, FailureKind};
 use crate::shell_command::{self, Input, kill_group};
 
 /// The number of bytes that a check keeps of each of a command's outputs.
@@ -16,11 +17,18 @@ const OUTPUT_BYTES_MAX: u64 = 4 << 10;
 /// hold the pipes open.
 const OUTPUT_TIME_MAX: Duration = Duration::from_millis(100);
 
+/// Runs the program `arguments[0]` as a check. The shell that starts it interprets no argument. Returns a line of output.
+pub async fn run_script(arguments: &[String], time_limit: Duration) -> Result<String, CheckFailure> {
+    let quoted = arguments.iter().map(|argument| format!(" '{}'", argument.replace('\'', r"'\''")));
+    run(&format!("exec{}", String::from_iter(quoted)), time_limit).await
+}
+
 /// Runs `command` for at most `time_limit`, then kills its process group, so that checks leave no processes behind.
-pub(super) async fn run(command: &str, time_limit: Duration) -> Result<(), String> {
+pub(super) async fn run(command: &str, time_limit: Duration) -> Result<String, CheckFailure> {
     let mut shell = shell_command::prepare(command, Input::Nothing);
     shell.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let (mut child, _guard) = shell_command::start(shell).await?;
+    let (mut child, _guard) =
+        shell_command::start(shell).await.map_err(|reason| FailureKind::NoExit.with(reason))?;
     let group = child.id();
     let (stdout_pipe, stderr_pipe) = (child.stdout.take(), child.stderr.take());
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
@@ -38,16 +46,20 @@ pub(super) async fn run(command: &str, time_limit: Duration) -> Result<(), Strin
         let _ = timeout(OUTPUT_TIME_MAX, reading).await;
         exit
     };
-    let cause = match exit {
-        Ok(Ok(status)) if status.success() => return Ok(()),
-        Ok(Ok(status)) => format!("the command failed ({status})"),
-        Ok(Err(error)) => format!("cannot wait for the command: {error}"),
-        Err(_) => format!("the command was killed after {}", humantime::format_duration(time_limit)),
+    let output = [stderr, stdout].iter().map(|output| excerpt(output)).find(|output| !output.is_empty());
+    let (kind, cause) = match exit {
+        Ok(Ok(status)) if status.success() => return Ok(output.unwrap_or_default()),
+        Ok(Ok(status)) => (
+            status.code().map_or(FailureKind::NoExit, FailureKind::Exit),
+            format!("the command failed ({status})"),
+        ),
+        Ok(Err(error)) => (FailureKind::NoExit, format!("cannot wait for the command: {error}")),
+        Err(_) => (
+            FailureKind::TimedOut,
+            format!("the command was killed after {}", humantime::format_duration(time_limit)),
+        ),
     };
-    match [stderr, stdout].iter().map(|output| excerpt(output)).find(|output| !output.is_empty()) {
-        Some(output) => Err(format!("{cause}: {output}")),
-        None => Err(cause),
-    }
+    Err(kind.with(output.map_or_else(|| cause.clone(), |output| format!("{cause}: {output}"))))
 }
 
 /// Keeps the beginning of a pipe's content. Discards the rest, because a full pipe would block the command.
@@ -64,7 +76,9 @@ mod tests {
 
     #[tokio::test]
     async fn failure_has_the_status_and_the_output() {
-        let failed = |output: &str| Err(format!("the command failed (exit status: 3){output}"));
+        let failed = |output: &str| {
+            Err(FailureKind::Exit(3).with(format!("the command failed (exit status: 3){output}")))
+        };
         assert_eq!(run("exit 3", DEADLINE).await, failed(""));
         assert_eq!(run("echo a; echo b; exit 3", DEADLINE).await, failed(": a b"));
         assert_eq!(run("echo a; echo b >&2; exit 3", DEADLINE).await, failed(": b"));
@@ -72,7 +86,13 @@ mod tests {
 
     #[tokio::test]
     async fn long_output_and_background_process_do_not_fail_the_check() {
-        assert_eq!(run("sleep 600 & head -c 1000000 /dev/zero", DEADLINE).await, Ok(()));
+        assert_eq!(run("sleep 600 & head -c 1000000 /dev/zero", DEADLINE).await.map(drop), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn arguments_of_a_script_stay_text() {
+        let arguments = ["printf", "[%s]", "it's $HOME; `false` *", ""].map(str::to_owned);
+        assert_eq!(run_script(&arguments, DEADLINE).await.unwrap(), "[it's $HOME; `false` *][]");
     }
 
     #[tokio::test]
@@ -84,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn endless_output_does_not_defeat_the_timeout() {
-        let reason = run("yes", Duration::from_millis(200)).await.unwrap_err();
+        let reason = run("yes", Duration::from_millis(200)).await.unwrap_err().reason;
         assert!(reason.starts_with("the command was killed after 200ms"), "{reason}");
     }
 }

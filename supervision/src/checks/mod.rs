@@ -2,13 +2,14 @@
 //!
 //! - `definition` parses a check of the command line, and `probe` runs it once.
 //! - `network` is every check that connects to a target. `url` parses the target. `http`, `grpc` and `https` are its clients.
-//! - `command` runs a shell command.
+//! - `command` runs a shell command or a script.
 //! - `damping` turns the results into a health state that changes rarely.
 
 mod command;
 mod damping;
 mod definition;
 mod excerpt;
+mod failure;
 pub mod fuzz;
 mod grpc;
 mod http;
@@ -21,10 +22,12 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle};
 
+pub use command::run_script;
 pub use damping::{HealthChange, HealthTracker};
 pub use definition::{CheckTarget, HealthCheck, parse_check_time};
+pub use failure::{CheckFailure, FailureKind};
 pub use https::TlsOptions;
-pub use network::{CheckFailure, HttpRequest, NetworkCheck};
+pub use network::{HttpRequest, NetworkCheck};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///

@@ -6,6 +6,7 @@ use coterie_common::net::dial::dial_host;
 use hyper::Request;
 use tokio::time::timeout;
 
+use super::failure::{CheckFailure, FailureKind};
 use super::grpc;
 use super::http::{Answer, USER_AGENT, exchange};
 use super::https::{self, TlsOptions};
@@ -28,21 +29,6 @@ pub struct HttpRequest {
     pub body: String,
     /// Whether the check follows redirects. It follows one only to its own host or to that of its `Host` header.
     pub follows_redirects: bool,
-}
-
-/// The reason why a run of a check failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckFailure {
-    /// The status of the HTTP response, if there was one.
-    pub status: Option<u16>,
-    /// The reason, on one line. It contains no path, header or body of the request.
-    pub reason: String,
-}
-
-impl From<String> for CheckFailure {
-    fn from(reason: String) -> Self {
-        CheckFailure { status: None, reason }
-    }
 }
 
 /// A validated TCP, HTTP or gRPC check.
@@ -92,12 +78,15 @@ impl NetworkCheck {
             &self.0;
         let exchange = async {
             match &self.0 {
-                Kind::Tcp(_, tls) => Ok(connect(authority, tls.as_ref(), time_limit).await?),
-                Kind::Grpc(_, service, tls) => Ok(call(authority, service, tls.as_ref(), time_limit).await?),
+                Kind::Tcp(_, tls) => connect(authority, tls.as_ref(), time_limit).await,
+                Kind::Grpc(_, service, tls) => call(authority, service, tls.as_ref(), time_limit).await,
                 Kind::Http(url, request, tls) => fetch(url.clone(), request.clone(), tls, time_limit).await,
             }
         };
-        let late = |_| Err(format!("no answer within {}", humantime::format_duration(time_limit)).into());
+        let late = |_| {
+            Err(FailureKind::TimedOut
+                .with(format!("no answer within {}", humantime::format_duration(time_limit))))
+        };
         match timeout(time_limit, exchange).await.unwrap_or_else(late) {
             Ok(text) => Ok(format!("{authority}: {text}")),
             Err(failure) => {
@@ -162,26 +151,37 @@ impl HttpRequest {
     }
 }
 
+/// Returns the function that gives an error its kind.
+fn failed(kind: FailureKind) -> impl Fn(String) -> CheckFailure {
+    move |reason| kind.with(reason)
+}
+
 async fn call(
     to: &Authority,
     service: &str,
     tls: Option<&TlsOptions>,
     time_limit: Duration,
-) -> Result<String, String> {
-    let stream = dial_host(&to.host, to.port, time_limit).await?;
+) -> Result<String, CheckFailure> {
+    let stream = dial_host(&to.host, to.port, time_limit).await.map_err(failed(FailureKind::NoConnection))?;
     let origin = format!("{}://{to}", scheme(tls.is_some()));
-    match tls {
+    let result = match tls {
         Some(tls) => {
-            grpc::check(https::connect(&to.host, stream, tls, Some("h2")).await?, &origin, service).await
+            let stream = https::connect(&to.host, stream, tls, Some("h2")).await;
+            grpc::check(stream.map_err(failed(FailureKind::Tls))?, &origin, service).await
         }
         None => grpc::check(stream, &origin, service).await,
-    }
+    };
+    result.map_err(failed(FailureKind::NotServing))
 }
 
-async fn connect(to: &Authority, tls: Option<&TlsOptions>, time_limit: Duration) -> Result<String, String> {
-    let stream = dial_host(&to.host, to.port, time_limit).await?;
+async fn connect(
+    to: &Authority,
+    tls: Option<&TlsOptions>,
+    time_limit: Duration,
+) -> Result<String, CheckFailure> {
+    let stream = dial_host(&to.host, to.port, time_limit).await.map_err(failed(FailureKind::NoConnection))?;
     if let Some(tls) = tls {
-        https::connect(&to.host, stream, tls, None).await?;
+        https::connect(&to.host, stream, tls, None).await.map_err(failed(FailureKind::Tls))?;
     }
     Ok("accepted the connection".to_owned())
 }
@@ -197,14 +197,16 @@ async fn fetch(
     let own_hosts = [Some(url.authority.host.clone()), named.map(|it| it.host)];
     for _ in 0..=REDIRECTS_MAX {
         let Authority { host, port } = &url.authority;
-        let (stream, built) = (dial_host(host, *port, time_limit).await?, request.build(&url)?);
-        let Answer { code, status, location } = if url.is_https {
-            exchange(https::connect(host, stream, tls, None).await?, built).await?
+        let stream = dial_host(host, *port, time_limit).await.map_err(failed(FailureKind::NoConnection))?;
+        let built = request.build(&url).map_err(failed(FailureKind::InvalidAnswer))?;
+        let answer = if url.is_https {
+            let stream = https::connect(host, stream, tls, None).await;
+            exchange(stream.map_err(failed(FailureKind::Tls))?, built).await
         } else {
-            exchange(stream, built).await?
+            exchange(stream, built).await
         };
-        let failure =
-            |cause: &str| CheckFailure { status: Some(code), reason: format!("answered {status}{cause}") };
+        let Answer { code, status, location } = answer.map_err(failed(FailureKind::InvalidAnswer))?;
+        let failure = |cause: &str| FailureKind::Status(code).with(format!("answered {status}{cause}"));
         let location = match location.filter(|_| [301, 302, 303, 307, 308].contains(&code)) {
             None if (200..300).contains(&code) => return Ok(format!("answered {status}")),
             None => return Err(failure("")),
@@ -224,7 +226,7 @@ async fn fetch(
         }
         url = next;
     }
-    Err(format!("redirected more than {REDIRECTS_MAX} times").into())
+    Err(FailureKind::InvalidAnswer.with(format!("redirected more than {REDIRECTS_MAX} times")))
 }
 
 #[cfg(test)]
@@ -313,7 +315,8 @@ mod tests {
         ] {
             let (at, _server) = serve(heads).await;
             let failure = run(at, HttpRequest { follows_redirects, ..post(&[]) }).await.unwrap_err();
-            assert!(failure.status == status && failure.reason.ends_with(cause), "{failure:?}");
+            let kind = status.map_or(FailureKind::InvalidAnswer, FailureKind::Status);
+            assert!(failure.kind == kind && failure.reason.ends_with(cause), "{failure:?}");
         }
     }
 

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use super::command;
 use super::definition::{CheckTarget, HealthCheck};
+use super::failure::{CheckFailure, FailureKind};
 use super::https::TlsOptions;
 use super::network::{HttpRequest, Kind, NetworkCheck};
 use super::url::{Authority, Url};
 
 impl HealthCheck {
-    /// Runs the check for the service at `service`. The error is the reason for the failure, on one line.
-    pub async fn run(&self, service: SocketAddr, time_limit: Duration) -> Result<(), String> {
+    /// Runs the check for the service at `service`.
+    pub async fn run(&self, service: SocketAddr, time_limit: Duration) -> Result<(), CheckFailure> {
         let authority_of = |target: &CheckTarget| match target {
             CheckTarget::Service => Authority { host: service.ip().to_string(), port: service.port() },
             CheckTarget::Named(host, port) => Authority { host: host.clone(), port: *port },
         };
         let kind = match self {
-            HealthCheck::Command(command) => return command::run(command, time_limit).await,
+            HealthCheck::Command(command) => return command::run(command, time_limit).await.map(drop),
             HealthCheck::Tcp(target) => Kind::Tcp(authority_of(target), None),
             HealthCheck::Http(target, path) | HealthCheck::Https(target, path) => {
                 let authority = authority_of(target);
@@ -28,11 +29,12 @@ impl HealthCheck {
                     body: String::new(),
                     follows_redirects: false,
                 };
-                let url = Url::new(matches!(self, HealthCheck::Https(..)), authority, path)?;
+                let url = Url::new(matches!(self, HealthCheck::Https(..)), authority, path)
+                    .map_err(|reason| FailureKind::NoConnection.with(reason))?;
                 Kind::Http(url, request, TlsOptions::default())
             }
         };
-        NetworkCheck(kind).run(time_limit).await.map(drop).map_err(|failure| failure.reason)
+        NetworkCheck(kind).run(time_limit).await.map(drop)
     }
 }
 
@@ -53,7 +55,7 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
         });
-        let reason = "http".parse::<HealthCheck>().unwrap().run(address, DEADLINE).await.unwrap_err();
+        let reason = "http".parse::<HealthCheck>().unwrap().run(address, DEADLINE).await.unwrap_err().reason;
         let start = "x".repeat(EXCERPT_CHARACTERS_MAX);
         assert_eq!(reason, format!("{address}: answered \"{start}\", which is not HTTP/1"));
     }
@@ -64,6 +66,6 @@ mod tests {
         let address = listener.local_addr().unwrap();
         assert_eq!(HealthCheck::Tcp(CheckTarget::Service).run(address, DEADLINE).await, Ok(()));
         let result = "http".parse::<HealthCheck>().unwrap().run(address, Duration::from_millis(200)).await;
-        assert_eq!(result, Err(format!("{address}: no answer within 200ms")));
+        assert_eq!(result, Err(FailureKind::TimedOut.with(format!("{address}: no answer within 200ms"))));
     }
 }

@@ -1,14 +1,15 @@
 //! Converts Consul's service and check definitions, with Consul's defaults.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Health;
 use coterie_common::limits::CHECK_OUTPUT_BYTES_MAX;
+use coterie_common::{ConsulFields, Health, TaggedAddress};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::fields::Fields;
+use super::fields::{Fields, Invalid};
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::json::{CRITICAL, PASSING, WARNING};
 use crate::registrations::definition::{CheckDefinition, Definition, NODE, Time};
@@ -21,11 +22,19 @@ const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 
 /// Consul's timeout for a check that names none.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Consul's client sets these headers of a check itself, as ours does.
 const FRAMING_HEADERS: [&str; 3] = ["connection", "content-length", "transfer-encoding"];
 
 type Object = Map<String, Value>;
+
+/// Where a definition comes from.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(in crate::consul) enum Source {
+    Request,
+    File { allows_scripts: bool },
+}
 
 /// The values of one header.
 #[derive(Deserialize)]
@@ -36,42 +45,61 @@ enum HeaderValues {
 }
 
 /// Parses the body of `agent/service/register` into an ID and a definition.
-pub(in crate::consul) fn parse_service(body: &[u8]) -> Result<(String, Definition), String> {
-    let mut fields = Fields::parse(body)?;
+pub(in crate::consul) fn parse_service(body: &[u8]) -> Result<(String, Definition), Invalid> {
+    service_of(Fields::parse(body)?, Source::Request)
+}
+
+/// Converts the fields of a service into an ID and a definition.
+pub(in crate::consul) fn service_of(
+    mut fields: Fields,
+    source: Source,
+) -> Result<(String, Definition), Invalid> {
     let name = fields.text("Name")?.ok_or("the field Name is missing; it names the service")?;
     let id = fields.text("ID")?.unwrap_or_else(|| name.clone());
     if fields.text("Kind")?.is_some_and(|kind| kind != "typical") {
-        return Err("field Kind: Coterie has no service mesh and no gateways".to_owned());
+        return Err(Invalid::field("Kind", "Coterie has no service mesh and no gateways"));
     }
     fields.refuse(&["Connect", "Proxy"], "Coterie has no service mesh")?;
-    fields.refuse(&["TaggedAddresses", "SocketPath"], "an instance has one address; use Address and Port")?;
-    // Only writes to Consul's catalog can override tags, and those are not supported.
-    fields.take::<bool>("EnableTagOverride")?;
+    fields.refuse(&["SocketPath"], "an instance listens on a port; use Address and Port")?;
+    // Consul ignores the case of a name when it looks up a service.
+    let service = name.to_ascii_lowercase();
+    let consul = ConsulFields {
+        spelling: (name != service).then(|| name.clone()),
+        enable_tag_override: fields.take("EnableTagOverride")?,
+        tagged_addresses: parse_tagged_addresses(fields.take("TaggedAddresses")?)?,
+    };
     let (weight, degraded_weight) = parse_weights(fields.take("Weights")?)?;
     let metadata: BTreeMap<String, Option<String>> = fields.take("Meta")?;
     let given = [fields.take::<Option<Object>>("Check")?].into_iter().chain(fields.take::<Vec<_>>("Checks")?);
     let definition = Definition {
-        // Consul ignores the case of a name when it looks up a service.
-        service: name.to_ascii_lowercase(),
+        service,
         port: fields.take("Port")?,
         address: fields.text("Address")?,
         tags: fields.take("Tags")?,
         metadata: metadata.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect(),
         weight,
         degraded_weight,
-        checks: parse_checks_of(&id, &name, given.flatten())?,
+        checks: parse_checks_of(&id, &name, given.flatten(), source)?,
+        consul: (consul != ConsulFields::default()).then(|| Arc::new(consul)),
     };
     finish(fields)?;
     Ok((id, definition))
 }
 
 /// Parses the body of `agent/check/register` into the ID of an instance, or `NODE`, and a definition.
-pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), String> {
-    let mut fields = Fields::parse(body)?;
+pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), Invalid> {
+    single_check_of(Fields::parse(body)?, Source::Request)
+}
+
+/// Converts the fields of a check outside a service into the ID of an instance, or `NODE`, and a definition.
+pub(in crate::consul) fn single_check_of(
+    mut fields: Fields,
+    source: Source,
+) -> Result<(String, CheckDefinition), Invalid> {
     let (id, instance) = (fields.text("ID")?, fields.text("ServiceID")?);
-    let mut check = parse_check(fields, id)?;
-    if check.name.is_empty() {
-        return Err("the field Name is missing; it names the check".to_owned());
+    let mut check = parse_check(fields, id, source)?;
+    if check.name.is_empty() && (source == Source::Request || check.id.is_empty()) {
+        return Err("the field Name is missing; it names the check".into());
     }
     if check.id.is_empty() {
         check.id = check_id(check.name.clone())?;
@@ -79,28 +107,57 @@ pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, Chec
     Ok((instance.unwrap_or_else(|| NODE.to_owned()), check))
 }
 
+/// Converts the fields of a check within a service. Its ID and its name may be empty.
+pub(in crate::consul) fn inner_check_of(
+    mut fields: Fields,
+    source: Source,
+) -> Result<CheckDefinition, Invalid> {
+    // The check belongs to its service, whichever one the field names.
+    fields.text("ServiceID")?;
+    let id = if source == Source::Request { None } else { fields.text("ID")? };
+    parse_check(fields, id, source)
+}
+
 /// Parses the body of `agent/check/update` into a health and an output.
-pub(in crate::consul) fn parse_report(body: &[u8]) -> Result<(Health, String), String> {
+pub(in crate::consul) fn parse_report(body: &[u8]) -> Result<(Health, String), Invalid> {
     let mut fields = Fields::parse(body)?;
     let report = (parse_status(&fields.take::<String>("Status")?)?, fields.take("Output")?);
     fields.finish().map(|()| report)
 }
 
-fn parse_status(status: &str) -> Result<Health, String> {
+fn parse_status(status: &str) -> Result<Health, Invalid> {
     match status {
         PASSING => Ok(Health::Healthy),
         WARNING => Ok(Health::Degraded),
         CRITICAL => Ok(Health::Unhealthy),
-        _ => Err(format!("field Status: expected {PASSING}, {WARNING} or {CRITICAL}, got {status:?}")),
+        _ => Err(Invalid::field(
+            "Status",
+            format_args!("expected {PASSING}, {WARNING} or {CRITICAL}, got {status:?}"),
+        )),
     }
 }
 
 /// Returns the weights of a healthy and of a degraded instance.
-fn parse_weights(weights: Option<Object>) -> Result<(Option<u16>, Option<u16>), String> {
+fn parse_weights(weights: Option<Object>) -> Result<(Option<u16>, Option<u16>), Invalid> {
     let Some(weights) = weights.filter(|weights| !weights.is_empty()) else { return Ok((None, None)) };
     let mut fields = Fields::new(weights)?;
     let (passing, warning) = (fields.take("Passing")?, fields.take("Warning")?);
     fields.finish().map(|()| (Some(passing), Some(warning)))
+}
+
+fn parse_tagged_addresses(
+    given: BTreeMap<String, Object>,
+) -> Result<BTreeMap<String, TaggedAddress>, Invalid> {
+    let parse = |(name, object)| {
+        let mut fields = Fields::new(object)?;
+        let address = TaggedAddress { address: fields.take("Address")?, port: fields.take("Port")? };
+        fields.finish().map(|()| (name, address))
+    };
+    given
+        .into_iter()
+        .map(parse)
+        .collect::<Result<_, _>>()
+        .map_err(|it| Invalid::field("TaggedAddresses", it.text))
 }
 
 /// Parses the checks of a service, and gives them the IDs that clients expect.
@@ -108,14 +165,13 @@ fn parse_checks_of(
     id: &str,
     service: &str,
     given: impl Iterator<Item = Object>,
-) -> Result<Vec<CheckDefinition>, String> {
+    source: Source,
+) -> Result<Vec<CheckDefinition>, Invalid> {
     let mut given = given.map(Fields::new).collect::<Result<Vec<_>, _>>()?;
     given.retain(|fields| !fields.is_unset());
     let is_single = given.len() == 1;
-    let parse = |(position, mut fields): (usize, Fields)| {
-        // The check belongs to this service, whichever one the field names.
-        fields.text("ServiceID")?;
-        let mut check = parse_check(fields, None)?;
+    let parse = |(position, fields): (usize, Fields)| {
+        let mut check = inner_check_of(fields, source)?;
         if check.id.is_empty() {
             check.id = if is_single { format!("service:{id}") } else { format!("service:{id}:{position}") };
         }
@@ -128,13 +184,10 @@ fn parse_checks_of(
 }
 
 /// Parses one check. An option that has no effect on the check's kind is dropped.
-fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition, String> {
+fn parse_check(mut fields: Fields, id: Option<String>, source: Source) -> Result<CheckDefinition, Invalid> {
+    let script = parse_script(&mut fields, source)?;
     fields.refuse(
-        &["Args", "ScriptArgs", "Script", "DockerContainerID"],
-        "script checks are refused, because they would let a client run commands; use a TTL, HTTP, TCP or gRPC check",
-    )?;
-    fields.refuse(
-        &["H2PING", "UDP", "OSService", "AliasService", "AliasNode"],
+        &["H2PING", "UDP", "OSService", "AliasService", "AliasNode", "DockerContainerID"],
         "this kind of check is not supported; use a TTL, HTTP, TCP or gRPC check",
     )?;
     // These belong to the kinds above.
@@ -142,7 +195,10 @@ fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition
         fields.take::<Value>(name)?;
     }
     if ![0, CHECK_OUTPUT_BYTES_MAX].contains(&fields.take("OutputMaxSize")?) {
-        return Err(format!("field OutputMaxSize: the size is always {CHECK_OUTPUT_BYTES_MAX}"));
+        return Err(Invalid::field(
+            "OutputMaxSize",
+            format_args!("the size is always {CHECK_OUTPUT_BYTES_MAX}"),
+        ));
     }
     let deregister_after = fields.duration("DeregisterCriticalServiceAfter")?;
     // Of several targets, Consul uses the first in this order.
@@ -154,7 +210,9 @@ fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition
         name: fields.take("Name")?,
         notes: fields.take("Notes")?,
         ttl: fields.duration("TTL")?.map(Time),
-        restarts_ttl: true,
+        restarts_ttl: source == Source::Request,
+        is_declared: source != Source::Request,
+        script: if http.is_none() && tcp.is_none() && grpc.is_none() { script } else { Vec::new() },
         http,
         tcp,
         grpc,
@@ -166,30 +224,53 @@ fn parse_check(mut fields: Fields, id: Option<String>) -> Result<CheckDefinition
     finish(fields).map(|()| check)
 }
 
-fn with_schedule(check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, String> {
+/// Returns the program and the arguments of a script check, or nothing for another kind.
+fn parse_script(fields: &mut Fields, source: Source) -> Result<Vec<String>, Invalid> {
+    let refusal = match source {
+        Source::Request => {
+            "script checks are refused, because they would let a client run commands; use a TTL, HTTP, TCP or gRPC check"
+        }
+        Source::File { allows_scripts: false } => "a script check needs --enable-script-checks",
+        Source::File { allows_scripts: true } => {
+            fields.refuse(
+                &["Script"],
+                r#"write the command as a list, such as args = ["sh", "-c", "COMMAND"]"#,
+            )?;
+            let arguments: Vec<String> = fields.take("Args")?;
+            return if arguments.is_empty() { fields.take("ScriptArgs") } else { Ok(arguments) };
+        }
+    };
+    fields.refuse(&["Args", "ScriptArgs", "Script"], refusal).map(|()| Vec::new())
+}
+
+fn with_schedule(check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, Invalid> {
     let (interval, timeout) = (fields.duration("Interval")?, fields.duration("Timeout")?);
     let rise: u32 = fields.take("SuccessBeforePassing")?;
     let fall: u32 = fields.take("FailuresBeforeCritical")?;
     let degraded_fall: u32 = fields.take("FailuresBeforeWarning")?;
-    match (check.ttl.is_some(), check.http.is_some() || check.tcp.is_some() || check.grpc.is_some(), interval)
-    {
+    let is_script = !check.script.is_empty();
+    let has_target = check.http.is_some() || check.tcp.is_some() || check.grpc.is_some() || is_script;
+    match (check.ttl.is_some(), has_target, interval) {
         (true, false, None) => Ok(check),
         (false, true, Some(interval)) => Ok(CheckDefinition {
             interval: Some(Time(interval.max(INTERVAL_MIN))),
-            timeout: Some(Time(timeout.unwrap_or(TIMEOUT))),
+            timeout: Some(Time(timeout.unwrap_or(if is_script { SCRIPT_TIMEOUT } else { TIMEOUT }))),
             rise: Some(rise.max(1)),
             fall: Some(fall.max(1)),
             degraded_fall: Some(degraded_fall).filter(|count| *count > 0),
             ..check
         }),
+        _ if check.is_declared => {
+            Err("a check needs either ttl, or interval with one of http, tcp, grpc and args".into())
+        }
         _ => Err(
             "a check needs either TTL, or Interval with one of HTTP, TCP and GRPC; script checks are refused"
-                .to_owned(),
+                .into(),
         ),
     }
 }
 
-fn with_request(mut check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, String> {
+fn with_request(mut check: CheckDefinition, fields: &mut Fields) -> Result<CheckDefinition, Invalid> {
     let (method, body) = (fields.text("Method")?, fields.take("Body")?);
     let headers: BTreeMap<String, Option<HeaderValues>> = fields.take("Header")?;
     let disables_redirects: bool = fields.take("DisableRedirects")?;
@@ -219,20 +300,20 @@ fn join_header(name: String, values: HeaderValues) -> Option<(String, String)> {
     Some((name, value))
 }
 
-fn check_id(id: String) -> Result<String, String> {
+fn check_id(id: String) -> Result<String, Invalid> {
     if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE) {
-        return Err(format!("the check ID {id:?} is reserved for maintenance mode; use another ID"));
+        return Err(format!("the check ID {id:?} is reserved for maintenance mode; use another ID").into());
     }
     Ok(id)
 }
 
 /// Takes the fields that services and checks share, and rejects the rest.
-fn finish(mut fields: Fields) -> Result<(), String> {
+fn finish(mut fields: Fields) -> Result<(), Invalid> {
     // The request's own token has already decided about access.
     fields.text("Token")?;
     for name in ["Namespace", "Partition"] {
         if fields.text(name)?.is_some_and(|value| value != "default") {
-            return Err(format!("field {name}: a cluster has one catalog; omit the field"));
+            return Err(Invalid::field(name, "a cluster has one catalog; omit the field"));
         }
     }
     fields.finish()
@@ -245,7 +326,7 @@ mod tests {
     use super::*;
 
     fn convert(body: &Value) -> Result<(String, Value), String> {
-        let (id, definition) = parse_service(body.to_string().as_bytes())?;
+        let (id, definition) = parse_service(body.to_string().as_bytes()).map_err(|it| it.text)?;
         Ok((id, serde_json::to_value(definition).unwrap()))
     }
 
@@ -300,7 +381,7 @@ mod tests {
             ("Colour", json!("blue"), "\"Colour\" is unknown"),
             ("Connect", json!({"SidecarService": {}}), "no service mesh"),
             ("Kind", json!("mesh-gateway"), "no service mesh"),
-            ("TaggedAddresses", json!({"wan": {"Address": "a"}}), "one address"),
+            ("TaggedAddresses", json!({"wan": {"Host": "a"}}), "field TaggedAddresses: the field \"Host\""),
             ("Namespace", json!("team"), "one catalog"),
             ("Check", json!({"args": ["true"], "interval": "1s"}), "script checks are refused"),
             ("Check", json!({"UDP": "localhost:1", "Interval": "1s"}), "field UDP: this kind"),

@@ -4,7 +4,7 @@
 //! `writes` and `reads` are the handlers.
 
 pub(super) mod definitions;
-mod fields;
+pub(super) mod fields;
 mod reads;
 mod writes;
 

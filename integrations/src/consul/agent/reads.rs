@@ -17,7 +17,9 @@ use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::Name;
 use crate::consul::filter::fields::{CHECK, SERVICE};
-use crate::consul::json::{CRITICAL, EmptyJson, INSTANCE_DRAIN_CHECK, ServiceJson, service_tags, status};
+use crate::consul::json::{
+    CRITICAL, EmptyJson, INSTANCE_DRAIN_CHECK, ServiceJson, service_name, service_tags, status,
+};
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
 use crate::registrations::check::Check;
@@ -122,11 +124,11 @@ impl Local {
     }
 
     fn checks(&self, node: &str) -> Vec<CheckJson> {
-        let ServiceInstance { id, service, health, .. } = &self.instance;
+        let (ServiceInstance { id, health, .. }, service) = (&self.instance, service_name(&self.instance));
         let base = CheckJson {
             node: node.to_owned(),
             service_id: id.clone(),
-            service_name: service.clone(),
+            service_name: service.to_owned(),
             service_tags: self.tags.clone(),
             ..CheckJson::default()
         };

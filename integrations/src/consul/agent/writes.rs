@@ -7,6 +7,7 @@ use coterie_common::message::MemberChange;
 use coterie_common::{Health, RejectReason};
 
 use super::definitions::{parse_report, parse_service, parse_single_check};
+use super::fields::Invalid;
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::{Body, Name};
@@ -17,6 +18,12 @@ use crate::registrations::error::RegistrationError;
 use crate::registrations::table::{OtherChecks, Report};
 
 type Written = Result<(), ConsulError>;
+
+impl From<Invalid> for ConsulError {
+    fn from(invalid: Invalid) -> Self {
+        ConsulError::bad_request(invalid.text)
+    }
+}
 
 fn not_a_peer() -> ConsulError {
     ConsulError::unsupported("a seed has no services or checks of its own; send this request to a peer")
@@ -60,7 +67,7 @@ pub(super) async fn register(
 ) -> Written {
     let replaces_checks = parameters.flag("replace-existing-checks")?.unwrap_or(false);
     let store = store(&state)?;
-    let (id, definition) = parse_service(&body).map_err(ConsulError::bad_request)?;
+    let (id, definition) = parse_service(&body)?;
     let others = if replaces_checks { OtherChecks::Remove } else { OtherChecks::Keep };
     answer(store.register(&id, definition, others).await)
 }
@@ -75,7 +82,7 @@ pub(super) async fn register_check(
     Body(body): Body,
 ) -> Written {
     let store = store(&state)?;
-    let (instance, check) = parse_single_check(&body).map_err(ConsulError::bad_request)?;
+    let (instance, check) = parse_single_check(&body)?;
     answer(store.add_check(&instance, check).await)
 }
 
@@ -131,7 +138,7 @@ pub(super) async fn update(
     Body(body): Body,
 ) -> Written {
     let store = store(&state)?;
-    let (health, output) = parse_report(&body).map_err(ConsulError::bad_request)?;
+    let (health, output) = parse_report(&body)?;
     report(&store, &check, health, &output).await
 }
 
@@ -195,7 +202,11 @@ async fn drain_node(state: &ConsulState, reason: Option<String>) -> Written {
     let task = tokio::spawn(async move {
         match committed.await {
             Err(rejection) if rejection.reason != RejectReason::NoQuorum => Err(failed(rejection.message())),
-            Ok(()) | Err(_) => answer(store.set_node_drain(reason).await),
+            // The mode is in effect even if the file cannot be written. A health warning reports that.
+            Ok(()) | Err(_) => match store.set_node_drain(reason).await {
+                Err(RegistrationError::NotSaved(_)) => Ok(()),
+                result => answer(result),
+            },
         }
     });
     task.await.map_err(|error| ConsulError::unavailable(error.to_string()))?

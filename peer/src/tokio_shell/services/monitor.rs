@@ -46,8 +46,12 @@ impl Monitor {
         let mut may_log_at = Instant::START;
         // The peer's address can change.
         while let Some(member) = self.handle.address().await {
-            let failure =
-                self.check.run(SocketAddr::new(member.ip(), self.instance.port), timeout).await.err();
+            let failure = self
+                .check
+                .run(SocketAddr::new(member.ip(), self.instance.port), timeout)
+                .await
+                .err()
+                .map(|it| it.reason);
             let now = clock.now();
             let change = health.handle_result(now, failure.is_none());
             match (change, failure) {

@@ -1,0 +1,193 @@
+//! Parses the service definitions of `--services-dir`, which have the forms of Consul's configuration files.
+//!
+//! `json` and `hcl` turn a file into a `tree`. The converters of the agent's routes then read each service and check.
+
+mod hcl;
+mod hcl_layout;
+mod json;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use coterie_common::limits::CHECKS_PER_MEMBER_MAX;
+use coterie_common::{Health, check_catalog_name, check_instance_totals};
+use serde_json::Value;
+
+use super::agent::definitions::{Source, inner_check_of, service_of, single_check_of};
+use super::agent::fields::{Fields, Invalid, normalize};
+use crate::registrations::check::validate;
+use crate::registrations::definition::{CheckDefinition, Declaration, NODE};
+use crate::registrations::directory::{DefinitionFile, Parsed, ServicesDirectory};
+use tree::{Mistake, Node, to_object};
+
+/// The common settings of Consul's agent, which often share a directory with the services. They are ignored. Any other
+/// key is an error, because a mistyped `service` would otherwise remove an instance.
+const AGENT_SETTINGS: &str = "acl addresses advertise_addr advertise_addr_wan alt_domain auto_config auto_encrypt \
+    auto_reload_config autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cert_file client_addr config_entries \
+    connect data_dir datacenter disable_host_node_id disable_remote_exec disable_update_check dns_config domain \
+    enable_central_service_config enable_debug enable_local_script_checks enable_script_checks enable_syslog encrypt \
+    encrypt_verify_incoming encrypt_verify_outgoing http_config key_file leave_on_terminate limits log_file log_json \
+    log_level log_rotate_bytes log_rotate_duration log_rotate_max_files node_id node_meta node_name peering performance \
+    pid_file ports primary_datacenter raft_protocol recursors rejoin_after_leave retry_interval retry_join retry_join_wan \
+    retry_max server skip_leave_on_interrupt start_join syslog_facility telemetry tls ui ui_config verify_incoming \
+    verify_outgoing verify_server_hostname watches";
+
+/// Reads and validates the definitions in `path`. An error names the file, the line and the cause.
+pub fn open_services_directory(path: &Path, allows_scripts: bool) -> Result<ServicesDirectory, String> {
+    ServicesDirectory::open(path, allows_scripts, parse_files)
+}
+
+pub(super) fn parse_files(files: &[DefinitionFile], allows_scripts: bool) -> Result<Parsed, String> {
+    let mut reader = Reader {
+        source: Source::File { allows_scripts },
+        parsed: Parsed::default(),
+        single_checks: Vec::new(),
+        check_origins: BTreeMap::new(),
+    };
+    for file in files {
+        reader.read_file(file).map_err(|it| format!("{}: {}", origin(&file.path, it.line), it.cause))?;
+    }
+    reader.finish()
+}
+
+fn origin(path: &Path, line: usize) -> String {
+    format!("{}:{line}", path.display())
+}
+
+fn is_check(key: &str) -> bool {
+    matches!(normalize(key).as_str(), "check" | "checks")
+}
+
+/// Collects the definitions of several files.
+struct Reader {
+    source: Source,
+    parsed: Parsed,
+    /// The checks outside a service, each with its origin and the ID of its instance. That may be in a later file.
+    single_checks: Vec<(String, String, CheckDefinition)>,
+    /// The origin of each check, by its ID.
+    check_origins: BTreeMap<String, String>,
+}
+
+impl Reader {
+    fn read_file(&mut self, DefinitionFile { path, is_hcl, text }: &DefinitionFile) -> Result<(), Mistake> {
+        // The program that generates the file may have failed, so an empty file removes no service.
+        if text.trim().is_empty() {
+            return Err(Mistake {
+                line: 1,
+                cause: "the file is empty; delete it, or write a definition".to_owned(),
+            });
+        }
+        let root = if *is_hcl { hcl::parse(text)? } else { json::parse(text)? };
+        let mut ignored = Vec::new();
+        for (key, node) in root.entries()? {
+            match normalize(key).as_str() {
+                "service" | "services" => {
+                    node.items().iter().try_for_each(|it| self.read_service(path, it))?;
+                }
+                "check" | "checks" => {
+                    node.items().iter().try_for_each(|it| self.read_single_check(path, it))?;
+                }
+                _ if AGENT_SETTINGS.split(' ').any(|setting| setting == key) => ignored.push(key.as_str()),
+                _ => {
+                    let cause =
+                        format!("unknown key {key:?}; a file may have service, services, check and checks");
+                    return Err(node.mistake(cause));
+                }
+            }
+        }
+        if !ignored.is_empty() {
+            let (path, ignored) = (path.display(), ignored.join(", "));
+            self.parsed.notices.push(format!("{path}: ignored the settings of Consul's agent: {ignored}"));
+        }
+        Ok(())
+    }
+
+    fn read_service(&mut self, path: &Path, node: &Node) -> Result<(), Mistake> {
+        let (checks, others): (Vec<_>, Vec<_>) = node.entries()?.iter().partition(|(key, _)| is_check(key));
+        // Consul numbers the check under `check` before those under `checks`.
+        let mut checks: Vec<_> =
+            checks.iter().flat_map(|(key, it)| it.items().iter().map(|it| (key.len(), it))).collect();
+        checks.sort_by_key(|(length, _)| *length);
+        let (mut objects, mut lines) = (Vec::new(), Vec::new());
+        for (_, check) in checks {
+            let object = to_object(check.entries()?)?;
+            let fields = Fields::new(object.clone()).map_err(|it| check.locate(it))?;
+            if !fields.is_unset() {
+                // This finds the line of an error. `service_of` converts the check again, and gives it its ID.
+                inner_check_of(fields, self.source).map_err(|it| check.locate(it))?;
+                objects.push(Value::Object(object));
+                lines.push(check.line);
+            }
+        }
+        let mut object = to_object(others)?;
+        object.insert("checks".to_owned(), objects.into());
+        let converted = Fields::new(object).and_then(|fields| service_of(fields, self.source));
+        let (id, definition) = converted.map_err(|it| node.locate(it))?;
+        let invalid_name = |text| node.locate(Invalid { field: Some("name".to_owned()), text });
+        check_catalog_name(&definition.service).map_err(invalid_name)?;
+        definition
+            .to_instance(&id, Health::Healthy)
+            .check_for_catalog()
+            .map_err(|it| node.mistake(it.to_string()))?;
+        if let Some(other) = self.parsed.declarations.get(&id) {
+            let other = &other.origin;
+            return Err(node
+                .mistake(format!("{other} also defines the instance {id:?}; give one of them another id")));
+        }
+        for (check, line) in definition.checks.iter().zip(lines) {
+            self.add_check(path, line, check)?;
+        }
+        self.parsed.declarations.insert(id, Declaration { origin: origin(path, node.line), definition });
+        let all = &self.parsed.declarations;
+        let instances =
+            Vec::from_iter(all.iter().map(|(id, it)| it.definition.to_instance(id, Health::Healthy)));
+        check_instance_totals(&instances).map_err(|error| node.mistake(error.to_string()))
+    }
+
+    fn read_single_check(&mut self, path: &Path, node: &Node) -> Result<(), Mistake> {
+        let converted =
+            Fields::new(to_object(node.entries()?)?).and_then(|it| single_check_of(it, self.source));
+        let (instance, check) = converted.map_err(|it| node.locate(it))?;
+        self.add_check(path, node.line, &check)?;
+        self.single_checks.push((origin(path, node.line), instance, check));
+        Ok(())
+    }
+
+    /// Validates a check, alone and among the others.
+    fn add_check(&mut self, path: &Path, line: usize, check: &CheckDefinition) -> Result<(), Mistake> {
+        let mistake = |cause| Mistake { line, cause };
+        validate(check).map_err(mistake)?;
+        if check.deregister_after.is_some() {
+            let notice =
+                "ignored deregister_critical_service_after, because only an edit removes this instance";
+            self.parsed.notices.push(format!("{}: {notice}", origin(path, line)));
+        }
+        if let Some(other) = self.check_origins.insert(check.id.clone(), origin(path, line)) {
+            Err(mistake(format!(
+                "{other} also defines the check {:?}; give one of them another id",
+                check.id
+            )))
+        } else if self.check_origins.len() > CHECKS_PER_MEMBER_MAX {
+            Err(mistake(format!("a peer can have at most {CHECKS_PER_MEMBER_MAX} checks")))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn finish(self) -> Result<Parsed, String> {
+        let Reader { mut parsed, single_checks, .. } = self;
+        for (origin, instance, check) in single_checks {
+            if instance != NODE && !parsed.declarations.contains_key(&instance) {
+                return Err(format!(
+                    "{origin}: no file defines the instance {instance:?} that service_id names"
+                ));
+            }
+            let node = || Declaration { origin, ..Declaration::default() };
+            parsed.declarations.entry(instance).or_insert_with(node).definition.checks.push(check);
+        }
+        Ok(parsed)
+    }
+}

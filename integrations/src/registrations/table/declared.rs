@@ -1,0 +1,113 @@
+//! Applies the instances and checks that the files of `--services-dir` declare.
+//!
+//! Requests cannot replace or remove them. They can report, start a maintenance mode and add further checks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coterie_common::{Instant, ServiceError, check_instance_totals};
+
+use super::{Registration, Table, check_among};
+use crate::registrations::definition::{Declaration, Declarations, NODE};
+use crate::registrations::error::RegistrationError::{self, Refused};
+
+impl Registration {
+    /// Fails if a file defines the check `id` of this registration.
+    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
+    pub(super) fn check_is_not_declared(&self, id: &str) -> Result<(), RegistrationError> {
+        let is_declared = self.check(id).is_some_and(|check| check.definition.is_declared);
+        if is_declared { Err(belongs_to_a_file("check", id)) } else { Ok(()) }
+    }
+}
+
+impl Table {
+    /// Fails if a file defines the instance `id`.
+    pub(super) fn check_is_not_declared(&self, id: &str) -> Result<(), RegistrationError> {
+        let is_declared = self.registrations.get(id).is_some_and(|it| it.is_declared);
+        if is_declared { Err(belongs_to_a_file("instance", id)) } else { Ok(()) }
+    }
+
+    /// Replaces all earlier declarations. One takes over a registration with its ID. After an error, nothing has changed.
+    pub(in crate::registrations) fn declare(
+        &mut self,
+        now: Instant,
+        declarations: &Declarations,
+    ) -> Result<(), String> {
+        let mut next = self.registrations.clone();
+        next.retain(|_, it| !it.is_declared);
+        let none = Declaration::default();
+        let of_node = (next.contains_key(NODE) && !declarations.contains_key(NODE)).then_some((NODE, &none));
+        for (id, declaration) in declarations.iter().map(|(id, it)| (id.as_str(), it)).chain(of_node) {
+            let new = self.build_declared(now, id, declaration).map_err(|error| declaration.error(&error))?;
+            next.insert(id.to_owned(), new);
+        }
+        for (id, declaration) in declarations {
+            check_among(&next, &next[id]).map_err(|error| declaration.error(&error))?;
+        }
+        self.check_totals(&next).map_err(|error| format!("--services-dir: {error}"))?;
+        self.replace_declared(next).map_err(|error| error.to_string())
+    }
+
+    fn build_declared(
+        &mut self,
+        now: Instant,
+        id: &str,
+        declaration: &Declaration,
+    ) -> Result<Registration, RegistrationError> {
+        let old = self.registrations.get(id).cloned();
+        let keeps_added = id == NODE || old.as_ref().is_some_and(|old| old.is_declared);
+        let definition = declaration.definition.clone();
+        let mut new =
+            self.build(now, id, definition, |check| keeps_added && !check.definition.is_declared)?;
+        new.is_declared = id != NODE;
+        Ok(old
+            .filter(|old| old.is_declared == new.is_declared && old.has_definitions_of(&new))
+            .unwrap_or(new))
+    }
+
+    /// Checks the limits of a member that has the registrations `next` and the instances of its command line.
+    fn check_totals(&self, next: &BTreeMap<String, Registration>) -> Result<(), ServiceError> {
+        let mut instances = self.host.instances();
+        instances.retain(|id, _| !self.registrations.contains_key(id));
+        instances.extend(next.values().filter(|it| it.id != NODE).map(|it| (it.id.clone(), it.instance())));
+        check_instance_totals(instances.values())
+    }
+
+    fn replace_declared(
+        &mut self,
+        mut next: BTreeMap<String, Registration>,
+    ) -> Result<(), RegistrationError> {
+        let removed: Vec<_> =
+            self.registrations.keys().filter(|id| !next.contains_key(*id)).cloned().collect();
+        removed.iter().try_for_each(|id| self.remove(id, "file"))?;
+        next.retain(|id, new| {
+            self.registrations.get(id).is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
+        });
+        // The node's checks precede new instances. Instances that shrink precede the others, so that each step fits.
+        let mut changed: Vec<_> = next.into_values().collect();
+        changed.sort_by_cached_key(|new| {
+            let old = self.registrations.get(&new.id);
+            (new.id != NODE, old.is_none_or(|old| new.instance().size() > old.instance().size()))
+        });
+        for new in changed {
+            let id = new.id.clone();
+            // The seeds' refusal of an earlier request must not roll back this definition.
+            self.undecided.remove(&id);
+            self.put(&id, Some(new))?;
+            self.revision += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Declaration {
+    fn error(&self, error: &RegistrationError) -> String {
+        format!("{}: {error}", self.origin)
+    }
+}
+
+fn belongs_to_a_file(kind: &str, id: &str) -> RegistrationError {
+    Refused(format!(
+        "the {kind} {id:?} belongs to --services-dir of this peer; use another ID, or edit its file"
+    ))
+}

@@ -1,0 +1,68 @@
+//! Converts the registrations from and to the entries of the registrations file.
+
+use coterie_common::{Instant, Timestamp};
+
+use super::{Registration, Table, check_drain_reason};
+use crate::registrations::check::Check;
+use crate::registrations::definition::{Definition, NODE};
+use crate::registrations::error::RegistrationError;
+use crate::registrations::file::SavedInstance;
+
+impl Table {
+    /// Adds an instance from the file. The seeds' refusal does not remove it, because no client would learn of that.
+    ///
+    /// Call it after `declare`. A declared instance takes only its state from the file.
+    pub(in crate::registrations) fn restore(
+        &mut self,
+        now: Instant,
+        wall: Timestamp,
+        saved: SavedInstance,
+    ) -> Result<(), RegistrationError> {
+        let SavedInstance { id, mut registration, consul, is_declared, drain_reason, reports } = saved;
+        registration.checks.iter_mut().for_each(|check| check.initial_health = None);
+        drain_reason.as_deref().map(check_drain_reason).transpose()?;
+        let mut new = if id == NODE || self.registrations.contains_key(&id) {
+            let mut new = self.get(&id)?;
+            // If the directory has taken over a registration, it has replaced that one's checks too.
+            let is_added = |check: &str| (id == NODE || is_declared) && !self.owners.contains_key(check);
+            registration.checks.retain(|check| is_added(&check.id));
+            self.merge_checks(now, &mut new, registration.checks)?;
+            new
+        } else if is_declared {
+            return Ok(());
+        } else {
+            self.build(now, &id, Definition { consul, ..registration }, |_| false)?
+        };
+        self.check_among_others(&new)?;
+        for check in &mut new.checks {
+            check.restore(now, wall, reports.get(check.id()));
+        }
+        self.put(&id, Some(Registration { drain_reason, ..new }))
+    }
+
+    /// Returns the content of the file. `wall` is the system's time at `now`.
+    pub(in crate::registrations) fn to_saved(&self, now: Instant, wall: Timestamp) -> Vec<SavedInstance> {
+        let save = |it: &Registration| {
+            let checks = it.checks.iter().map(|check| &*check.definition).filter(|check| !check.is_declared);
+            let checks = checks.cloned().collect();
+            let registration = if it.is_declared {
+                Definition { service: it.definition.service.clone(), checks, ..Definition::default() }
+            } else {
+                Definition { checks, ..(*it.definition).clone() }
+            };
+            let report = |check: &Check| Some((check.id().to_owned(), check.saved_report(now, wall)?));
+            SavedInstance {
+                id: it.id.clone(),
+                consul: registration.consul.clone(),
+                registration,
+                is_declared: it.is_declared,
+                drain_reason: it.drain_reason.clone(),
+                reports: it.checks.iter().filter_map(report).collect(),
+            }
+        };
+        let has_state = |it: &SavedInstance| {
+            it.drain_reason.is_some() || !it.reports.is_empty() || !it.registration.checks.is_empty()
+        };
+        self.registrations.values().map(save).filter(|it| !it.is_declared || has_state(it)).collect()
+    }
+}
