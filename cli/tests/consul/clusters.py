@@ -16,6 +16,9 @@ COTERIE = Path(os.environ.get("COTERIE_TEST_PROGRAM") or Path(__file__).parents[
 
 AGAINST_CONSUL = os.environ.get("COTERIE_TEST_AGAINST") == "consul"
 
+# The token for Consul's API in the tests of a secure cluster.
+TOKEN = "5b1f0c9e-7a43-4d2b-9c68-0e3f5a7d1b24"
+
 # Each agent's name and its tag or node metadata `zone`.
 ZONES = {"one": "a", "two": "b"}
 
@@ -82,25 +85,32 @@ class Coterie(Cluster):
         self.programs.write("seeds.csv", f"{HOST},{self.server_port}\n")
         if self.token:
             self.programs.run(COTERIE, "keygen", "--config", "seeds.csv")
-            key = f"seed_{HOST}_{self.server_port}.key"
-            self.programs.run(COTERIE, "token", "--key-file", key, "--reusable", "--to", "join.token")
-        self.server.process = self.start_node("seed", self.server_port, self.server)
+            self.create_join_token("join.token")
+        self.server.process = self.start_node("seed", (HOST, self.server_port), self.server)
+
+    def create_join_token(self, file):
+        key = f"seed_{HOST}_{self.server_port}.key"
+        self.programs.run(COTERIE, "token", "--key-file", key, "--reusable", "--to", file)
 
     def start_agent(self, agent):
         return self.start_peer(agent, "--tag", f"zone={ZONES[agent.name]}")
 
-    def start_peer(self, agent, *options):
+    def start_with_definitions(self, agent, directory):
+        return self.start_peer(agent, "--services-dir", directory, "--enable-script-checks")
+
+    def start_peer(self, agent, *options, at=None):
+        """`at` is the member's IP address and port. Its Consul API is on 127.0.0.1 in any case."""
         options += ("--messages", 0, "--tag", f"name={agent.name}")
         if self.token:
             options += ("--token-file", "join.token")
-        return self.start_node("peer", self.programs.port(), agent, *options)
+        return self.start_node("peer", at or (HOST, self.programs.port()), agent, *options)
 
-    def start_node(self, role, port, agent, *options):
+    def start_node(self, role, at, agent, *options):
         if self.token:
             options += ("--http-token", self.programs.write(f"{agent.name}.token", self.token))
         return self.programs.start(
             f"coterie-{agent.name}",
-            *(COTERIE, role, HOST, port, "--config", "seeds.csv", "--log-file", "none"),
+            *(COTERIE, role, *at, "--config", "seeds.csv", "--log-file", "none"),
             *("--consul", agent.port, "--dns", agent.dns_port, "--dns-domain", "consul"),
             # The programs under test can take every core for seconds.
             *("--failure-timeout", "10s", *options),
@@ -116,7 +126,11 @@ class Consul(Cluster):
         settings = {"retry_join": [f"{HOST}:{self.server_port}"], "node_meta": {"zone": ZONES[agent.name]}}
         return self.start_node(agent, self.programs.port(), settings)
 
-    def start_node(self, agent, gossip_port, settings):
+    def start_with_definitions(self, agent, directory):
+        settings = {"retry_join": [f"{HOST}:{self.server_port}"], "enable_local_script_checks": True}
+        return self.start_node(agent, self.programs.port(), settings, "-config-dir", directory)
+
+    def start_node(self, agent, gossip_port, settings, *options):
         ports = {"http": agent.port, "dns": agent.dns_port, "serf_lan": gossip_port, "serf_wan": -1, "grpc": -1}
         settings |= {
             "node_name": agent.name,
@@ -131,7 +145,7 @@ class Consul(Cluster):
             tokens = {"master": self.token, "agent": self.token}
             settings["acl"] = {"enabled": True, "default_policy": "deny", "tokens": tokens}
         file = self.programs.write(f"consul-{agent.name}.json", settings)
-        return self.programs.start(f"consul-{agent.name}", "consul", "agent", "-config-file", file)
+        return self.programs.start(f"consul-{agent.name}", "consul", "agent", "-config-file", file, *options)
 
 
 class ClusterTest(unittest.TestCase):

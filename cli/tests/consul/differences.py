@@ -56,13 +56,14 @@ INTENDED = [
         ("GET *?filter=Service.Colour*|GET *?filter=Service.Port%20%3D%3D", "status", 400),
     ),
     *differences(
-        "Both refuse a script check. Coterie has no setting that allows one, so the request is at fault.",
-        ("register: script check", "status", 400),
+        "Both refuse a script check over HTTP. Coterie takes one only from a file, so the request is at fault.",
+        ("register: script check*", "status", 400),
     ),
     *differences(
-        "A service's name is one lower-case DNS label, and a port has 16 bits.",
-        ("register: upper-case name", "service.Service", "myservice"),
-        ("register: underscore in the name", "status", 400),
+        "A service's name is at most 63 letters and digits, with `-`, `_` and `.` between them. A port has 16 bits.",
+        ("register: punctuation around the name", "status", 400),
+        ("register: name of 64 characters", "status", 400),
+        ("register: space in the name", "status", 400),
         ("register: port out of range", "status", 400),
     ),
     *differences(
@@ -97,7 +98,20 @@ INTENDED = [
         ("GET health/*", "body*.[* service:*].Name", "Health of the instance"),
         ("GET agent/checks*", "body.service:web-*.Name", "Health of web"),
         ("register: *", "checks.own.Name|checks.service:new*.Name", "Health of new"),
+        ("GET agent/checks as written|GET agent/checks from files *", "body.service:*.Name", VARIES),
         ("step *", "checks.service:w/1:a.Name", "Health of w"),
+    ),
+    *differences(
+        "The output of a script check is one line, which has the exit status after a failure.",
+        ("GET agent/checks from files *", "body.service:job-0.Output", "status 0"),
+        ("GET agent/checks from files *", "body.service:job-1.Output", "the command failed (exit status: 1): status 1"),
+        ("GET agent/checks from files *", "body.service:job-2.Output", "the command failed (exit status: 2): status 2"),
+        ("GET agent/checks from files *", "body.shop-script.Output", "the command failed (exit status: 1)"),
+    ),
+    *differences(
+        "Every check has its type. Consul omits that of a file's top-level check.",
+        ("GET agent/checks from files *", "body.disk.Type|body.queue-depth.Type", "ttl"),
+        ("GET agent/checks from files *", "body.memory.Type", "script"),
     ),
     *differences(
         "A node's metadata are the member's tags, which include its name. There are no network segments.",
@@ -106,7 +120,7 @@ INTENDED = [
     ),
     *differences(
         "Empty metadata is always an object. Consul writes null on some routes.",
-        ("GET health/service/*|GET catalog/node/one*", "body.*.Service.Meta|body.Services.*.Meta", {}),
+        ("GET health/service/*|GET catalog/node*/*", "body.*.Service.Meta|body.Services.*.Meta", {}),
     ),
     *differences(
         "These describe the program and its gossip protocol.",
@@ -117,8 +131,12 @@ INTENDED = [
         ("GET agent/self|GET agent/members", "body.*.Tags.name|body.*.Tags.zone|body.*.Port", VARIES),
     ),
     *differences(
+        "Each agent has its own port. Another case compares these fields without it.",
+        ("GET agent/self", "body.DebugConfig.DNSPort|body.DebugConfig.DNSAddrs", VARIES),
+    ),
+    *differences(
         "The hash is opaque to clients.",
-        ("GET agent/service/web-1", "body.ContentHash|headers.x-consul-contenthash", VARIES),
+        ("GET agent/service/*", "body.ContentHash|headers.x-consul-contenthash", VARIES),
     ),
     *differences(
         "A node answers from its own view, unless the request has `consistent`.",
@@ -139,6 +157,10 @@ INTENDED = [
     *differences(
         "A cluster is one datacenter, so a name in another does not exist.",
         ("DNS web.service.other.consul A", "status", "NXDOMAIN"),
+    ),
+    *differences(
+        "DNS finds a service whose name has a dot. Consul reads the text before the dot only as a tag.",
+        ("DNS catalog.api.service.consul SRV", "status", "NOERROR"),
     ),
     *differences(
         "A node never forwards a query, so it refuses a name outside its domain.",

@@ -6,6 +6,7 @@ import email.message
 import http.client
 import json
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -27,6 +28,7 @@ ENVIRONMENT = {
 } | {"CHECKPOINT_DISABLE": "1"}
 
 # Answers /health with the status in the file argv[3], and every other path with the name argv[2].
+# It listens at the address argv[4], or at 127.0.0.1.
 BACKEND = """
 import http.server, pathlib, sys
 
@@ -38,7 +40,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 
-http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+host = sys.argv[4] if len(sys.argv) > 4 else "127.0.0.1"
+http.server.ThreadingHTTPServer((host, int(sys.argv[1])), Handler).serve_forever()
 """
 
 
@@ -79,11 +82,11 @@ class Response:
         return json.loads(self.ok().text)
 
 
-def request(port, method, path, body=None, headers=None):
+def request(port, method, path, body=None, headers=None, host=HOST):
     """Sends one request. A body that is not a string is sent as JSON."""
     if body is not None and not isinstance(body, str):
         body = json.dumps(body)
-    with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=DEADLINE)) as connection:
+    with contextlib.closing(http.client.HTTPConnection(host, port, timeout=DEADLINE)) as connection:
         connection.request(method, path, body and body.encode(), headers or {})
         response = connection.getresponse()
         return Response(response.status, response.headers, response.read().decode())
@@ -114,6 +117,13 @@ class Programs(contextlib.ExitStack):
     def port(self):
         return self.enter_context(reserved_port())
 
+    def port_at(self, host):
+        """Reserves a port of another loopback address."""
+        reservation = self.enter_context(socket.socket())
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind((host, 0))
+        return reservation.getsockname()[1]
+
     def write(self, name, content):
         """Writes text, or any other value as JSON, and returns the path."""
         path = self.directory / name
@@ -138,9 +148,10 @@ class Programs(contextlib.ExitStack):
         logs = sorted(path.stem for path in self.directory.glob("*.log"))
         return "".join(f"\n--- {name}\n" + "\n".join(self.log(name).splitlines()[-8:]) for name in logs)
 
-    def backend(self, name):
-        backend = Backend(name, self.port(), self.directory / f"{name}.status")
+    def backend(self, name, host=HOST):
+        backend = Backend(name, self.port_at(host), self.directory / f"{name}.status")
         backend.set_health_status(200)
-        backend.process = self.start(name, sys.executable, "-c", BACKEND, backend.port, name, backend.status_file)
-        wait_for(f"backend {name}", lambda: request(backend.port, "GET", "/").text, name)
+        arguments = (backend.port, name, backend.status_file, host)
+        backend.process = self.start(name, sys.executable, "-c", BACKEND, *arguments)
+        wait_for(f"backend {name}", lambda: request(backend.port, "GET", "/", host=host).text, name)
         return backend

@@ -3,10 +3,13 @@
 import concurrent.futures
 import json
 import re
+import signal
 import subprocess
 import time
 from urllib.parse import quote
 
+import definitions
+from clusters import Agent
 from programs import DEADLINE, HOST, wait_for
 
 PASSING = {"TTL": "1h", "Status": "passing"}
@@ -142,6 +145,50 @@ AGENT_READS = [
     "agent/checks?filter=Status%3D%3Dwarning&wait=30s",
 ]
 
+GRPC_ENDPOINT = {"grpc": {"Address": "grpc://10.0.0.5:9000", "Port": 9000}}
+
+# go-micro writes one tag of this size for each method.
+METHOD_TAGS = [f"e-{number:02}-".ljust(336, "f") for number in range(25)]
+
+# Registrations that must read back as they were written. `Orders` has two spellings, and `node_exporter` a near twin.
+AS_WRITTEN = {
+    "one": [
+        {"Name": "Orders", "Port": 81, "Tags": ["Blue"], "EnableTagOverride": True},
+        {"Name": "node_exporter", "Port": 9100},
+        {"Name": "node-exporter", "Port": 9101},
+        {"Name": "Catalog.API", "Port": 82},
+        {"Name": "go.micro.server", "Port": 83, "Tags": METHOD_TAGS},
+        {"Name": "hello", "Address": "10.0.0.5", "Port": 9000, "TaggedAddresses": GRPC_ENDPOINT},
+    ],
+    "two": [{"ID": "orders-2", "Name": "ORDERS", "Port": 84, "Tags": ["green"]}],
+}
+
+AS_WRITTEN_READS = [
+    "catalog/services",
+    "catalog/node/one",
+    "catalog/node-services/one",
+    *(f"health/service/{name}" for name in ("Orders", "orders", "NODE_EXPORTER", "node-exporter", "node.exporter")),
+    *(f"health/service/{name}" for name in ("catalog.api", "go.micro.server", "hello")),
+    *(f"catalog/service/{name}" for name in ("oRDERS", "node_exporter", "go.micro.server", "hello")),
+    "health/checks/orders",
+    "health/service/orders?filter=Service.Service%3D%3DOrders",
+    "health/service/orders?filter=Service.EnableTagOverride%3D%3Dtrue",
+    "health/service/hello?filter=grpc%20in%20Service.TaggedAddresses",
+    f"health/service/go.micro.server?tag={METHOD_TAGS[-1]}",
+]
+
+AS_WRITTEN_AGENT_READS = ["agent/services", "agent/service/Orders", "agent/service/hello", "agent/checks"]
+
+AS_WRITTEN_QUESTIONS = [
+    "orders.service.consul SRV",
+    "Blue.Orders.service.consul SRV",
+    "node_exporter.service.consul SRV",
+    "node-exporter.service.consul SRV",
+    "_node_exporter._tcp.service.consul SRV",
+    "catalog.api.service.consul SRV",
+    "hello.service.consul SRV",
+]
+
 # Each of these is registered under the ID `new`, read back from the agent, and deregistered.
 REGISTRATIONS = {
     "no port": {},
@@ -155,6 +202,22 @@ REGISTRATIONS = {
     "no name": {"Name": ""},
     "upper-case name": {"Name": "MyService"},
     "underscore in the name": {"Name": "my_service"},
+    "dots in the name": {"Name": "go.micro.Server"},
+    "punctuation around the name": {"Name": "_my-service."},
+    "name of one character": {"Name": "X"},
+    "name of 63 characters": {"Name": "N" * 63},
+    "name of 64 characters": {"Name": "N" * 64},
+    "space in the name": {"Name": "my service"},
+    "tag override": {"EnableTagOverride": True},
+    "tagged address": {"TaggedAddresses": GRPC_ENDPOINT},
+    "tagged address without a port": {"TaggedAddresses": {"wan": {"Address": "example.com"}}},
+    "tagged address that has a default": {
+        "Address": "10.0.0.5",
+        "Port": 80,
+        "TaggedAddresses": {"wan_ipv4": {"Address": "198.51.100.5", "Port": 8080}},
+    },
+    "no tagged addresses": {"TaggedAddresses": {}},
+    "25 long tags": {"Tags": METHOD_TAGS},
     "port out of range": {"Port": 70000},
     "port as text": {"Port": "80"},
     "any address": {"Address": "0.0.0.0"},
@@ -236,7 +299,7 @@ def identity(item):
     if "CheckID" in item:
         return f"{item['Node']} {item['CheckID']}"
     if "Service" in item:
-        return item["Service"]["ID"]
+        return item["Service"]["ID"] if isinstance(item["Service"], dict) else item["ID"]
     return item.get("ServiceID") or item.get("Node") or item["Name"]
 
 
@@ -292,6 +355,7 @@ def dig(agent, question):
 
 class Scenario:
     def __init__(self, cluster):
+        self.cluster = cluster
         self.server, self.one, self.two = cluster.server, cluster.one, cluster.two
         self.seen = {}
 
@@ -327,6 +391,9 @@ class Scenario:
             self.send(self.one, "GET", path)
         for path in ("health/service/web", "catalog/services", "status/leader"):
             self.send(self.server, "GET", path, case=f"GET {path} at the server")
+        config, port = self.one.get("agent/self")["DebugConfig"], str(self.one.dns_port)
+        own_dns = {key: json.dumps(config[key]).replace(port, "PORT") for key in ("DNSPort", "DNSAddrs")}
+        self.record("the agent's DNS addresses", own_dns)
         for question in QUESTIONS:
             self.record(f"DNS {question}", dig(self.two, question))
 
@@ -409,6 +476,76 @@ class Scenario:
         self.write("its deregistration", "", "agent/check/deregister/disk", None)
         self.send(self.server, "PUT", "agent/service/register", {"Name": "new"}, case="register at the server")
 
+    def registrations_as_written(self):
+        for agent in (self.one, self.two):
+            for service in AS_WRITTEN[agent.name]:
+                agent.put("agent/service/register", service | {"Check": PASSING})
+        for service in AS_WRITTEN["one"]:
+            name = service["Name"]
+            expected = {name: ["passing"]} | ({"orders-2": ["passing"]} if name == "Orders" else {})
+            wait_for(name, lambda name=name: self.statuses(self.two, name), expected)
+        for agent, paths in ((self.two, AS_WRITTEN_READS), (self.one, AS_WRITTEN_AGENT_READS)):
+            for path in paths:
+                self.send(agent, "GET", path, case=f"GET {path} as written")
+        for question in AS_WRITTEN_QUESTIONS:
+            self.record(f"DNS {question}", dig(self.two, question))
+
+        def register(**fields):
+            return lambda: self.one.put("agent/service/register", {"ID": "cart", "Name": "Cart", "Port": 80} | fields)
+
+        self.blocking_query("a name in another case", "health/service/CART", 30, register())
+        self.blocking_query("a new spelling", "catalog/services", 30, register(Name="CART"))
+        tagged = register(Name="CART", TaggedAddresses=GRPC_ENDPOINT)
+        self.blocking_query("a new tagged address", "health/service/CART", 30, tagged)
+
+    def definition_files(self):
+        programs = self.cluster.programs
+        directory = programs.directory / "definitions"
+        directory.mkdir()
+        three = Agent("three", programs.port(), programs.port(), None)
+
+        def save(files):
+            for name, content in files.items():
+                if content is None:
+                    (directory / name).unlink()
+                else:
+                    programs.write("draft", content).replace(directory / name)
+
+        def compare(stage, statuses):
+            def at_agent():
+                return {key: check["Status"] for key, check in three.get("agent/checks").items()}
+
+            def instances(services):
+                return {key: (service["Port"], service["Tags"]) for key, service in services.items()}
+
+            def in_catalog():
+                return instances((self.two.get("catalog/node/three") or {}).get("Services", {}))
+
+            wait_for(f"the checks {stage}", at_agent, statuses)
+            wait_for(f"the catalog {stage}", in_catalog, instances(three.get("agent/services")))
+            for agent, path in ((three, "agent/services"), (three, "agent/checks"), (self.two, "catalog/node/three")):
+                self.send(agent, "GET", path, case=f"GET {path} from files {stage}")
+
+        save(definitions.FILES)
+        three.process = self.cluster.start_with_definitions(three, directory)
+        compare("at the start", definitions.STATUSES)
+        wait_for("the health of the scripts", lambda: self.two.passing("job"), ["job-0"])
+        script = {"Name": "new", "Check": {"Args": ["true"], "Interval": "10s"}}
+        self.send(three, "PUT", "agent/service/register", script, case="register: script check beside files")
+
+        # The reload must keep this report and this registration.
+        three.put("agent/check/pass/service:Billing_API?note=reported")
+        three.put("agent/service/register", {"Name": "registered", "Port": 80})
+        save(definitions.EDITS)
+        three.process.send_signal(signal.SIGHUP)
+        compare("after an edit", definitions.STATUSES_AFTER_EDITS)
+
+        save(definitions.INVALID_EDITS)
+        three.process.send_signal(signal.SIGHUP)
+        log = f"{type(self.cluster).__name__.lower()}-three"
+        wait_for("an error that names the file", lambda: "broken.hcl" in programs.log(log))
+        compare("after an invalid edit", definitions.STATUSES_AFTER_EDITS)
+
     def death(self):
         self.one.process.kill()
         wait_for("the death", lambda: self.two.passing("db"), [])
@@ -424,6 +561,8 @@ def observe(cluster):
     scenario.reads()
     scenario.blocking_queries()
     scenario.maintenance()
+    scenario.registrations_as_written()
     scenario.writes()
+    scenario.definition_files()
     scenario.death()
     return scenario.seen

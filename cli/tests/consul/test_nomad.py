@@ -8,6 +8,9 @@ from programs import BACKEND, HOST, request
 
 SECOND = 1_000_000_000
 
+# Nomad compares the agent's name of a service with its own, case included. It allows no `_` in a name.
+SERVICE = "Shop-Web"
+
 
 class Nomad(ClusterTest):
     def start_nomad(self):
@@ -53,7 +56,7 @@ class Nomad(ClusterTest):
         group = {
             "Name": "web",
             "Networks": [{"DynamicPorts": [{"Label": "http"}]}],
-            "Services": [{"Name": "web", "PortLabel": "http", "Tags": [version], "Checks": [check]}],
+            "Services": [{"Name": SERVICE, "PortLabel": "http", "Tags": [version], "Checks": [check]}],
             "Update": {"MinHealthyTime": SECOND},
             "Tasks": [{"Name": "web", "Driver": "raw_exec", "Config": {"command": "timeout", "args": command}}],
         }
@@ -64,8 +67,8 @@ class Nomad(ClusterTest):
         return latest.get("JobVersion"), latest.get("Status")
 
     def answers(self):
-        services = [entry["Service"] for entry in self.two.get("health/service/web?passing")]
-        return [(it["Tags"], request(it["Port"], "GET", "/").text) for it in services]
+        services = [entry["Service"] for entry in self.two.get(f"health/service/{SERVICE}?passing")]
+        return [(it["Service"], it["Tags"], request(it["Port"], "GET", "/").text) for it in services]
 
     def test_job_is_deployed_updated_and_stopped(self):
         self.backend, self.status = self.programs.write("backend.py", BACKEND), self.programs.write("status", "200")
@@ -73,8 +76,8 @@ class Nomad(ClusterTest):
         for number, version in enumerate(("v1", "v2")):
             self.deploy(version)
             self.wait_for(f"the deployment of {version}", self.deployment, (number, "successful"))
-            self.wait_for(f"only {version}", self.answers, [([version], version)])
+            self.wait_for(f"only {version}", self.answers, [(SERVICE, [version], version)])
         self.nomad("DELETE", "job/web")
-        self.wait_for("the deregistration", lambda: self.two.get("catalog/service/web"), [])
+        self.wait_for("the deregistration", lambda: self.two.get(f"catalog/service/{SERVICE}"), [])
         states = lambda: {it["ClientStatus"] for it in self.nomad("GET", "allocations")}  # noqa: E731
         self.wait_for("the end of the tasks", states, {"complete"})

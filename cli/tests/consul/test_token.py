@@ -4,14 +4,13 @@ import unittest
 
 import consul
 import test_command_line
+import test_nomad
 import test_prometheus
 import test_py_consul
 import test_traefik
 import test_vault
-from clusters import AGAINST_CONSUL, Agent
+from clusters import AGAINST_CONSUL, TOKEN, Agent
 from programs import HOST
-
-TOKEN = "5b1f0c9e-7a43-4d2b-9c68-0e3f5a7d1b24"
 
 
 class Traefik(test_traefik.Traefik):
@@ -24,6 +23,10 @@ class Prometheus(test_prometheus.Prometheus):
 
 
 class Vault(test_vault.Vault):
+    token = TOKEN
+
+
+class Nomad(test_nomad.Nomad):
     token = TOKEN
 
 

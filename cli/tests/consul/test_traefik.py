@@ -6,20 +6,23 @@ from programs import HOST, request
 TAGS = ["traefik.enable=true", "traefik.http.routers.web.rule=Host(`web.test`) && PathPrefix(`/`)"]
 
 
-class Traefik(ClusterTest):
-    def start_traefik(self, **provider):
-        self.port = self.programs.port()
-        endpoint = {"address": self.server.address, "token": self.token or ""}
-        settings = {
-            "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
-            "entryPoints": {"web": {"address": f"{HOST}:{self.port}"}},
-            "providers": {
-                "providersThrottleDuration": "100ms",
-                "consulCatalog": {"endpoint": endpoint, "exposedByDefault": False} | provider,
-            },
-        }
-        self.programs.start("traefik", "traefik", "--configFile", self.programs.write("traefik.yml", settings))
+def start_traefik(programs, agent, throttle="100ms", **provider):
+    """Starts a Traefik that reads the catalog at `agent` and retries no request. Returns its port."""
+    port = programs.port()
+    endpoint = {"address": agent.address, "token": agent.token or ""}
+    settings = {
+        "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
+        "entryPoints": {"web": {"address": f"{HOST}:{port}"}},
+        "providers": {
+            "providersThrottleDuration": throttle,
+            "consulCatalog": {"endpoint": endpoint, "exposedByDefault": False} | provider,
+        },
+    }
+    programs.start("traefik", "traefik", "--configFile", programs.write("traefik.yml", settings))
+    return port
 
+
+class Traefik(ClusterTest):
     def answers(self):
         """Returns the backends that answer six requests, and the status of each failed request."""
         responses = [request(self.port, "GET", "/", headers={"Host": "web.test"}) for _ in range(6)]
@@ -29,7 +32,7 @@ class Traefik(ClusterTest):
         a, b, c, hidden = (self.programs.backend(name) for name in ("a", "b", "c", "hidden"))
         self.one.register("web", a, Tags=TAGS)
         self.one.register("web", hidden)
-        self.start_traefik(**provider)
+        self.port = start_traefik(self.programs, self.server, **provider)
         self.wait_for("the first backend", self.answers, {"a"})
 
         self.one.register("web", b, Tags=TAGS)
