@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
+use coterie_common::Version;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
 
-use super::operations::Operation;
+use super::operations::{Operation, join};
 use super::updates::{UPDATES, Update};
 use super::{Results, ResultsArgs};
 
@@ -23,6 +24,9 @@ const REGRESSION_RATIO_MAX: f64 = 1.05;
 
 /// The largest acceptable ratio of a scoped member's update to an unscoped one's.
 const SCOPED_RATIO_MAX: f64 = 1.1;
+
+/// The largest acceptable ratio of an entry with the history to one at version 5, which has none.
+const HISTORY_RATIO_MAX: f64 = 1.05;
 
 /// Command-line options of `coterie bench instructions`.
 #[derive(Args, Clone, Debug)]
@@ -38,6 +42,8 @@ pub(super) struct InstructionsArgs {
     update: Option<Update>,
     #[arg(long, hide = true, requires = "update")]
     scoped: bool,
+    #[arg(long, hide = true, requires = "times")]
+    without_history: bool,
     #[arg(long, hide = true)]
     times: Option<usize>,
     #[command(flatten)]
@@ -45,21 +51,30 @@ pub(super) struct InstructionsArgs {
 }
 
 pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
+    let version = if args.without_history { Version::FIFTH } else { Version::LATEST };
     if let (Some(operation), Some(times)) = (args.chore, args.times) {
-        operation.run(times);
+        match operation {
+            Operation::Join => join(version, times),
+            _ => operation.run(times),
+        }
         return Ok(());
     }
     if let (Some(update), Some(times)) = (args.update, args.times) {
-        update.run(args.scoped, times);
+        update.run(version, args.scoped, times);
         return Ok(());
     }
     let before = args.baseline.as_deref().map(read_baseline).transpose()?;
     let mut results = Results::new("Instructions per operation".to_owned(), args.results);
     let mut problems = Vec::new();
+    // The arguments, the repetitions and the count of each measurement that applies entries.
+    let mut entries = Vec::new();
     for operation in Operation::value_variants() {
         let name = value_name(operation);
         let each = count_each(&["--chore", &name], TIMES)?;
         results.add(&name, format_args!("{name:<9} {each:8.0}"), &[("instructions", each.round())]);
+        if matches!(operation, Operation::Join) {
+            entries.push(("--chore", name.clone(), TIMES, each));
+        }
         match before.as_ref().map(|before| before.get(&name)) {
             Some(Some(before)) if each > before * REGRESSION_RATIO_MAX => {
                 problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
@@ -82,6 +97,19 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
             problems.push(format!(
                 "an update of {name} takes {ratio:.2} times as many instructions with a scope"
             ));
+        }
+        entries.push(("--update", name, UPDATES, each));
+    }
+    for (option, name, times, each) in entries {
+        let without = count_each(&[option, &name, "--without-history"], times)?;
+        let ratio = each / without;
+        results.add(
+            &format!("{name} without history"),
+            format_args!("{name:<9} {without:8.0} without the history, which makes it {ratio:.3} times"),
+            &[("instructions", without.round())],
+        );
+        if ratio > HISTORY_RATIO_MAX {
+            problems.push(format!("{name} takes {ratio:.2} times as many instructions with the history"));
         }
     }
     results.finish();

@@ -10,7 +10,7 @@ use coterie_common::message::{
     SessionMessage, Subject, Vote,
 };
 use coterie_common::{
-    Address, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Wire,
+    Address, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, RunId, Tags, Version, Wire,
 };
 use coterie_peer::core::{Config, ConnectionId, Input, Peer, SeedSlot};
 use coterie_seed::core::entry::Body;
@@ -49,7 +49,7 @@ impl Operation {
                 let mut peer = linked_peer();
                 (1..=times as u64).for_each(|number| deliver(&mut peer, rumor(number)));
             }
-            Operation::Join => join(times),
+            Operation::Join => join(Version::LATEST, times),
             Operation::Encode => {
                 let view = view(RunId::NONE);
                 (0..times).for_each(|_| drop(encode(&view, Wire::Native, id(0).address)));
@@ -127,12 +127,12 @@ fn rumor(sequence: u64) -> Message {
 }
 
 /// Applies `times` joins to the registry of a cluster with one seed.
-fn join(times: usize) {
+pub(super) fn join(version: Version, times: usize) {
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![[SeedId(0)].into()]);
     let seed_record = SeedRecord { address: "10.0.0.1:5011".to_owned(), directory_id: Some(77), key: None };
     let bootstrap = Body::Bootstrap { cluster: ClusterId([3; 16]), seeds: [(SeedId(0), seed_record)].into() };
-    registry.apply(1, &Entry::new(bootstrap));
+    registry.apply(1, &Entry { version, ..Entry::new(bootstrap) });
     for number in 1..=times {
         let ballot = BallotId { term: 1, number: number as u64 };
         let replaces = Incarnation::NONE;

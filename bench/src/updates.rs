@@ -1,4 +1,4 @@
-//! The updates of members whose cost `coterie bench instructions` compares with and without a scope.
+//! The updates of members whose cost `coterie bench instructions` compares with and without a scope, and with and without the history.
 
 use std::sync::Arc;
 
@@ -43,9 +43,9 @@ pub(super) enum Update {
 
 impl Update {
     /// Applies one update each of `times` members. The preparation does not depend on `times`.
-    pub(super) fn run(self, is_scoped: bool, times: usize) {
+    pub(super) fn run(self, version: Version, is_scoped: bool, times: usize) {
         let seed_key = SecretKey::from_bytes([0; 32]);
-        let mut registry = secure_registry(&seed_key);
+        let mut registry = secure_registry(&seed_key, version);
         let token = token(&seed_key, is_scoped);
         let mut entries = Vec::new();
         for number in 1..=MEMBERS {
@@ -82,7 +82,7 @@ impl Update {
                 let services =
                     services.map(|name| (name.to_owned(), Service { port: 80, is_healthy })).into();
                 let advertisement = Advertisement { services, is_draining: false };
-                OwnAction::Services(ServiceUpdate { member, sequence, advertisement })
+                OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement))
             }
             Update::Instances => record(Record::Instances(
                 services.map(|name| ServiceInstance::new(name, 80).with_health(is_healthy.into())).into(),
@@ -109,7 +109,7 @@ fn apply(registry: &mut Registry, entry: &Entry) -> Applied {
 }
 
 /// Returns the registry of a secure cluster with one seed.
-fn secure_registry(seed_key: &SecretKey) -> Registry {
+fn secure_registry(seed_key: &SecretKey, version: Version) -> Registry {
     let mut registry = Registry::default();
     registry.set_voter_sets(0, vec![[SeedId(0)].into()]);
     let seed = SeedRecord {
@@ -121,7 +121,7 @@ fn secure_registry(seed_key: &SecretKey) -> Registry {
         &mut registry,
         &Entry::new(Body::Bootstrap { cluster: CLUSTER, seeds: [(SeedId(0), seed)].into() }),
     );
-    apply(&mut registry, &Entry::new(Body::Upgrade(Version::FIFTH)));
+    apply(&mut registry, &Entry::new(Body::Upgrade(version)));
     registry
 }
 
@@ -178,7 +178,7 @@ mod tests {
     fn scope_refuses_no_measured_update() {
         let [seed_key, key] = [0, 1].map(|number| SecretKey::from_bytes([number; 32]));
         let [unscoped, scoped] = [false, true].map(|is_scoped| {
-            let mut registry = secure_registry(&seed_key);
+            let mut registry = secure_registry(&seed_key, Version::LATEST);
             let member = join(&mut registry, &seed_key, &token(&seed_key, is_scoped), &key, 1);
             assert_eq!(registry.scope_of(member).is_some(), is_scoped);
             for update in Update::value_variants() {

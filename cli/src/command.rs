@@ -21,6 +21,7 @@ use crate::change_member::{DrainArgs, TagArgs, drain, tag};
 use crate::doctor::{DoctorArgs, doctor};
 use crate::elections::{ElectionsArgs, elections};
 use crate::explain::{DeathFormat, DeathSelector, explain};
+use crate::history::HistoryArgs;
 use crate::keygen::keygen;
 use crate::lead::{LeadArgs, lead};
 use crate::manual;
@@ -58,6 +59,7 @@ pub struct Cli {
 /// A parsed command. `--help` lists the commands in this order: run, inspect, change, security, tooling.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, reason = "the flattened `AnySeed` documents its own options")]
+#[expect(clippy::large_enum_variant, reason = "a process has one command")]
 pub enum Command {
     /// Run a demo cluster on this machine
     ///
@@ -179,15 +181,18 @@ pub enum Command {
     /// queries every seed, even with --seed, and waits up to one second.
     #[command(after_help = "Example:\n  coterie status --seed 127.0.0.1:5011")]
     Status(StatusArgs),
-    /// Show how a member's death was detected
+    /// Show why a member died, or the history of a service, an election, a shard group or the cluster
     ///
-    /// Prints a timeline: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the
+    /// With an option of the history, prints one line per event: its time, its epoch, its cause, and the actor if the seeds
+    /// know one. The history needs cluster version 6.
+    ///
+    /// Otherwise prints the timeline of a death: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the
     /// ballot (the seeds' vote), each seed's probe result, and when each node learned of the death. Times are
     /// milliseconds since the first step. The timeline omits the delay between the report and the ballot, because
     /// different hosts' clocks record the two.
     ///
     /// Exits with status 1 if no seed has a record of the death.
-    #[command(after_help = "Example:\n  coterie explain 10.0.0.7:6001")]
+    #[command(after_help = "Example:\n  coterie explain --election cron --since 12h")]
     Explain {
         /// The death: a member's address, an incarnation, a `name` tag, a node name from `coterie up` such as p3, or `last`
         #[arg(value_name = "WHICH", default_value = "last")]
@@ -197,6 +202,8 @@ pub enum Command {
         format: DeathFormat,
         #[command(flatten)]
         seed: AnySeed,
+        #[command(flatten)]
+        history: HistoryArgs,
     },
     /// Check that every node is reachable from this host and ready
     ///
@@ -231,9 +238,7 @@ pub enum Command {
     ///
     /// So does a token without a scope in a cluster that has scoped tokens, a token in use that expires within 7 days or
     /// has lost its signer, and a token whose members hold 90% of a quota.
-    #[command(
-        after_help = "Examples:\n  coterie doctor --config config.csv\n  coterie doctor --services-dir services"
-    )]
+    #[command(after_help = "Example:\n  coterie doctor --config config.csv")]
     Doctor(DoctorArgs),
     /// Broadcast a message to all peers
     ///
@@ -486,7 +491,9 @@ impl Command {
             Command::Elections(args) => block_on(elections(args)),
             Command::Shards(args) => block_on(shards(args)),
             Command::Watch { seed, limit } => block_on(watch(seed, limit)),
-            Command::Explain { death, format, seed } => block_on(explain(seed, death, format)),
+            Command::Explain { death, format, seed, history } => {
+                block_on(explain(seed, death, history, format))
+            }
             Command::Top { seed } => block_on(top(seed)),
             Command::Reach { seed } => block_on(reach(seed)),
             Command::Rtt { from, to, seed } => block_on(rtt(seed, from, to)),

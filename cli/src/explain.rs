@@ -1,4 +1,4 @@
-//! `coterie explain`: shows how a death was detected, from the evidence that the seeds still store.
+//! `coterie explain`: shows how a death was detected, from the evidence that the seeds still store. `history` has its other subjects.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -11,6 +11,7 @@ use coterie_common::{Address, Ended, Ending, Incarnation};
 use coterie_integrations::{EvidenceJson, query_confirmation_times};
 
 use crate::evidence::timeline;
+use crate::history::{HistoryArgs, print_history};
 use crate::member_name::{find_dead_member, resolve_address};
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::traces::{perfetto, shiviz};
@@ -69,18 +70,35 @@ impl DeathSelector {
 /// Output formats of `coterie explain`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum DeathFormat {
-    /// A timeline with one step per line
+    /// A timeline with one step or event per line
     Text,
-    /// The same object as `/v1/deaths/N` in the HTTP API
+    /// The same object as `/v1/deaths/N` or `/v1/history` in the HTTP API
     Json,
-    /// A trace to open in ui.perfetto.dev
+    /// A trace of a death, to open in ui.perfetto.dev
     Perfetto,
-    /// A log with vector clocks, for the ShiViz visualiser
+    /// A log of a death with vector clocks, for the ShiViz visualiser
     Shiviz,
 }
 
+/// Prints the history if `history` has an option, and otherwise the death that `selector` names.
+pub async fn explain(
+    seed: AnySeed,
+    selector: DeathSelector,
+    history: HistoryArgs,
+    format: DeathFormat,
+) -> Result<(), Failure> {
+    match (history.into_query(&seed).await?, format) {
+        (None, _) => explain_death(seed, selector, format).await,
+        (Some(query), DeathFormat::Text) => print_history(&seed, query, false).await,
+        (Some(query), DeathFormat::Json) => print_history(&seed, query, true).await,
+        (Some(_), DeathFormat::Perfetto | DeathFormat::Shiviz) => {
+            Err(Failure::usage("the history has the formats text and json; the others show a death"))
+        }
+    }
+}
+
 /// Fetches the evidence for a death and prints it in `format`.
-pub async fn explain(seed: AnySeed, selector: DeathSelector, format: DeathFormat) -> Result<(), Failure> {
+async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathFormat) -> Result<(), Failure> {
     let selector = selector.resolve_name(&seed).await?;
     let evidence = seed.query(async |mut session| {
         let is_view = |message| match message {

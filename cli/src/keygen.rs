@@ -67,7 +67,8 @@ pub fn keygen(list: Option<&Path>, rotated: Option<&str>, to: Option<&Path>) -> 
     }
     // A rotation updates only one host's list, so the keys that this list already had may be outdated.
     let advice = if rotated.is_some() {
-        "after the restart, copy only the changed line into the other nodes' lists"
+        "after the restart, copy only the changed line into the other nodes' lists, or give them the output of \
+         `coterie status --format seed-list`"
     } else if keys.is_empty() {
         "no key was added"
     } else if keys.len() < list.seeds.len() {

@@ -107,8 +107,9 @@ fn table_details(endpoint: &Endpoint) -> String {
     let id = (instance.id != instance.service).then(|| format!(" id={}", Value::from(instance.id.as_str())));
     let weight = (instance.weight != 1).then(|| format!(" weight={}", instance.weight));
     let degraded = (instance.health == Health::Degraded).then(|| " degraded".to_owned());
+    let reason = instance.reason.as_deref().map(|reason| format!(" reason={}", Value::from(reason)));
     let tags = instance.tags.iter().map(|tag| format!(" tag={}", Value::from(tag.as_str())));
-    let words = id.into_iter().chain(weight).chain(degraded).chain(tags);
+    let words = id.into_iter().chain(weight).chain(degraded).chain(reason).chain(tags);
     let words: String = words.chain([format_tags(&metadata.collect())]).collect();
     if words.is_empty() { words } else { format!(" ({})", words.trim_start()) }
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::availability::{ElectionState, Workload};
 use crate::group_state::GroupState;
 use crate::seed_client::{AnySeed, print};
+use crate::seed_list::print_seed_list;
 use crate::snapshot::observe_with_groups;
 use crate::versions::{print_status_lines, survey_seeds};
 
@@ -38,12 +39,18 @@ enum StatusFormat {
     Text,
     /// One object, with all counters
     Json,
+    /// The cluster's current seeds with their keys, as the content of a seed list file
+    SeedList,
 }
 
 /// Prints the status of the first seed that answers.
 pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     let StatusArgs { seed, explain, format, require_leader } = args;
     let (status, mut session) = seed.status_with_session().await?;
+    if matches!(format, StatusFormat::SeedList) {
+        print_seed_list(&status, &mut session).await?;
+        return check_leader(&status, require_leader);
+    }
     let outages = session.outages().clone();
     let capacity = session.capacity().await.ok().flatten();
     // A seed that serves no view still has a status.
@@ -60,7 +67,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
         )
     });
     match format {
-        StatusFormat::Text => {
+        StatusFormat::Text | StatusFormat::SeedList => {
             // The survey waits for seeds that hang, so print the rest first.
             print_text(&status)?;
             for line in work.iter().flat_map(|work| work.describe("this seed")) {
@@ -89,8 +96,12 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
             print(&json.to_string())?;
         }
     }
-    if require_leader && status.leader.is_none() {
-        return Err(Failure::running(describe_no_leader(&status)));
+    check_leader(&status, require_leader)
+}
+
+fn check_leader(status: &SeedStatus, is_required: bool) -> Result<(), Failure> {
+    if is_required && status.leader.is_none() {
+        return Err(Failure::running(describe_no_leader(status)));
     }
     Ok(())
 }

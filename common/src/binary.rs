@@ -50,6 +50,22 @@ pub(crate) fn append<T: Serialize>(message: &T, out: &mut BytesMut) {
     assert!(result.is_ok(), "cannot serialize a message: {result:?}");
 }
 
+/// Appends the result of [`to_bytes`] to `out`.
+pub fn append_bytes<T: Serialize>(value: &T, out: &mut Vec<u8>) {
+    struct Appender<'a>(&'a mut Vec<u8>);
+
+    impl bincode::enc::write::Writer for Appender<'_> {
+        #[inline]
+        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+            self.0.extend_from_slice(bytes);
+            Ok(())
+        }
+    }
+
+    let result = bincode::serde::encode_into_writer(value, Appender(out), bincode::config::standard());
+    assert!(result.is_ok(), "cannot serialize a value: {result:?}");
+}
+
 /// Deserializes a value from untrusted `bytes`. Trailing bytes are an error.
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
     finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG))

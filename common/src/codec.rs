@@ -9,8 +9,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use crate::binary::{
-    MalformedError, encoded_size, from_borrowed_bytes, from_bytes, from_large_bytes, from_trusted_bytes,
-    to_bytes,
+    MalformedError, append_bytes, encoded_size, from_borrowed_bytes, from_bytes, from_large_bytes,
+    from_trusted_bytes, to_bytes,
 };
 use crate::json::{self, JsonError};
 use crate::{Address, Message, Wire, binary};

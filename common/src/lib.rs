@@ -51,6 +51,7 @@ pub mod seed_list;
 pub mod service;
 pub mod shard_group;
 pub mod shards;
+mod short_line;
 pub mod timeouts;
 pub mod token;
 pub mod version;
@@ -88,6 +89,7 @@ pub use majority::majority;
 pub use member::RunId as Life;
 pub use member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
 pub use message::Message;
+pub use message::history;
 pub use probe::{Effort, PROBE_CONNECTIONS, PendingProbe, ProbeOrder, ProbeTarget};
 pub use probe_table::{ProbeTable, RunningProbe};
 pub use proof::Proof;
@@ -95,10 +97,11 @@ pub use rejection::{RejectReason, Rejection};
 pub use rng::SeededRng;
 pub use scope::{Amounts, Pattern, Quota, Scope};
 pub use service::{
-    Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, Instance,
-    InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog, Service,
-    ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name, check_instance_totals,
-    check_instances, check_service_name, differing_ids, differing_instances, find_instance,
+    Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, HealthReasons,
+    Instance, InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog,
+    Service, ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name,
+    check_instance_totals, check_instances, check_service_name, differing_ids, differing_instances,
+    find_instance, health_reason,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
 pub use token::{Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};

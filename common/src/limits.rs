@@ -515,6 +515,28 @@ pub const DEFINITION_FILES_MAX: usize = 1_024;
 /// The maximum size of those files together, in bytes. The peer reads them every second.
 pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
 
+/// The maximum length of the reason why an instance is not healthy, in bytes.
+pub const HEALTH_REASON_BYTES_MAX: usize = 64;
+
+/// The number of registered instances, and of advertised services, above which the seeds store no further reason. With
+/// that many reasons, the largest catalog still fits in [`LARGE_MESSAGE_BYTES_MAX`].
+pub const INSTANCES_WITH_REASONS_MAX: usize = 16_384;
+
+const _: () = assert!(
+    LARGE_ALL_INSTANCE_BYTES_MAX
+        + 42 * MEMBERS_MAX
+        + INSTANCES_WITH_REASONS_MAX * (HEALTH_REASON_BYTES_MAX + 4)
+        < LARGE_MESSAGE_BYTES_MAX
+);
+
+// ---- the history of events ----
+
+/// The maximum length of one claim that a member attaches to an update, in bytes.
+pub const CLAIM_BYTES_MAX: usize = 200;
+
+/// The maximum number of claims of one update.
+pub const CLAIMS_MAX: usize = 32;
+
 // ---- tokens ----
 
 /// The maximum size of a token's name and scope together, in bytes. It fits about 200 short names.

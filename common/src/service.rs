@@ -9,6 +9,7 @@ mod consul_fields;
 mod instance;
 mod member_map;
 mod pending;
+mod update_encoding;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +17,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
+use crate::limits::{HEALTH_REASON_BYTES_MAX, SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX};
+use crate::short_line::is_short_line;
 use crate::{Epoch, EventLine, MemberId, RejectReason, Rejection};
 
 pub use catalog::{Availability, Catalog, Instance};
@@ -26,7 +28,7 @@ pub use changes::{
 pub use consul_fields::{ConsulFields, TaggedAddress};
 pub(crate) use instance::is_host;
 pub use instance::{
-    Endpoint, Health, MemberInstances, ServiceInstance, check_instance_totals, check_instances,
+    Endpoint, Health, MemberInstances, ServiceInstance, check_instance_totals, check_instances, health_reason,
 };
 pub use pending::PendingCatalog;
 
@@ -93,8 +95,11 @@ impl fmt::Display for Advertisement {
     }
 }
 
+/// The reasons why advertised services are unhealthy, by name.
+pub type HealthReasons = BTreeMap<String, String>;
+
 /// A replacement of a member's advertisement.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceUpdate {
     /// The member.
     pub member: MemberId,
@@ -102,9 +107,27 @@ pub struct ServiceUpdate {
     pub sequence: u64,
     /// The complete new state.
     pub advertisement: Advertisement,
+    /// The reasons of its unhealthy services. Any reason needs cluster version 6.
+    pub reasons: HealthReasons,
 }
 
 impl ServiceUpdate {
+    /// Creates an update without reasons.
+    pub fn new(member: MemberId, sequence: u64, advertisement: Advertisement) -> Self {
+        ServiceUpdate { member, sequence, advertisement, reasons: HealthReasons::new() }
+    }
+
+    /// Checks the advertisement, and that each reason is short and belongs to one of its services.
+    pub fn check(&self) -> Result<(), ServiceError> {
+        let is_valid = |(name, reason): (&String, &String)| {
+            self.advertisement.services.contains_key(name) && is_short_line(reason, HEALTH_REASON_BYTES_MAX)
+        };
+        if !self.reasons.iter().all(is_valid) {
+            return Err(ServiceError::Invalid("a reason is too long, or belongs to no service".to_owned()));
+        }
+        self.advertisement.check()
+    }
+
     /// Returns the `SERVICES` line for the event log. `epoch` is that of a view that has the update.
     pub fn line(&self, epoch: Epoch) -> EventLine {
         EventLine::new("SERVICES")
@@ -134,6 +157,13 @@ impl CatalogUpdate {
     /// Creates an update that concerns no registered instance.
     pub fn new(epoch: Epoch, members: Vec<Arc<ServiceUpdate>>) -> Self {
         CatalogUpdate { epoch, members, instances: Vec::new() }
+    }
+
+    /// Removes the reasons of the advertised services, which a client below version 6 cannot decode.
+    pub fn remove_reasons(&mut self) {
+        for update in self.members.iter_mut().filter(|it| !it.reasons.is_empty()) {
+            Arc::make_mut(update).reasons.clear();
+        }
     }
 }
 

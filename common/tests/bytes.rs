@@ -10,6 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::codec::{self, Decoded};
+use coterie_common::history::{
+    Actor, Claims, ClusterEvent, EventCause, EventKind, Gap, HistoryEvent, HistoryMessage, HistoryPart,
+    HistoryQuery, HistorySubject, InstanceChange, InstanceEvent, MemberEvent, Moment, ShardsChange,
+    UpdateKind,
+};
 use coterie_common::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
     DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures, Head, History,
@@ -28,10 +33,10 @@ use coterie_common::shard_group::{
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
-    Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation, InstanceChanges,
-    Leaders, Member, MemberId, MemberInstanceChanges, MemberInstances, Message, Past, RejectReason,
-    Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service, ServiceInstance,
-    ServiceUpdate, Timestamp, Token, TokenRenewals, TokenSummary, Version, VersionRange, Wire,
+    ConsulFields, Ended, Ending, Epoch, Event, Finding, Health, Histogram, HostEvidence, Incarnation,
+    InstanceChanges, Leaders, Member, MemberId, MemberInstanceChanges, MemberInstances, Message, Past,
+    RejectReason, Rejection, Restriction, Rights, RunId, Scope, SecretKey, SeedKey, Service, ServiceInstance,
+    ServiceUpdate, TaggedAddress, Timestamp, Token, TokenRenewals, TokenSummary, Version, VersionRange, Wire,
 };
 
 fn at(port: u16) -> Address {
@@ -464,7 +469,7 @@ fn third_version() -> Vec<Message> {
 fn fourth_version() -> Vec<Message> {
     let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
-    let update = ServiceUpdate { member: id(6001), sequence: 4, advertisement };
+    let update = ServiceUpdate::new(id(6001), 4, advertisement);
     let catalog = Arc::new(CatalogUpdate::new(Epoch(9), vec![Arc::new(update.clone())]));
     let services = own(OwnAction::Services(update));
     let forwarded = MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Own(services.clone()) };
@@ -696,6 +701,8 @@ fn sixth_version() -> Vec<Message> {
         .chain(failures().map(Message::Session))
         .chain([Message::Mesh(MeshMessage::ReachabilityProposal(reachability))])
         .chain(renewals())
+        .chain(extensions().map(Message::Session))
+        .chain(history())
         .collect()
 }
 
@@ -743,6 +750,80 @@ fn renewals() -> Vec<Message> {
     ];
     let session = session.map(SessionMessage::Renewal).map(Message::Session);
     session.into_iter().chain(mesh.map(MeshMessage::Renewal).map(Message::Mesh)).collect()
+}
+
+/// The released messages with the fields that version 6 adds.
+fn extensions() -> [SessionMessage; 2] {
+    let (key, member) = (SecretKey::from_bytes([7; 32]), id(6001));
+    let mut instance = ServiceInstance::new("my_web", 80).with_health(Health::Unhealthy);
+    let tagged_addresses =
+        [("wan".to_owned(), TaggedAddress { address: "192.0.2.1".to_owned(), port: 81 })].into();
+    let fields =
+        ConsulFields { spelling: Some("My_Web".to_owned()), enable_tag_override: true, tagged_addresses };
+    (instance.consul, instance.reason) = (Some(fields.into()), Some("status 503".to_owned()));
+    let record =
+        OwnAction::Record(RecordUpdate { member, sequence: 5, record: Record::Instances(vec![instance]) });
+    let services = [("web".to_owned(), Service { port: 80, is_healthy: false })].into();
+    let mut update = ServiceUpdate::new(member, 5, Advertisement { services, is_draining: true });
+    update.reasons.insert("web".to_owned(), "timed out".to_owned());
+    [
+        SessionMessage::Own(OwnRequest::new(&key, record)),
+        SessionMessage::Own(OwnRequest::with_claims(
+            &key,
+            OwnAction::Services(update),
+            Claims::single("", "why"),
+        )),
+    ]
+}
+
+/// The messages about the history. The seeds also store the events in this form.
+fn history() -> Vec<Message> {
+    let (member, name) = (id(6001), || "a".to_owned());
+    let key = Some(SecretKey::from_bytes([7; 32]).public());
+    let actor = Box::new(Actor { address: Some(name()), key, seed: Some(name()), token: Some(name()) });
+    let instance = InstanceEvent {
+        change: InstanceChange::Health,
+        service: name(),
+        member,
+        id: "b".to_owned(),
+        host: None,
+        port: 80,
+        health: Health::Degraded,
+        reason: Some("c".to_owned()),
+        is_draining: true,
+    };
+    let died = MemberEvent::Died(Cause::PingsMissed, Certainty::Silent);
+    let moment = Moment { epoch: Epoch(9), at: Timestamp::from_micros(5) };
+    let events = [
+        (EventKind::Cluster(ClusterEvent::SeedRemoved(name())), EventCause::Operator),
+        (EventKind::Member(member, died), EventCause::Seeds),
+        (EventKind::Instance(instance), EventCause::Own),
+        (
+            EventKind::Leader { election: name(), leader: Some((member, 4)), former: None },
+            EventCause::Member(member, died),
+        ),
+        (
+            EventKind::Shards { group: name(), change: ShardsChange::Granted(member), shards: vec![7] },
+            EventCause::Update(member, UpdateKind::ReleasedOnRequest(Epoch(3))),
+        ),
+    ];
+    let event = |(kind, cause)| (moment, HistoryEvent { kind, cause, claim: Some(name()), actor: None });
+    let gaps = vec![Gap { subject: name(), until: moment }];
+    let part = HistoryPart {
+        starts: Some(moment),
+        gaps,
+        has_more: true,
+        holder: Some((member, 4)),
+        events: events.map(event).into(),
+    };
+    let subject = HistorySubject::Shards(name(), Some(7));
+    let query = HistoryQuery { subject, since: Some(moment.at), until: None, limit: Some(2) };
+    vec![
+        Message::Session(SessionMessage::History(HistoryMessage::Request(query.into()))),
+        Message::Session(SessionMessage::History(HistoryMessage::Answer(part.into()))),
+        Message::Session(SessionMessage::SeedsRequest),
+        Message::Mesh(MeshMessage::Actor { number: 3, actor }),
+    ]
 }
 
 /// Version 6 is not released, so its file may still change.

@@ -189,7 +189,7 @@ fn pushes() -> Vec<(Message, Value)> {
     let leaders = Arc::new(Leaders { epoch: Epoch(5), elections: [("jobs".to_owned(), leader)].into() });
     let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
-    let members = vec![Arc::new(ServiceUpdate { member: id(2, 3), sequence: 1, advertisement })];
+    let members = vec![Arc::new(ServiceUpdate::new(id(2, 3), 1, advertisement))];
     let voters = vec![[SeedId(0), SeedId(1)].into()];
     let time = Duration::from_micros(500_999);
     let lease = Lease { nonce: u64::MAX, time, granted: Some(Incarnation(3)), by: SeedId(1), voters };

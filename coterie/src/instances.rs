@@ -73,7 +73,7 @@ impl LocalMember {
     ///
     /// [`Error::Usage`] if this member has no such instance, and otherwise as [`register`](Self::register).
     pub async fn set_instance_health(&self, id: &str, health: Health) -> Result<(), Error> {
-        self.change_instance(id, |instance| instance.health = health).await
+        self.change_instance(id, |instance| *instance = instance.clone().with_health(health)).await
     }
 
     /// Starts or ends maintenance mode for this member's registered instance `id` alone.

@@ -17,6 +17,7 @@ mod files;
 mod follow;
 #[doc(hidden)]
 pub mod fuzz;
+mod history;
 mod hooks;
 mod http;
 mod known;
@@ -46,6 +47,7 @@ pub use confirmed::query_confirmation_times;
 pub use consul::open_services_directory;
 pub use coterie_common::metric::{Metric, MetricDescription, standard_metric_name};
 pub use follow::follow_seed;
+pub use history::{HistoryJson, history_unsupported, parse_time};
 pub use hooks::command::RunningHooks;
 pub use http::deaths::EvidenceJson;
 pub use http::elections::{ElectionJson, ElectionsJson, elections_unsupported};

@@ -24,7 +24,11 @@ pub(crate) fn advertisement_memory(advertisement: &Advertisement) -> usize {
 }
 
 pub(crate) fn instance_memory(instance: &ServiceInstance) -> usize {
-    let texts = [&instance.id, &instance.service].into_iter().chain(&instance.address).chain(&instance.tags);
+    let texts = [&instance.id, &instance.service]
+        .into_iter()
+        .chain(&instance.address)
+        .chain(&instance.reason)
+        .chain(&instance.tags);
     let of_consul = instance.consul.as_ref().map_or(0, |fields| {
         let addresses = fields.tagged_addresses.iter().flat_map(|(name, it)| [name, &it.address]);
         MAP_BYTES + addresses.chain(&fields.spelling).map(|text| text_memory(text)).sum::<usize>()

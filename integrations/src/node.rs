@@ -64,7 +64,13 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Changes a peer's own state and waits for the commit. Returns `None` for a seed, which has no such state.
-    fn change_member(&self, _change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
+    ///
+    /// `claim` names the requester in the history.
+    fn change_member(
+        &self,
+        _change: MemberChange,
+        _claim: String,
+    ) -> Option<NodeFuture<Result<(), Rejection>>> {
         None
     }
 

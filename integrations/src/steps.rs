@@ -36,10 +36,11 @@ struct MemberState {
 impl MemberState {
     fn new(member: Arc<Member>, catalog: &Catalog, earlier: Option<&Self>) -> Self {
         let id = member.id;
-        let advertisement = catalog.advertised_by(id).cloned().unwrap_or_default();
-        let advertised = match earlier.filter(|it| it.advertised.advertisement == advertisement) {
+        let (advertisement, reasons) = catalog.advertised_with_reasons(id);
+        let update = ServiceUpdate { member: id, sequence: 0, advertisement, reasons };
+        let advertised = match earlier.filter(|it| *it.advertised == update) {
             Some(earlier) => Arc::clone(&earlier.advertised),
-            None => Arc::new(ServiceUpdate { member: id, sequence: 0, advertisement }),
+            None => Arc::new(update),
         };
         let instances = catalog.registered_by(id).to_vec();
         let has_same_tags_and_ids = earlier.is_some_and(|earlier| {
@@ -63,7 +64,8 @@ impl MemberState {
             bytes += member_memory(&self.member);
         }
         if next.is_none_or(|next| !Arc::ptr_eq(&self.advertised, &next.advertised)) {
-            bytes += advertisement_memory(&self.advertised.advertisement);
+            bytes +=
+                advertisement_memory(&self.advertised.advertisement) + tags_memory(&self.advertised.reasons);
         }
         let kept = next.map(Self::instances).unwrap_or_default();
         for (position, instance) in self.instances().iter().enumerate() {

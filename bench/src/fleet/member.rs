@@ -155,11 +155,7 @@ impl<'a> FleetMember<'a> {
             (SHARED_SERVICE.to_owned(), Service { port: PORT + 1, is_healthy: true }),
         ]);
         let advertisement = Advertisement { services, is_draining: self.is_draining };
-        self.request(OwnAction::Services(ServiceUpdate {
-            member: self.light.id,
-            sequence: self.sequence,
-            advertisement,
-        }));
+        self.request(OwnAction::Services(ServiceUpdate::new(self.light.id, self.sequence, advertisement)));
     }
 
     fn handle_action(&mut self, action: Action) {

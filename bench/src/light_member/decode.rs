@@ -131,7 +131,7 @@ mod tests {
             vec![CompactChange::SameTags { epoch, member: id }, CompactChange::Full(changes[0].clone())];
         let services = [("web".to_owned(), Service { port: 80, is_healthy: true })].into();
         let advertisement = Advertisement { services, is_draining: false };
-        let updates = vec![Arc::new(ServiceUpdate { member: id, sequence: 8, advertisement })];
+        let updates = vec![Arc::new(ServiceUpdate::new(id, 8, advertisement))];
         let roster = Roster { epoch, members: vec![(member, 2)] }.into();
         for (message, expected) in [
             (

@@ -54,8 +54,8 @@ impl HealthArgs {
         self.health_check.is_some()
     }
 
-    /// Checks a command that has just started, until it counts as failed. Returns the reason of the last check.
-    pub(super) async fn wait_for_failure(self) -> String {
+    /// Checks a command that has just started, until it counts as failed. Returns the last failure.
+    pub(super) async fn wait_for_failure(self) -> coterie_supervision::CheckFailure {
         let Some(check) = self.health_check else { return std::future::pending().await };
         let clock = coterie_common::clock::Clock::start();
         let mut counts_from = clock.now() + self.health_start_period;
@@ -65,7 +65,7 @@ impl HealthArgs {
             match check.run(([0, 0, 0, 0], 0).into(), self.health_timeout).await {
                 Ok(()) => (failures, counts_from) = (0, clock.now()),
                 Err(_) if clock.now() < counts_from => {}
-                Err(failure) if failures + 1 >= self.health_fall => return failure.reason,
+                Err(failure) if failures + 1 >= self.health_fall => return failure,
                 Err(_) => failures += 1,
             }
             tokio::time::sleep(self.health_interval).await;

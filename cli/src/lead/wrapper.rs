@@ -13,6 +13,7 @@ use coterie_common::{Backoff, MemberId, Role};
 use coterie_integrations::IntegrationArgs;
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::{CampaignHandle, Handle, start_integrations};
+use coterie_supervision::CheckFailure;
 use coterie_supervision::child::{
     Group, Launcher, Progress, Request, Signal, Signals, Supervisor, Terminal, exit_with, is_init,
     run_as_init, suspend,
@@ -203,7 +204,10 @@ impl Wrapper {
         inform(&format!("leading {election} with token {token}"));
         let group =
             self.launcher(member, token).and_then(|launcher| Group::spawn(launcher, self.args.kill_mode));
-        let group = group.inspect_err(|_| campaign.fail());
+        let group = group.inspect_err(|_| {
+            campaign.explain("its command did not start".to_owned());
+            campaign.fail();
+        });
         let group = group.map_err(|e| Failure::running(format!("cannot start the command: {e}")))?;
         let started = time_including_suspend();
         let mut term =
@@ -211,6 +215,14 @@ impl Wrapper {
         let ending = self.run_command(&mut term).await;
         let status = term.group.kill().await;
         term.supervisor.release();
+        if term.step_down.is_none() {
+            campaign.explain(match ending {
+                _ if term.is_stopping => "it was stopped by a signal".to_owned(),
+                Ending::Finished => format!("its command has exited with status {status}"),
+                Ending::Lost(reason) => format!("it has lost the leadership ({reason})"),
+                Ending::SupervisorFailed => "the supervisor of its command has failed".to_owned(),
+            });
+        }
         // After a loss, too, the successor waits for this or for the end of the lease.
         if is_failure(&ending, status, term.step_down.as_ref(), term.is_stopping) {
             campaign.fail();
@@ -318,7 +330,8 @@ impl Wrapper {
                     term.step_down = Some(StepDown::Drained);
                     term.group.request_stop(Signal::TERM);
                 }
-                Some(Ok(reason)) = check.join_next(), if !was_ending => {
+                Some(Ok(CheckFailure { kind, reason })) = check.join_next(), if !was_ending => {
+                    term.campaign.explain(format!("the health check of its command has failed: {kind}"));
                     print_line(&format!("coterie: stopping the command, because its health check failed: {reason}"));
                     term.step_down = Some(StepDown::Unhealthy(reason));
                     term.group.request_stop(Signal::TERM);

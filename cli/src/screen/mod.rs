@@ -16,6 +16,8 @@ use ratatui_core::terminal::Terminal;
 use ratatui_core::text::Line;
 use ratatui_core::widgets::Widget;
 use ratatui_crossterm::CrosstermBackend;
+#[cfg(unix)]
+use rustix::event::{PollFd, PollFlags, Timespec};
 
 use input::Input;
 pub(crate) use scene::Dashboard;
@@ -72,9 +74,18 @@ impl Screen {
         self.scene.add_event(escape_controls(&replace_addresses(line, &self.names)).into_owned());
     }
 
-    /// Handles pending key presses and returns the lines that they completed.
+    /// Handles pending key presses and returns the lines that they completed. A closed terminal counts as `quit`.
     pub(crate) fn poll_lines(&mut self) -> io::Result<Vec<String>> {
         let mut lines = Vec::new();
+        // crossterm reads a closed terminal in an endless loop, so call it only for input from an open one.
+        #[cfg(unix)]
+        match stdin_events()? {
+            events if events.intersects(PollFlags::HUP | PollFlags::ERR) => {
+                return Ok(vec!["quit".to_owned()]);
+            }
+            events if events.is_empty() => return Ok(lines),
+            _ => {}
+        }
         while poll(Duration::ZERO)? {
             match read()? {
                 // Windows also reports key releases.
@@ -122,6 +133,15 @@ impl Screen {
         })?;
         Ok(())
     }
+}
+
+/// Returns the state of stdin without waiting. It is `NVAL` where the system cannot poll a terminal.
+#[cfg(unix)]
+fn stdin_events() -> io::Result<PollFlags> {
+    let stdin = io::stdin();
+    let mut polled = [PollFd::new(&stdin, PollFlags::IN)];
+    rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, Some(&Timespec::default())))?;
+    Ok(polled[0].revents())
 }
 
 fn enter_full_screen() -> io::Result<Terminal<CrosstermBackend<Stdout>>> {

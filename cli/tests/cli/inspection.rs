@@ -135,3 +135,33 @@ fn completions_and_man_pages_are_generated() {
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(stderr(&output), "coterie: unknown command \"dance\"; see --help\n");
 }
+
+/// The terminal is not the controlling one, so no SIGHUP arrives.
+#[test]
+fn top_ends_when_its_terminal_closes() {
+    use std::io::Read;
+
+    use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+    let cluster = TestCluster::form(1, 1, &["--messages", "0"]);
+    let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    grantpt(&keyboard).and_then(|()| unlockpt(&keyboard)).unwrap();
+    let path = ptsname(&keyboard, Vec::new()).unwrap().into_string().unwrap();
+    let flags = rustix::fs::OFlags::RDWR | rustix::fs::OFlags::NOCTTY | rustix::fs::OFlags::CLOEXEC;
+    let open = || rustix::fs::open(&path, flags, rustix::fs::Mode::empty()).unwrap();
+    let size = rustix::termios::Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
+    rustix::termios::tcsetwinsize(&keyboard, size).unwrap();
+    let mut command = std::process::Command::new("setsid");
+    command.arg(crate::common::program()).args(["top", "--seed", &cluster.address(0).to_string()]);
+    let mut top = command.stdin(open()).stdout(open()).stderr(open()).spawn().unwrap();
+    // Otherwise a read would block if `top` exited early.
+    drop(command);
+    let (mut screen, mut shown, mut byte) = (std::fs::File::from(keyboard), Vec::new(), [0]);
+    while !shown.ends_with(b"quit") {
+        screen.read_exact(&mut byte).unwrap();
+        shown.extend(byte);
+    }
+    drop(screen);
+    let has_ended = crate::common::became_true(|| top.try_wait().unwrap().is_some());
+    let _ = top.kill().and_then(|()| top.wait());
+    assert!(has_ended);
+}

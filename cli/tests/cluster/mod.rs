@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod failures;
+mod history;
 mod leases;
 mod library;
 mod peers;

@@ -50,9 +50,7 @@ fn rotate_key(cluster: &mut TestCluster) {
     cluster.stop(0);
     expect(cluster, &["keygen", "--exchange", &cluster.address(0).to_string()], 0, "");
     cluster.start(0);
-    // A restarted follower logs no line for an entry that it applies while it catches up.
-    let seeds = cluster.seeds();
-    cluster.wait_for_all("SEED_KEY", if seeds.len() == 1 { &seeds } else { &seeds[1..] });
+    cluster.wait_for_all("SEED_KEY", &cluster.seeds());
 }
 
 /// Pauses `peer` until the seeds have removed it, and waits until it has joined again.

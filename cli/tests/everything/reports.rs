@@ -1,6 +1,7 @@
 //! The commands that only read.
 
 use coterie_common::Version;
+use coterie_common::seed_list::SeedList;
 use serde_json::{Value, json};
 
 use super::fixture::{Expected, Fixture, Protocol, RELEASE, fits, latest_build};
@@ -156,6 +157,26 @@ pub(super) fn status_json(fixture: &mut Fixture, name: &str) {
     wait_for_json(fixture, name, &expected);
 }
 
+pub(super) fn status_seed_list(fixture: &mut Fixture, name: &str) {
+    let parse = |text: &str| {
+        let seeds = SeedList::parse("config.csv", text).unwrap().seeds;
+        seeds.iter().map(|seed| (seed.to_string(), seed.key)).collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let file = std::fs::read_to_string(fixture.cluster.path().join("config.csv")).unwrap();
+    assert_eq!(parse(&fixture.stdout(name)), parse(&file));
+}
+
+/// The history starts with the upgrade, which lets `web` take the shards.
+fn shard_history(fixture: &mut Fixture) -> Value {
+    let owner = json!({"address": fixture.member("web").address.to_string()});
+    json!({"gaps": [], "events": [{"kind": "shards_granted", "shards": [3], "member": owner}]})
+}
+
+pub(super) fn history_route(fixture: &mut Fixture, name: &str) {
+    let expected = shard_history(fixture);
+    fixture.wait_for_json(&format!("{name}?shard_group=jobs&shard=3&limit=1"), &expected);
+}
+
 pub(super) fn explain_text(fixture: &mut Fixture, name: &str) {
     let text = fixture.stdout(name);
     assert!(text.lines().next().unwrap().contains(&fixture.dead.address.to_string()), "{text}");
@@ -163,6 +184,8 @@ pub(super) fn explain_text(fixture: &mut Fixture, name: &str) {
     assert!(voters.count() >= 2, "{text}");
     let alive = fixture.member("web").address;
     fixture.assert_fails(&format!("{name} {alive}"), "has no record of that death");
+    let upgrade = "*: the cluster version rose to 6; cause: an operator's request".to_owned();
+    wait_for_some_lines(fixture, &format!("{name} --cluster"), [upgrade]);
 }
 
 pub(super) fn explain_json(fixture: &mut Fixture, name: &str) {

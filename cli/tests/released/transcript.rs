@@ -76,10 +76,15 @@ fn replay(file: &str) {
         .replace("$IP", &cluster.ip.to_string())
         .replace("$TARGET", &http_address(&cluster, SEED).to_string());
     assert!(!text.is_empty(), "{file} has no step");
+    let mut is_after_capitals = false;
     for step in text.lines().collect::<Vec<_>>().chunks(2) {
         let [mode, recipients, request] = three_parts(step[0]);
         let [status, kind, pattern] = three_parts(step[1]);
-        let pattern: Value = serde_json::from_str(pattern).unwrap();
+        // A corrected result: 0.2.0 returned this registration in lower case, and Consul returns it as written.
+        let pattern =
+            if is_after_capitals { pattern.replace(r#""web""#, r#""WEB""#) } else { pattern.to_owned() };
+        is_after_capitals = request.contains(r#""name":"WEB""#);
+        let pattern: Value = serde_json::from_str(&pattern).unwrap();
         for recipient in recipients.split(',') {
             let mut found = String::new();
             let mut is_as_released = || {

@@ -32,7 +32,7 @@ fn http_and_tcp_checks_follow_their_backends_without_a_death() {
         "3 instances, 2 available\n\
          db {db_address} member={member} healthy=true draining=false\n\
          plain {}:9 member={member} healthy=true draining=false\n\
-         web {web_address} member={member} healthy=false draining=false\n",
+         web {web_address} member={member} healthy=false draining=false (reason=\"http check: status 503\")\n",
         cluster.ip
     );
     assert!(table.ends_with(&expected), "{table}");

@@ -113,7 +113,7 @@ impl ScopedClient {
         let services =
             names.iter().map(|name| ((*name).to_owned(), Service { port: 80, is_healthy })).collect();
         let advertisement = Advertisement { services, is_draining: false };
-        let update = ServiceUpdate { member: self.id, sequence: self.next_sequence(), advertisement };
+        let update = ServiceUpdate::new(self.id, self.next_sequence(), advertisement);
         OwnRequest::new(&self.key, OwnAction::Services(update))
     }
 

@@ -9,7 +9,7 @@ from operator import attrgetter
 
 from . import wire
 from .instance_changes import MemberChanges
-from .instances import Endpoint, Health, Registration, ServiceInstance, parse_ip
+from .instances import Endpoint, Health, Registration, ServiceInstance, parse_ip, with_reason
 from .steps import Steps
 from .view import MemberId, View
 
@@ -37,6 +37,8 @@ class Advertisement:
     is_draining: bool = False
     sequence: int = field(default=0, compare=False)
     """The number of the member's update that set this state."""
+    _reasons: Mapping[str, str] | None = field(default=None, compare=False, repr=False)
+    """Why services are unhealthy, by name."""
 
 
 @dataclass(frozen=True)
@@ -76,7 +78,8 @@ class MemberRecords:
         for name, service in self._plain_services().items():
             if only in (None, name):
                 health: Health = "healthy" if service.is_healthy else "unhealthy"
-                instances[name] = ServiceInstance(name, service.port, health=health)
+                reason = (self.advertised._reasons or {}).get(name)
+                instances[name] = with_reason(ServiceInstance(name, service.port, health=health), reason)
         return [Endpoint(member, instances[key], self.advertised.is_draining) for key in sorted(instances)]
 
     def advertisement(self, member: MemberId) -> Advertisement:
@@ -88,7 +91,8 @@ class MemberRecords:
             return self.advertised
         services, own_ip = self._plain_services(), parse_ip(wire.split(member.address)[0])
         for instance in self.registered.instances.values():
-            if instance.port and (instance.address is None or parse_ip(instance.address) == own_ip):
+            is_label = "_" not in instance.service and "." not in instance.service
+            if is_label and instance.port and (instance.address is None or parse_ip(instance.address) == own_ip):
                 shown = services.get(instance.service)
                 if shown is None or (instance.is_available and not shown.is_healthy):
                     services[instance.service] = _shared_service(instance.port, instance.is_available)
@@ -228,4 +232,4 @@ def parse_advertisement(entry: wire.Json) -> tuple[MemberId, Advertisement]:
     """Parses an entry of a `CATALOG` message."""
     services = {name: _shared_service(int(it["port"]), bool(it["healthy"])) for name, it in entry["services"].items()}
     member = MemberId(wire.at(entry), int(entry["incarnation"]))
-    return member, Advertisement(services, bool(entry["draining"]), int(entry["sequence"]))
+    return member, Advertisement(services, bool(entry["draining"]), int(entry["sequence"]), entry.get("reasons"))

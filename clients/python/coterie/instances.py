@@ -41,6 +41,8 @@ class ServiceInstance:
     health: Health
     is_draining: bool
     """Whether this instance alone is in maintenance mode."""
+    reason: str | None = field(default=None, init=False, compare=False)
+    """Why the instance is not healthy, such as `ready: status 503`, if its member has sent a reason."""
 
     def __init__(
         self,
@@ -133,12 +135,21 @@ def parse_ip(text: str) -> IpAddress | None:
 
 
 def to_json(instance: ServiceInstance) -> wire.Json:
-    """Returns the item of a record. Its keys are the names of the fields."""
-    return {**vars(instance), "tags": list(instance.tags), "metadata": dict(instance.metadata)}
+    """Returns the item of a record. Its keys are the names of the fields. Only a seed's item has a reason."""
+    item = {**vars(instance), "tags": list(instance.tags), "metadata": dict(instance.metadata)}
+    item.pop("reason", None)
+    return item
+
+
+def with_reason(instance: ServiceInstance, reason: object) -> ServiceInstance:
+    """Completes a new instance with the reason that a seed has sent, if any."""
+    if reason is not None:
+        vars(instance)["reason"] = str(reason)
+    return instance
 
 
 def parse_instance(item: wire.Json) -> ServiceInstance:
-    return ServiceInstance(
+    instance = ServiceInstance(
         str(item["service"]),
         int(item["port"]),
         id=str(item["id"]),
@@ -149,6 +160,7 @@ def parse_instance(item: wire.Json) -> ServiceInstance:
         health=item["health"],
         is_draining=item["is_draining"],
     )
+    return with_reason(instance, item.get("reason"))
 
 
 def parse_registration(entry: wire.Json, member: MemberId, known: Registration) -> Registration:
@@ -156,7 +168,7 @@ def parse_registration(entry: wire.Json, member: MemberId, known: Registration) 
     instances = {}
     for item in entry["instances"]:
         instance = known.instances.get(item["id"])
-        if instance is None or to_json(instance) != item:
+        if instance is None or to_json(instance) | ({"reason": instance.reason} if instance.reason else {}) != item:
             instance = parse_instance(item)
         instances[instance.id] = instance
     parsed = Registration(instances, int(entry["sequence"]), member)

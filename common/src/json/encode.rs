@@ -162,6 +162,8 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Outages(_)
         | SessionMessage::Failures(_)
         | SessionMessage::Renewal(_)
+        | SessionMessage::History(_)
+        | SessionMessage::SeedsRequest
         | SessionMessage::RecordUpdated(_)
         | SessionMessage::Subscribe(_)
         | SessionMessage::Unsubscribe(_)

@@ -193,6 +193,13 @@ pub enum MeshMessage {
     ReachabilityProposal(ReachabilityProposal),
     /// A step of the ballot on a member's new token.
     Renewal(super::RenewalBallotMessage),
+    /// Precedes the `Request` of an operator, and names its origin for the history.
+    Actor {
+        /// The number of that request.
+        number: u64,
+        /// The origin.
+        actor: Box<super::history::Actor>,
+    },
 }
 
 impl MeshMessage {
@@ -209,7 +216,9 @@ impl MeshMessage {
             | MeshMessage::VotePending { .. }
             | MeshMessage::NoVotePending { .. } => Version::FIRST,
             MeshMessage::LapseProposal(_) | MeshMessage::NoVotePendingAfter { .. } => Version::FIFTH,
-            MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) => Version::SIXTH,
+            MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) | MeshMessage::Actor { .. } => {
+                Version::SIXTH
+            }
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),
@@ -248,6 +257,11 @@ pub enum ForwardedRequest {
 }
 
 impl ForwardedRequest {
+    /// Returns whether only an operator can make this request.
+    pub fn is_of_operator(&self) -> bool {
+        !matches!(self, Self::Register(_) | Self::Own(_) | Self::Report { .. })
+    }
+
     /// Returns the first version that has this request.
     pub fn version(&self) -> Version {
         match self {

@@ -20,6 +20,7 @@ mod capacity;
 mod compact_change;
 mod evidence;
 mod failures;
+pub mod history;
 mod joiner;
 mod lease;
 mod link;
@@ -39,6 +40,8 @@ mod soft_state;
 mod sync;
 
 use serde::{Deserialize, Serialize};
+
+use history::HistoryMessage;
 
 pub use crate::cluster_id::ClusterId;
 pub use ballot::{
@@ -144,13 +147,19 @@ impl Message {
         }
     }
 
-    /// Returns the maximum size of this message in binary form. Only a seed's views and catalogs may be large.
+    /// Returns the maximum size of this message in binary form. Only a seed's views, catalogs and history may be large.
     pub fn bytes_max(&self) -> usize {
         use SessionMessage::{Catalog, InstanceChanges, Instances, List, Registered, Whole};
         let may_be_large = matches!(
             self,
             Message::Session(
-                Registered(_) | List(_) | Whole { .. } | Catalog(_) | Instances(_) | InstanceChanges(_)
+                Registered(_)
+                    | List(_)
+                    | Whole { .. }
+                    | Catalog(_)
+                    | Instances(_)
+                    | InstanceChanges(_)
+                    | SessionMessage::History(HistoryMessage::Answer(_))
             )
         );
         if may_be_large { LARGE_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX }

@@ -1,19 +1,24 @@
 //! Requests that a member makes about itself. They need no ballot, because only the member can sign them.
 
+mod encoding;
+
 use serde::{Deserialize, Serialize};
 
-use crate::binary::to_bytes;
+use super::history::Claims;
 use crate::record::RecordUpdate;
 use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags, Version};
+use encoding::signed_bytes;
 
 /// A member's action, signed with the key from which its run ID is derived.
 ///
 /// Any node with the view can verify the sender, so a seed cannot forge the request. Replaying it has no effect,
 /// because it names the incarnation.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OwnRequest {
     /// The requested action.
     pub action: OwnAction,
+    /// The causes that the member states for it. Any claim needs cluster version 6.
+    pub claims: Claims,
     proof: Proof,
 }
 
@@ -66,12 +71,17 @@ pub struct TagUpdate {
 impl OwnRequest {
     /// Creates a request for `action`, signed with the member's `key`.
     pub fn new(key: &SecretKey, action: OwnAction) -> Self {
-        OwnRequest { proof: Proof::new(key, &signed_bytes(&action)), action }
+        Self::with_claims(key, action, Claims::default())
+    }
+
+    /// Like [`new`](Self::new), with the causes of the action.
+    pub fn with_claims(key: &SecretKey, action: OwnAction, claims: Claims) -> Self {
+        OwnRequest { proof: Proof::new(key, &signed_bytes(&action, &claims)), action, claims }
     }
 
     /// Creates a request that a JSON client has signed.
     pub(crate) fn with_proof(action: OwnAction, proof: Proof) -> Self {
-        OwnRequest { action, proof }
+        OwnRequest { action, claims: Claims::default(), proof }
     }
 
     /// Returns the requesting member.
@@ -101,6 +111,8 @@ impl OwnRequest {
     /// Returns the first version that has this request.
     pub fn version(&self) -> Version {
         match &self.action {
+            _ if !self.claims.is_empty() => Version::SIXTH,
+            OwnAction::Services(update) if !update.reasons.is_empty() => Version::SIXTH,
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
             OwnAction::Services(_) => Version::FOURTH,
@@ -111,10 +123,6 @@ impl OwnRequest {
 
     /// Returns whether the member with `run_id` signed the request.
     pub fn is_signed_by(&self, run_id: RunId) -> bool {
-        self.proof.signer(self.member().address, &signed_bytes(&self.action)) == Some(run_id)
+        self.proof.signer(self.member().address, &signed_bytes(&self.action, &self.claims)) == Some(run_id)
     }
-}
-
-fn signed_bytes(action: &OwnAction) -> Vec<u8> {
-    to_bytes(&("coterie: a member's own wish", action))
 }

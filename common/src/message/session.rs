@@ -320,6 +320,10 @@ pub enum SessionMessage {
     Failures(Box<Failures>),
     /// Both ends: presents a member's new token, answers that, or completes `Tokens`.
     Renewal(super::RenewalMessage),
+    /// Both ends: requests or returns events of the history.
+    History(super::history::HistoryMessage),
+    /// Observer: requests `Seeds` with every current seed, including those that do not vote yet.
+    SeedsRequest,
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -384,6 +388,9 @@ impl SessionMessage {
             | SessionMessage::BackupRequest { .. }
             | SessionMessage::Backup(_) => Version::SECOND,
             SessionMessage::Leaders { .. } | SessionMessage::CampaignsUpdated { .. } => Version::THIRD,
+            SessionMessage::Catalog(update) if update.members.iter().any(|it| !it.reasons.is_empty()) => {
+                Version::SIXTH
+            }
             SessionMessage::Catalog(_) | SessionMessage::ServicesRejected { .. } => Version::FOURTH,
             SessionMessage::Instances(records)
                 if records.iter().flat_map(|it| &it.instances).any(|it| it.has_extension()) =>
@@ -407,7 +414,9 @@ impl SessionMessage {
             SessionMessage::Relay(_) | SessionMessage::InstanceChanges(_) | SessionMessage::Failures(_) => {
                 Version::SIXTH
             }
-            SessionMessage::Renewal(_) => Version::SIXTH,
+            SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
+                Version::SIXTH
+            }
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::changes::{differing_instances, find_instance};
 use super::member_map::MemberMap;
-use super::{Advertisement, CatalogUpdate, Endpoint, Service, ServiceInstance};
+use super::{Advertisement, CatalogUpdate, Endpoint, HealthReasons, Service, ServiceInstance};
 use crate::{Change, Epoch, Event, MemberId, View};
 
 /// One member's instance of a service.
@@ -66,6 +66,8 @@ pub struct Catalog {
 #[derive(Debug, Default, Eq)]
 struct MemberServices {
     advertised: Advertisement,
+    /// The reasons of the services in `advertised`.
+    reasons: HealthReasons,
     registered: Vec<Arc<ServiceInstance>>,
     /// The sequence number of `registered`, or 0 if it did not come from a seed.
     sequence: u64,
@@ -77,28 +79,31 @@ struct MemberServices {
 
 impl PartialEq for MemberServices {
     fn eq(&self, other: &Self) -> bool {
-        self.advertised == other.advertised && self.registered == other.registered
+        self.advertised == other.advertised
+            && self.reasons == other.reasons
+            && self.registered == other.registered
     }
 }
 
 impl MemberServices {
     fn new(
         member: MemberId,
-        advertised: Advertisement,
+        (advertised, reasons): (Advertisement, HealthReasons),
         registered: Vec<Arc<ServiceInstance>>,
         sequence: u64,
     ) -> Self {
         let plain =
             advertised.services.iter().filter(|(name, _)| registered.iter().all(|it| it.id != **name));
         let plain = plain.map(|(name, it)| {
-            Arc::new(ServiceInstance::new(name, it.port).with_health(it.is_healthy.into()))
+            let instance = ServiceInstance::new(name, it.port).with_health(it.is_healthy.into());
+            Arc::new(ServiceInstance { reason: reasons.get(name).cloned(), ..instance })
         });
         let mut endpoints: Vec<Endpoint> = plain
             .chain(registered.iter().cloned())
             .map(|instance| Endpoint { member, instance, is_member_draining: advertised.is_draining })
             .collect();
         endpoints.sort_by(|a, b| a.instance.id.cmp(&b.instance.id));
-        MemberServices { advertised, registered, sequence, combined: OnceLock::new(), endpoints }
+        MemberServices { advertised, reasons, registered, sequence, combined: OnceLock::new(), endpoints }
     }
 
     fn advertisement(&self, member: MemberId) -> &Advertisement {
@@ -110,7 +115,7 @@ impl MemberServices {
 
     /// Returns the services whose entries may differ from those in `other`.
     fn differing_services<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
-        if self.advertised == other.advertised {
+        if self.advertised == other.advertised && self.reasons == other.reasons {
             // An instance hides the advertised service whose name is its ID.
             let names = |it: &'a ServiceInstance| [it.service.as_str(), it.id.as_str()];
             differing_instances(&self.registered, &other.registered).flat_map(names).collect()
@@ -280,6 +285,12 @@ impl Catalog {
         self.members.get(member).map(|services| &services.advertised).filter(|it| !it.is_empty())
     }
 
+    /// Returns the advertisement that `member` has sent, with the reasons of its services.
+    #[doc(hidden)]
+    pub fn advertised_with_reasons(&self, member: MemberId) -> (Advertisement, HealthReasons) {
+        self.members.get(member).map(|it| (it.advertised.clone(), it.reasons.clone())).unwrap_or_default()
+    }
+
     /// Returns the instances that `member` has registered, ordered by ID.
     #[doc(hidden)]
     pub fn registered_by(&self, member: MemberId) -> &[Arc<ServiceInstance>] {
@@ -293,21 +304,21 @@ impl Catalog {
 
     /// Replaces or removes all services of `member` in this copy. It does not change the epoch.
     pub fn set(&mut self, member: MemberId, advertisement: Option<Advertisement>) {
-        self.replace(member, advertisement.unwrap_or_default(), Vec::new(), 0);
+        self.replace(member, (advertisement.unwrap_or_default(), HealthReasons::new()), Vec::new(), 0);
     }
 
     /// Replaces the registered instances of `member` in this copy. It does not change the epoch.
     #[doc(hidden)]
     pub fn set_instances(&mut self, member: MemberId, mut instances: Vec<ServiceInstance>) {
         instances.sort();
-        let advertised = self.advertised_by(member).cloned().unwrap_or_default();
+        let advertised = self.advertised_with_reasons(member);
         self.replace(member, advertised, instances.into_iter().map(Arc::new).collect(), 0);
     }
 
     fn replace(
         &mut self,
         member: MemberId,
-        advertised: Advertisement,
+        advertised: (Advertisement, HealthReasons),
         mut registered: Vec<Arc<ServiceInstance>>,
         sequence: u64,
     ) {
@@ -378,13 +389,13 @@ impl Catalog {
             let registered = self.registered_by(update.member).to_vec();
             self.replace(
                 update.member,
-                update.advertisement.clone(),
+                (update.advertisement.clone(), update.reasons.clone()),
                 registered,
                 self.sequence_of(update.member),
             );
         }
         for update in update.instances.iter().filter(|update| is_member(update.member)) {
-            let advertised = self.advertised_by(update.member).cloned().unwrap_or_default();
+            let advertised = self.advertised_with_reasons(update.member);
             self.replace(update.member, advertised, update.instances.clone(), update.sequence);
         }
     }
@@ -456,7 +467,7 @@ mod tests {
                 // The ID `web` hides the advertised service.
                 let registered = bit(3).then(|| ServiceInstance::new("api", 81).with_id(if bit(4) { "web" } else { "a" }));
                 for catalog in [&mut early, &mut late] {
-                    catalog.replace(member, advertised.clone(), registered.clone().map(Arc::new).into_iter().collect(), 0);
+                    catalog.replace(member, (advertised.clone(), HealthReasons::new()), registered.clone().map(Arc::new).into_iter().collect(), 0);
                 }
                 copies.push((lists(&early), late.clone()));
             }

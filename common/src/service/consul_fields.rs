@@ -42,12 +42,16 @@ impl ConsulFields {
 impl TaggedAddress {
     /// Returns the host of a URL or of `HOST:PORT`, and otherwise the whole text.
     pub(crate) fn host(&self) -> &str {
-        let rest = self.address.split_once("://").map_or(self.address.as_str(), |(_, rest)| rest);
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
-        match split_host_port(authority) {
+        let is_scheme =
+            |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || b"+-.".contains(&it));
+        let url = self.address.split_once("://").filter(|(scheme, _)| is_scheme(scheme));
+        let authority = url.and_then(|(_, rest)| rest.split(['/', '?', '#']).next());
+        let authority = authority.filter(|it| !it.is_empty()).unwrap_or(&self.address);
+        let host = match split_host_port(authority) {
             Ok((host, port)) if port.parse::<u16>().is_ok() => host,
             _ => authority.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(authority),
-        }
+        };
+        if host.is_empty() || host.contains(['/', '@']) { &self.address } else { host }
     }
 }
 
@@ -64,6 +68,10 @@ mod tests {
             ("grpc://10.0.0.1:9000?isSecure=false", "10.0.0.1"),
             ("http://[::1]:80/a", "::1"),
             ("http://[::1]/a", "::1"),
+            ("dns:///10.0.0.2:9000", "dns:///10.0.0.2:9000"),
+            ("//10.0.0.2:9000", "//10.0.0.2:9000"),
+            ("10.0.0.2/a?b=http://10.0.0.1", "10.0.0.2/a?b=http://10.0.0.1"),
+            ("http://10.0.0.1:1@10.0.0.2", "http://10.0.0.1:1@10.0.0.2"),
         ] {
             assert_eq!(TaggedAddress { address: address.to_owned(), port: 0 }.host(), host);
         }

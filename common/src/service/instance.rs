@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::consul_fields::ConsulFields;
 use super::{Advertisement, Service, ServiceError, check_catalog_name, check_service_name};
-use crate::binary::encoded_size;
 use crate::limits::{
-    CONSUL_INSTANCE_BYTES_MAX, INSTANCE_BYTES_MAX, INSTANCE_BYTES_PER_MEMBER_MAX, INSTANCE_ID_BYTES_MAX,
-    INSTANCES_PER_MEMBER_MAX,
+    CONSUL_INSTANCE_BYTES_MAX, HEALTH_REASON_BYTES_MAX, INSTANCE_BYTES_MAX, INSTANCE_BYTES_PER_MEMBER_MAX,
+    INSTANCE_ID_BYTES_MAX, INSTANCES_PER_MEMBER_MAX,
 };
+use crate::short_line::{is_short_line, short_line};
 use crate::{Epoch, EventLine, MemberId, Version};
 
 mod encoding;
@@ -76,6 +76,9 @@ pub struct ServiceInstance {
     pub health: Health,
     /// Whether this instance alone is in maintenance mode.
     pub is_draining: bool,
+    /// Why the instance is not healthy, such as `ready: status 503`. It is one line of at most 64 bytes, which every
+    /// member can read. A cluster below version 6 drops it.
+    pub reason: Option<String>,
     /// The fields that only Consul's API shows, if any is set.
     #[doc(hidden)]
     pub consul: Option<Arc<ConsulFields>>,
@@ -95,6 +98,7 @@ impl ServiceInstance {
             weight: 1,
             health: Health::Healthy,
             is_draining: false,
+            reason: None,
             consul: None,
         }
     }
@@ -131,10 +135,11 @@ impl ServiceInstance {
         ServiceInstance { weight, ..self }
     }
 
-    /// Sets the health.
+    /// Sets the health. A change of it clears the reason.
     #[must_use]
     pub fn with_health(self, health: Health) -> Self {
-        ServiceInstance { health, ..self }
+        let reason = self.reason.filter(|_| health == self.health);
+        ServiceInstance { health, reason, ..self }
     }
 
     /// Returns whether the instance can take requests, unless its member is draining.
@@ -142,9 +147,10 @@ impl ServiceInstance {
         self.health != Health::Unhealthy && !self.is_draining
     }
 
-    /// Returns the size that counts against the limits, in bytes. It does not depend on health or maintenance mode.
+    /// Returns the size that counts against the limits, in bytes. It does not depend on the health, its reason or maintenance
+    /// mode.
     pub fn size(&self) -> usize {
-        encoded_size(self)
+        encoding::size_without_reason(self)
     }
 
     /// Checks each field, and the size.
@@ -170,14 +176,14 @@ impl ServiceInstance {
     /// Returns whether the instance has a field that a node below version 6 cannot decode.
     #[doc(hidden)]
     pub fn has_extension(&self) -> bool {
-        self.consul.is_some()
+        self.consul.is_some() || self.reason.is_some()
     }
 
     /// Returns the instance without the fields of version 6.
     #[doc(hidden)]
     pub fn without_extension(self: &Arc<Self>) -> Arc<Self> {
         if self.has_extension() {
-            Arc::new(ServiceInstance { consul: None, ..Self::clone(self) })
+            Arc::new(ServiceInstance { consul: None, reason: None, ..Self::clone(self) })
         } else {
             Arc::clone(self)
         }
@@ -194,8 +200,12 @@ impl ServiceInstance {
     /// If the replacement is elsewhere, its health does not describe this instance, which is then unhealthy.
     #[doc(hidden)]
     pub fn after_refusal_of(&self, refused: &ServiceInstance) -> Arc<Self> {
-        let health = if self.has_target_of(refused) { refused.health } else { Health::Unhealthy };
-        Arc::new(ServiceInstance { health, is_draining: refused.is_draining, ..self.clone() })
+        let (health, reason) = if self.has_target_of(refused) {
+            (refused.health, refused.reason.clone())
+        } else {
+            (Health::Unhealthy, None)
+        };
+        Arc::new(ServiceInstance { health, reason, is_draining: refused.is_draining, ..self.clone() })
     }
 
     fn check_fields(&self, bytes_max: usize) -> Result<(), ServiceError> {
@@ -222,6 +232,8 @@ impl ServiceInstance {
             format!("a control character in the tag {tag:?}")
         } else if let Some(key) = self.metadata.keys().find(|key| key.is_empty() || has_control(key)) {
             format!("the metadata key {key:?}: a key must not be empty or contain a control character")
+        } else if self.reason.as_ref().is_some_and(|it| !is_short_line(it, HEALTH_REASON_BYTES_MAX)) {
+            format!("an invalid reason: use one line of at most {HEALTH_REASON_BYTES_MAX} bytes")
         } else if let Some(problem) = self.consul.as_ref().and_then(|it| it.find_problem(&self.service)) {
             problem
         } else {
@@ -236,6 +248,12 @@ impl ServiceInstance {
         let is_expressible = is_at_member && self.port != 0 && check_service_name(&self.service).is_ok();
         is_expressible.then(|| Service { port: self.port, is_healthy: self.is_available() })
     }
+}
+
+/// Returns the reason of an instance whose `check` has the short `result`. A long name is cut, so that the result stays.
+pub fn health_reason(check: &str, result: &str) -> String {
+    let check = short_line(check, HEALTH_REASON_BYTES_MAX.saturating_sub(result.len() + 2));
+    short_line(&format!("{check}: {result}"), HEALTH_REASON_BYTES_MAX)
 }
 
 /// Returns whether `text` is a host name, or an IP address that names one host.
@@ -437,6 +455,16 @@ mod tests {
             let error = instance.check().unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn reason_is_short_and_takes_nothing_of_the_limits() {
+        let reason = health_reason(&"é\n".repeat(40), "status 503");
+        assert!(reason.starts_with("é é") && reason.ends_with(": status 503"), "{reason}");
+        let failed = ServiceInstance { reason: Some(reason), ..web().with_health(Health::Unhealthy) };
+        assert_eq!((failed.check(), failed.size()), (Ok(()), web().size()));
+        assert_eq!(failed.clone().with_health(Health::Healthy), web());
+        assert!(ServiceInstance { reason: Some("a".repeat(65)), ..failed }.check().is_err());
     }
 
     #[test]

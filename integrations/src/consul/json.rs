@@ -217,7 +217,7 @@ pub(super) struct CheckJson<'a> {
     name: &'static str,
     pub(super) status: &'static str,
     notes: &'static str,
-    output: &'static str,
+    output: &'a str,
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,
@@ -318,6 +318,7 @@ impl<'a> Renderer<'a> {
             check_id: format!("service:{}", instance.id),
             name: "Health of the instance",
             status: status(instance.health),
+            output: instance.reason.as_deref().unwrap_or_default(),
             service_id: &instance.id,
             service_name: service_name(instance),
             service_tags: self.tags(member, endpoint),
@@ -328,6 +329,7 @@ impl<'a> Renderer<'a> {
             check_id: format!("_service_maintenance:{}", instance.id),
             name: INSTANCE_DRAIN_CHECK,
             status: CRITICAL,
+            output: "",
             r#type: "maintenance",
             ..health.clone()
         });

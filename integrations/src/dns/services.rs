@@ -168,8 +168,13 @@ impl ServiceNames {
         let is_parent = suffixes.contains(&whole);
         let tagged = splits(&whole).map(|(tag, service)| (Some(tag.to_owned()), service));
         let mut readings = tagged.chain([(None, whole.as_str())]);
-        let found = readings
-            .find_map(|(tag, service)| self.get_exactly(&ServiceName { service, tag, ..*name }, view));
+        // The reading does not depend on health, so that a failure never sends clients to another service.
+        let found = readings.find(|(tag, service)| {
+            self.get_exactly(&ServiceName { service, tag: tag.clone(), needs_available: false }, view)
+                .is_some()
+        });
+        let found =
+            found.and_then(|(tag, service)| self.get_exactly(&ServiceName { service, tag, ..*name }, view));
         found.or_else(|| is_parent.then(Arc::default))
     }
 

@@ -235,6 +235,19 @@ impl FromRequestParts<HttpState> for MaySeeMembers {
     }
 }
 
+/// The claim that names the client of a request in the history.
+pub(crate) struct Requester(pub(crate) String);
+
+impl<S: Sync> FromRequestParts<S> for Requester {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let client =
+            request.extensions.get::<Endpoints>().map(|ends| format!(" by {}", ends.remote.to_canonical()));
+        Ok(Requester(format!("requested over HTTP{}", client.unwrap_or_default())))
+    }
+}
+
 /// Middleware that answers 403 to an API request that the access rules forbid.
 pub(crate) async fn authorize(
     State(shared): State<HttpState>,

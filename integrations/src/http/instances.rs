@@ -24,6 +24,10 @@ pub(crate) struct InstanceDetailsJson {
     weight: u16,
     /// `healthy`, `degraded` or `unhealthy`. A degraded instance still gets requests.
     health: String,
+    /// Why the instance is not healthy, such as `ready: status 503`. Present only if its member has sent a reason, which
+    /// needs cluster version 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 impl From<&Endpoint> for InstanceDetailsJson {
@@ -37,6 +41,7 @@ impl From<&Endpoint> for InstanceDetailsJson {
             metadata: instance.metadata.clone(),
             weight: instance.weight,
             health: instance.health.to_string(),
+            reason: instance.reason.clone(),
         }
     }
 }

@@ -23,6 +23,7 @@ pub(crate) mod elections;
 pub(crate) mod epochs;
 pub(crate) mod events;
 pub(crate) mod fuzz;
+mod history;
 pub(crate) mod instances;
 pub(crate) mod long_poll;
 pub(crate) mod members;

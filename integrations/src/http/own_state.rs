@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
 
+use crate::http::access::Requester;
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -48,6 +49,7 @@ pub(crate) struct DrainQuery {
 )]
 pub(crate) async fn drain(
     State(shared): State<HttpState>,
+    requester: Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
     let DrainQuery { resign, persist } = query?.0;
@@ -58,7 +60,7 @@ pub(crate) async fn drain(
     }
     // The drain continues if the client disconnects, so it must be saved then too.
     let task = tokio::spawn(async move {
-        let committed = commit(&shared, MemberChange::Drain { resigns: resign }).await;
+        let committed = commit(&shared, MemberChange::Drain { resigns: resign }, requester).await;
         // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
         if let Some(store) = store {
             store.set_node_drain(Some(String::new())).await?;
@@ -72,8 +74,11 @@ pub(crate) async fn drain(
 ///
 /// The response follows the commit.
 #[utoipa::path(delete, path = "/v1/drain", responses((status = 204, description = "The peer is not draining"), Problem))]
-pub(crate) async fn end_drain(State(shared): State<HttpState>) -> Result<StatusCode, Problem> {
-    let status = commit(&shared, MemberChange::Draining(false)).await?;
+pub(crate) async fn end_drain(
+    State(shared): State<HttpState>,
+    requester: Requester,
+) -> Result<StatusCode, Problem> {
+    let status = commit(&shared, MemberChange::Draining(false), requester).await?;
     if let Some(store) = shared.node.registrations() {
         store.set_node_drain(None).await?;
     }
@@ -91,6 +96,7 @@ pub(crate) async fn end_drain(State(shared): State<HttpState>) -> Result<StatusC
 )]
 pub(crate) async fn edit_tags(
     State(shared): State<HttpState>,
+    requester: Requester,
     RequestBody(body): RequestBody,
 ) -> Result<StatusCode, Problem> {
     let edits = serde_json::from_slice(&body).map_err(|error| {
@@ -98,12 +104,16 @@ pub(crate) async fn edit_tags(
             r#"{error}; send a JSON object such as {{"set": "value", "remove": null}}"#
         ))
     })?;
-    commit(&shared, MemberChange::Tags(edits)).await
+    commit(&shared, MemberChange::Tags(edits), requester).await
 }
 
-async fn commit(shared: &HttpState, change: MemberChange) -> Result<StatusCode, Problem> {
+async fn commit(
+    shared: &HttpState,
+    change: MemberChange,
+    requester: Requester,
+) -> Result<StatusCode, Problem> {
     let not_a_peer = || Problem::not_found("a seed has no tags or services; send this request to a peer");
-    let Err(rejection) = shared.node.change_member(change).ok_or_else(not_a_peer)?.await else {
+    let Err(rejection) = shared.node.change_member(change, requester.0).ok_or_else(not_a_peer)?.await else {
         return Ok(StatusCode::NO_CONTENT);
     };
     let status = if rejection.reason == RejectReason::BadRequest {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::http::access::Requester;
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -262,9 +263,10 @@ pub(crate) async fn report(
 pub(crate) async fn drain_instance(
     State(shared): State<HttpState>,
     id: Id,
+    Requester(claim): Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&id?, Some(query?.0.reason)).await?;
+    store(&shared)?.set_drain(&id?, Some(query?.0.reason), &claim).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -280,7 +282,8 @@ pub(crate) async fn drain_instance(
 pub(crate) async fn end_instance_drain(
     State(shared): State<HttpState>,
     id: Id,
+    Requester(claim): Requester,
 ) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&id?, None).await?;
+    store(&shared)?.set_drain(&id?, None, &claim).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
+use coterie_common::history::{HistoryPart, HistoryQuery};
 use coterie_common::message::{Evidence, Failures, SeedStatus, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
@@ -118,6 +119,22 @@ impl<'a> SeedClient<'a> {
             match seeds.check(read) {
                 Some((None, answer)) => return Ok(answer),
                 Some((Some(_), answer)) => stale = stale.or(Some(answer)),
+                None => {}
+            }
+        }
+        stale.ok_or_else(|| unavailable(seeds))
+    }
+
+    /// Fetches events of the history, or `None` below cluster version 6. A seed that is out of sync counts only if no other
+    /// answers. Also returns whether the answer is from such a seed.
+    pub(crate) async fn history(self, query: &HistoryQuery) -> Result<(Option<HistoryPart>, bool), Problem> {
+        let mut seeds = self.failover().await;
+        let mut stale = None;
+        while let Some(mut session) = seeds.next_session().await {
+            let read = session.history(query.clone()).await;
+            match seeds.check(read) {
+                Some((status, part)) if status.stale_for.is_none() => return Ok((part, false)),
+                Some((_, part)) => stale = stale.or(Some((part, true))),
                 None => {}
             }
         }

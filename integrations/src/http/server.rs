@@ -20,8 +20,9 @@ use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
-    agreement, candidates, deaths, elections, epochs, events, members, messages, metrics, orders, overlay,
-    own_state, prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners, versions,
+    agreement, candidates, deaths, elections, epochs, events, history, members, messages, metrics, orders,
+    overlay, own_state, prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners,
+    versions,
 };
 use crate::ui;
 
@@ -65,6 +66,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(deaths::death))
         .routes(routes!(deaths::ended))
         .routes(routes!(epochs::epochs))
+        .routes(routes!(history::history))
         .routes(routes!(seeds::seeds))
         .routes(routes!(versions::versions))
         .routes(routes!(overlay::overlay))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
-use coterie_common::{Health, Instant, Timestamp};
-use coterie_supervision::{HttpRequest, NetworkCheck, TlsOptions};
+use coterie_common::{Health, Instant, Timestamp, health_reason};
+use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, TlsOptions};
 
 use super::definition::{CheckDefinition, Time};
 use super::file::SavedReport;
@@ -46,6 +46,18 @@ pub(super) struct Probe {
     pub(super) degraded_fall: u32,
 }
 
+/// Why a check has its health. Unlike the output, it quotes nothing from the service, so all teams may read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    NoResult,
+    /// No probe has connected yet, so the program may still be starting.
+    Starting,
+    Probe(FailureKind),
+    /// A program's report, or a probe that has passed.
+    Report,
+    Expired,
+}
+
 /// What a probe or a report has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CheckResult {
@@ -53,11 +65,17 @@ pub(super) struct CheckResult {
     /// Whether the probe or report has failed. A check that passes can still be held unhealthy.
     pub(super) has_failed: bool,
     pub(super) output: String,
+    pub(super) cause: Cause,
 }
 
 impl CheckResult {
     pub(super) fn new(health: Health, output: impl Into<String>) -> Self {
-        CheckResult { health, has_failed: health == Health::Unhealthy, output: output.into() }
+        CheckResult {
+            health,
+            has_failed: health == Health::Unhealthy,
+            output: output.into(),
+            cause: Cause::Report,
+        }
     }
 }
 
@@ -68,6 +86,8 @@ pub(crate) struct Check {
     pub(crate) health: Health,
     /// The text of the last result.
     pub(crate) output: String,
+    /// The cause of the last change of `health`. Later results leave it alone, so they cause no update.
+    cause: Cause,
     /// `None` for a TTL check.
     pub(super) probe: Option<Arc<Probe>>,
     /// Identifies the task that runs `probe`. A changed probe gets a new number.
@@ -95,6 +115,7 @@ impl Check {
             expires_at: definition.ttl.map_or(Instant::NEVER, |Time(ttl)| now + ttl),
             definition: Arc::new(definition),
             output: String::new(),
+            cause: Cause::NoResult,
             probe: probe.map(Arc::new),
             serial,
             registered_at: now,
@@ -117,6 +138,26 @@ impl Check {
         }
     }
 
+    /// Returns the reason of an instance that is not healthy because of this check.
+    pub(super) fn reason(&self) -> String {
+        let result = match self.cause {
+            Cause::NoResult => "no result yet".to_owned(),
+            Cause::Starting => FailureKind::NoConnection.to_string(),
+            Cause::Probe(kind) => kind.to_string(),
+            Cause::Report => format!("reported {}", self.health),
+            Cause::Expired => "no report in time".to_owned(),
+        };
+        // Some programs name a check after its URL or its command, which can hold a credential.
+        let is_plain = |name: &&str| {
+            !name.is_empty()
+                && !name.contains(" -")
+                && name.chars().all(|it| it.is_alphanumeric() || " _-.:'".contains(it))
+        };
+        let name = Some(self.definition.name.as_str()).filter(|name| !name.contains(':'));
+        let name = name.into_iter().chain([self.id()]).find(is_plain);
+        health_reason(&name.map_or_else(|| format!("{} check", self.kind()), str::to_owned), &result)
+    }
+
     /// Takes the result of the check that this one replaces, if both test the same target.
     ///
     /// The time until deregistration starts again, because a program that registers has probably just restarted.
@@ -128,7 +169,7 @@ impl Check {
             && own.script == other.script
         {
             self.failing_since = old.failing_since.map(|since| since.max(self.registered_at));
-            self.health = old.health;
+            (self.health, self.cause) = (old.health, old.cause);
             self.output.clone_from(&old.output);
             if let Some((Time(ttl), Time(old_ttl))) = own.ttl.zip(other.ttl) {
                 self.expires_at = Instant::START + (old.expires_at + ttl).since(Instant::START + old_ttl);
@@ -146,7 +187,13 @@ impl Check {
 
     /// Records a result. A long output is cut off.
     pub(super) fn set_result(&mut self, now: Instant, result: &CheckResult) {
-        let CheckResult { health, has_failed, output } = result;
+        let CheckResult { health, has_failed, output, cause } = result;
+        if matches!(self.cause, Cause::NoResult | Cause::Starting) {
+            self.cause =
+                if *cause == Cause::Probe(FailureKind::NoConnection) { Cause::Starting } else { *cause };
+        } else if *health != self.health {
+            self.cause = *cause;
+        }
         let since = self.failing_since.unwrap_or(now).min(now);
         self.failing_since = (*has_failed && *health == Health::Unhealthy).then_some(since);
         self.health = *health;
@@ -158,7 +205,10 @@ impl Check {
     pub(super) fn poll_ttl(&mut self, now: Instant) {
         if let Some(ttl) = self.definition.ttl.filter(|_| now >= self.ttl_deadline()) {
             let output = format!("no report within {}", String::from(ttl));
-            self.set_result(now, &CheckResult::new(Health::Unhealthy, output));
+            self.set_result(
+                now,
+                &CheckResult { cause: Cause::Expired, ..CheckResult::new(Health::Unhealthy, output) },
+            );
             self.is_report_saved = false;
         }
     }

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coterie_common::clock::wall;
 use coterie_common::limits::{DEFINITION_BYTES_MAX, DEFINITION_FILES_MAX};
 use coterie_common::net::platform::read_text;
 use coterie_common::net::process::reloads;
@@ -82,9 +83,7 @@ impl ServicesDirectory {
 
     /// Returns a sentence for each file and each setting that has no effect.
     pub fn notices(&self) -> impl Iterator<Item = String> {
-        let skipped = self.listing.skipped.iter();
-        let skipped = skipped
-            .map(|path| format!("{}: ignored, because it is not a .json or .hcl file", path.display()));
+        let skipped = self.listing.skipped.iter().map(|path| skipped_notice(path));
         skipped.chain(self.parsed.notices.iter().cloned())
     }
 
@@ -97,14 +96,19 @@ impl ServicesDirectory {
         self.notices().for_each(|notice| tracing::warn!("{notice}"));
         let ServicesDirectory { path, allows_scripts, parser, listing, parsed } = self;
         let (mut known, mut parsed, mut warning) = (Ok(listing.files), Ok(parsed), None);
-        let mut reloads = reloads();
+        let (mut reloads, mut skipped, mut deferred) = (reloads(), listing.skipped, None);
         loop {
+            if deferred.is_some() || !store.table().deferred.is_empty() {
+                deferred = store.edit(|table, now| table.restore_deferred(now, wall()));
+                let subject = "a saved registration conflicts with --services-dir".to_owned();
+                store.0.host.set_warning(subject, deferred.clone()).await;
+            }
             let _ = timeout(POLL_INTERVAL, reloads.changed()).await;
-            let mut found = read_files(&path).await;
+            let mut found = read_files(&path, &mut skipped).await;
             let is_edited = found != known;
             while found != known {
                 sleep(SETTLE_TIME).await;
-                known = std::mem::replace(&mut found, read_files(&path).await);
+                known = std::mem::replace(&mut found, read_files(&path, &mut skipped).await);
             }
             if is_edited {
                 let parsing = spawn_blocking(move || parser(&found?, allows_scripts)).await;
@@ -130,10 +134,19 @@ impl ServicesDirectory {
 }
 
 /// Reads the directory on another thread, because a slow disk must not delay the peer.
-async fn read_files(path: &Path) -> Result<Vec<DefinitionFile>, String> {
+///
+/// Warns of each entry that it skips and that is not yet in `skipped`.
+async fn read_files(path: &Path, skipped: &mut Vec<PathBuf>) -> Result<Vec<DefinitionFile>, String> {
     let path = path.to_owned();
-    let listing = spawn_blocking(move || read(&path)).await.map_err(|error| error.to_string())?;
-    Ok(listing?.files)
+    let listing = spawn_blocking(move || read(&path)).await.map_err(|error| error.to_string())??;
+    let new = listing.skipped.iter().filter(|path| skipped.binary_search(path).is_err());
+    new.for_each(|path| tracing::warn!("{}", skipped_notice(path)));
+    *skipped = listing.skipped;
+    Ok(listing.files)
+}
+
+fn skipped_notice(path: &Path) -> String {
+    format!("{}: ignored, because it is not a .json or .hcl file", path.display())
 }
 
 fn read(directory: &Path) -> Result<Listing, String> {

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 
 use super::InstanceHost;
 use super::capacity::stale_warning;
-use super::check::{CheckResult, Probe, Target};
+use super::check::{Cause, CheckResult, Probe, Target};
 use super::definition::NODE;
 use super::directory::ServicesDirectory;
 use super::file::{RegistrationsFile, SaveProgress};
@@ -99,8 +99,9 @@ async fn follow_node_drain(store: Registrations) {
     let (mut changes, host) = (store.changes(), &store.0.host);
     while changes.wait_for(|()| store.table().has_node_drain()).await.is_ok() {
         host.drain_ended().await;
-        let forget =
-            |table: &mut Table, _| host.advertisement().is_draining || table.set_drain(NODE, None).is_ok();
+        let forget = |table: &mut Table, _| {
+            host.advertisement().is_draining || table.set_drain(NODE, None, None).is_ok()
+        };
         // The table rejects the change only while the peer stops.
         if !store.edit(forget) {
             return;
@@ -179,6 +180,7 @@ async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<
             Target::Network(check) => check.run(probe.timeout).await,
             Target::Script(arguments) => run_script(arguments, probe.timeout).await,
         };
+        let cause = result.as_ref().err().map_or(Cause::Report, |failure| Cause::Probe(failure.kind));
         let (found, output) = match result {
             Ok(output) => (Health::Healthy, output),
             Err(CheckFailure { kind, reason }) if WARNINGS.contains(&kind) => (Health::Degraded, reason),
@@ -190,7 +192,7 @@ async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<
         let is_held = !has_failed && results.tracker.is_held(now);
         let output =
             if is_held { format!("{output}; held unhealthy after repeated failures") } else { output };
-        let result = CheckResult { health, has_failed, output };
+        let result = CheckResult { health, has_failed, output, cause };
         if last.as_ref() != Some(&result) {
             store.edit(|table, now| table.handle_probe(now, &id, serial, &result));
             last = Some(result);

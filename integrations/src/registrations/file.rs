@@ -81,7 +81,7 @@ struct SavedNode {
 }
 
 /// The last report of a TTL check.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedReport {
     pub(super) health: Health,
@@ -90,7 +90,7 @@ pub(super) struct SavedReport {
 }
 
 /// One registration in the file. The results of its probes are not saved.
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedInstance {
     pub(super) id: String,

@@ -35,7 +35,14 @@ pub use store::Registrations;
 /// The operations that a peer provides to its [`Registrations`].
 pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
     /// Adds, replaces or removes one instance without waiting. After an error, nothing has changed.
-    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError>;
+    ///
+    /// `claim` is the cause of the change, which every member can read in the history.
+    fn set_instance(
+        &self,
+        id: &str,
+        instance: Option<ServiceInstance>,
+        claim: Option<&str>,
+    ) -> Result<(), ServiceError>;
 
     /// Returns all instances that the peer wants to publish, by ID, including those of its command line.
     fn instances(&self) -> BTreeMap<String, ServiceInstance>;

@@ -45,19 +45,24 @@ impl Registrations {
         let clock = Clock::start();
         let mut table = Table::new(Arc::clone(&host));
         declarations.map(|it| table.declare(clock.now(), it)).transpose().map_err(Failure::usage)?;
+        // The directory may have taken over or removed an entry of the file.
+        let mut is_outdated = false;
         if let Some(file) = &mut file {
             for saved in file.take_instances() {
                 let id = saved.id.clone();
                 let subject = if id == NODE { "node".to_owned() } else { format!("instance {id:?}") };
                 let failure =
                     |error: RegistrationError| Failure::usage(file.error(format!("{subject}: {error}")));
-                table.restore(clock.now(), wall(), saved).map_err(failure)?;
+                let restore = if declarations.is_some() { Table::restore_or_defer } else { Table::restore };
+                restore(&mut table, clock.now(), wall(), saved).map_err(failure)?;
+                is_outdated = declarations.is_some();
                 if id == NODE && table.has_node_drain() {
                     host.start_draining().map_err(|error| failure(error.into()))?;
                 }
             }
         }
         let progress = SaveProgress { revision: table.revision, error: None, failures: 0 };
+        table.revision += u64::from(is_outdated);
         let saved = file.is_some().then(|| watch::Sender::new(progress));
         let changes = watch::Sender::new(());
         Ok(Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved })))
@@ -163,9 +168,14 @@ impl Registrations {
         }
     }
 
-    /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
-    pub(crate) async fn set_drain(&self, id: &str, reason: Option<String>) -> Result<(), RegistrationError> {
-        self.change(id, |table, _| table.set_drain(id, reason)).await
+    /// Starts an instance's maintenance mode, or ends it if `reason` is `None`. `claim` names the requester in the history.
+    pub(crate) async fn set_drain(
+        &self,
+        id: &str,
+        reason: Option<String>,
+        claim: &str,
+    ) -> Result<(), RegistrationError> {
+        self.change(id, |table, _| table.set_drain(id, reason, Some(claim))).await
     }
 
     /// Makes the peer's drain outlast a restart, or not if `reason` is `None`. Every end of the drain ends that too.
@@ -173,7 +183,7 @@ impl Registrations {
         if reason.is_none() && !self.table().registrations.contains_key(NODE) {
             return Ok(());
         }
-        self.edit(|table, _| table.set_drain(NODE, reason))?;
+        self.edit(|table, _| table.set_drain(NODE, reason, None))?;
         self.complete(async { Ok(()) }).await
     }
 

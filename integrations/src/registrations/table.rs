@@ -20,6 +20,7 @@ use super::definition::{CheckDefinition, Definition, NODE, Time};
 use super::error::RegistrationError::{
     self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
 };
+use super::file::SavedInstance;
 use super::unlogged::UnloggedEvents;
 
 /// The number of bytes of a check's output that a log event shows.
@@ -36,6 +37,15 @@ pub(super) type Decision = Option<Result<(), RegistrationError>>;
 pub(crate) enum OtherChecks {
     Remove,
     Keep,
+}
+
+/// The cause of a deregistration.
+#[derive(Clone, Copy, Debug)]
+enum Removal {
+    Request,
+    Failing,
+    File,
+    Refused,
 }
 
 /// A program's report for a TTL check.
@@ -62,6 +72,8 @@ pub(crate) struct Registration {
     is_declared: bool,
     /// The worst health among the checks of the node.
     node_health: Health,
+    /// The reason that the instance shows while it is not healthy.
+    reason: Option<String>,
 }
 
 impl Registration {
@@ -69,6 +81,7 @@ impl Registration {
     pub(crate) fn instance(&self) -> ServiceInstance {
         let mut instance = self.definition.to_instance(&self.id, self.own_health().max(self.node_health));
         instance.is_draining = self.drain_reason.is_some();
+        instance.reason.clone_from(&self.reason);
         instance
     }
 
@@ -112,6 +125,8 @@ pub(super) struct Table {
     /// The ID of each check's instance, by the ID of the check.
     pub(super) owners: BTreeMap<String, String>,
     pub(super) undecided: BTreeMap<String, Undecided>,
+    /// The saved registrations that conflicted with `--services-dir` at the start, each with the cause.
+    pub(super) deferred: BTreeMap<String, (SavedInstance, String)>,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
     /// When the reports that the file lacks must be written.
@@ -134,6 +149,7 @@ impl Table {
             deadlines: BTreeSet::new(),
             owners: BTreeMap::new(),
             undecided: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             revision: 0,
             save_reports_at: Instant::NEVER,
             events: UnloggedEvents::default(),
@@ -170,9 +186,13 @@ impl Table {
     }
 
     pub(super) fn deregister(&mut self, id: &str) -> Result<(), RegistrationError> {
+        if self.deferred.remove(id).is_some() {
+            self.revision += 1;
+            return Ok(());
+        }
         self.get(id)?;
         self.check_is_not_declared(id)?;
-        self.remove(id, "request")
+        self.remove(id, Removal::Request)
     }
 
     /// Adds or replaces one check of an instance.
@@ -203,10 +223,15 @@ impl Table {
     }
 
     /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
-    pub(super) fn set_drain(&mut self, id: &str, reason: Option<String>) -> Result<(), RegistrationError> {
+    pub(super) fn set_drain(
+        &mut self,
+        id: &str,
+        reason: Option<String>,
+        claim: Option<&str>,
+    ) -> Result<(), RegistrationError> {
         let old = self.get(id)?;
         reason.as_deref().map(check_drain_reason).transpose()?;
-        self.put(id, Some(Registration { drain_reason: reason, ..old }))
+        self.put_with_claim(id, Some(Registration { drain_reason: reason, ..old }), claim)
     }
 
     /// Records a report. Returns whether it has changed the health of the instance or the node.
@@ -251,7 +276,7 @@ impl Table {
         self.is_stopped = true;
         for (id, registration) in self.registrations.iter().filter(|(id, _)| *id != NODE) {
             // This fails only if the peer has stopped.
-            let _ = self.host.set_instance(id, Some(registration.instance().with_health(Health::Unhealthy)));
+            let _ = self.host.set_instance(id, Some(stopped(registration.instance())), None);
         }
     }
 
@@ -295,7 +320,7 @@ impl Table {
                 return;
             }
         }
-        let _ = self.remove(&current.id, "refused");
+        let _ = self.remove(&current.id, Removal::Refused);
     }
 
     /// Fails the TTL checks that have run out, and deregisters the instances that have failed for too long.
@@ -308,7 +333,7 @@ impl Table {
         for mut registration in due.cloned().collect::<Vec<_>>() {
             let id = registration.id.clone();
             if registration.checks.iter().any(|check| now >= check.deregistration_deadline()) {
-                self.expired += u64::from(self.remove(&id, "failing").is_ok());
+                self.expired += u64::from(self.remove(&id, Removal::Failing).is_ok());
             } else {
                 registration.checks.iter_mut().for_each(|check| check.poll_ttl(now));
                 self.put_health(&id, registration);
@@ -418,6 +443,7 @@ impl Table {
             drain_reason,
             is_declared: false,
             node_health: Health::Healthy,
+            reason: None,
         };
         self.merge_checks(now, &mut new, checks)?;
         Ok(new)
@@ -460,10 +486,16 @@ impl Table {
         check_among(&self.registrations, registration)
     }
 
-    fn remove(&mut self, id: &str, cause: &str) -> Result<(), RegistrationError> {
+    fn remove(&mut self, id: &str, removal: Removal) -> Result<(), RegistrationError> {
+        let (cause, claim) = match removal {
+            Removal::Request => ("request", "a client has deregistered it"),
+            Removal::Failing => ("failing", "a check has failed for longer than its deregister_after"),
+            Removal::File => ("file", "the services directory no longer defines it"),
+            Removal::Refused => ("refused", "the seeds have refused its new definition"),
+        };
         let event =
             self.registrations.get(id).map(|it| it.event("INSTANCE_DEREGISTERED").with("cause", cause));
-        self.put(id, None)?;
+        self.put_with_claim(id, None, Some(claim))?;
         self.undecided.remove(id);
         if let Some(event) = event {
             self.events.push(event);
@@ -475,27 +507,56 @@ impl Table {
         self.registrations.get(NODE).map_or(Health::Healthy, Registration::own_health)
     }
 
-    /// Stores new results of an instance's checks.
-    fn put_health(&mut self, id: &str, mut new: Registration) {
+    /// Returns the health and the reason of each check of the node that is not healthy.
+    fn node_results(&self) -> Vec<(Health, String)> {
+        let checks = self.registrations.get(NODE).into_iter().flat_map(|node| &node.checks);
+        checks.filter(|it| it.health != Health::Healthy).map(|it| (it.health, it.reason())).collect()
+    }
+
+    /// Adds the node's health to `new`, and the reason. The published reason stays while it is that of a worst check.
+    fn with_node(&self, mut new: Registration) -> Registration {
         new.node_health = self.node_health();
+        let health = new.own_health().max(new.node_health);
+        let of_node = self.registrations.get(NODE).into_iter().flat_map(|node| &node.checks);
+        let worst =
+            new.checks.iter().chain(of_node).filter(|it| it.health == health && health != Health::Healthy);
+        let reasons: Vec<String> = worst.map(Check::reason).collect();
+        let published = self.registrations.get(&new.id).and_then(|old| old.reason.as_ref());
+        new.reason = published.filter(|it| reasons.contains(it)).or(reasons.first()).cloned();
+        new
+    }
+
+    /// Stores new results of an instance's checks.
+    fn put_health(&mut self, id: &str, new: Registration) {
+        let new = self.with_node(new);
         // The weight of a degraded instance can take more bytes, and exceed the member's limit. The health matters more.
         if self.put(id, Some(new.clone())).is_err() && !self.is_stopped {
-            let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)));
+            let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)), None);
             self.store(id, Some(new));
         }
     }
 
     /// Publishes, logs and stores the new state of an instance. After an error, nothing has changed.
     fn put(&mut self, id: &str, new: Option<Registration>) -> Result<(), RegistrationError> {
+        self.put_with_claim(id, new, None)
+    }
+
+    /// Like `put`. `claim` is the cause that the history shows.
+    fn put_with_claim(
+        &mut self,
+        id: &str,
+        new: Option<Registration>,
+        claim: Option<&str>,
+    ) -> Result<(), RegistrationError> {
         if self.is_stopped {
             return Err(Stopping);
         }
-        let node_health = self.node_health();
-        let new = new.map(|new| Registration { node_health, ..new });
+        let node_results = if id == NODE { self.node_results() } else { Vec::new() };
+        let new = new.map(|new| self.with_node(new));
         let old = self.registrations.get(id);
         let instance = new.as_ref().map(Registration::instance);
         if id != NODE && instance != old.map(Registration::instance) {
-            self.host.set_instance(id, instance)?;
+            self.host.set_instance(id, instance, claim)?;
         }
         let Some(new) = new else {
             self.revision += 1;
@@ -525,7 +586,7 @@ impl Table {
             }
         }
         self.store(id, Some(new));
-        if self.node_health() != node_health {
+        if id == NODE && self.node_results() != node_results {
             for registration in self.instances().cloned().collect::<Vec<_>>() {
                 self.put_health(&registration.id.clone(), registration);
             }
@@ -545,11 +606,18 @@ impl Table {
             self.deadlines.remove(&(deadline_of(&old), old.id));
         }
         if let Some(new) = new {
+            self.deferred.remove(id);
             self.owners.extend(new.checks.iter().map(|check| (check.id().to_owned(), id.to_owned())));
             self.deadlines.insert((deadline_of(&new), id.to_owned()));
             self.registrations.insert(id.to_owned(), new);
         }
     }
+}
+
+fn stopped(instance: ServiceInstance) -> ServiceInstance {
+    let mut instance = instance.with_health(Health::Unhealthy);
+    instance.reason.get_or_insert_with(|| "its peer is stopping".to_owned());
+    instance
 }
 
 /// Checks the number and the IDs of the checks of `registration` against the others in `all`.

@@ -7,12 +7,13 @@ use std::time::Duration;
 use coterie_common::Health::{Degraded, Healthy, Unhealthy};
 use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
 use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
+use coterie_supervision::FailureKind;
 use serde_json::{Value, from_value, json};
 
 use super::InstanceHost;
 use super::capacity::stale_warning;
-use super::check::{Check, CheckResult};
-use super::definition::{CheckDefinition, Definition, NODE};
+use super::check::{Cause, Check, CheckResult};
+use super::definition::{CheckDefinition, Declaration, Declarations, Definition, NODE};
 use super::driver::ProbeResults;
 use super::error::RegistrationError;
 use super::table::{OtherChecks, Report, Table};
@@ -23,7 +24,12 @@ use crate::NodeFuture;
 struct Host(Mutex<Vec<(String, Option<ServiceInstance>)>>);
 
 impl InstanceHost for Host {
-    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError> {
+    fn set_instance(
+        &self,
+        id: &str,
+        instance: Option<ServiceInstance>,
+        _: Option<&str>,
+    ) -> Result<(), ServiceError> {
         self.0.lock().unwrap().push((id.to_owned(), instance));
         Ok(())
     }
@@ -96,7 +102,7 @@ impl Peer {
             self.now,
             "web",
             serial,
-            &CheckResult { health, has_failed, output: String::new() },
+            &CheckResult { has_failed, ..CheckResult::new(health, "") },
         );
     }
 
@@ -188,7 +194,7 @@ fn separate_check_and_drain_survive_a_registration() {
     let mut peer = Peer::new();
     peer.web(&json!([])).unwrap();
     peer.table.add_check(peer.now, "web", from_value(json!({"id": "sealed", "ttl": "5s"})).unwrap()).unwrap();
-    peer.table.set_drain("web", Some(String::new())).unwrap();
+    peer.table.set_drain("web", Some(String::new()), None).unwrap();
     let retagged = from_value(json!({"service": "web", "tags": ["standby"]})).unwrap();
     peer.table.register(peer.now, "web", retagged, OtherChecks::Keep).unwrap();
     let last = peer.published().pop().unwrap().unwrap();
@@ -241,7 +247,9 @@ fn refusal_returns_to_the_last_accepted_definition() {
     peer.wait(10);
     peer.decide(full());
     peer.wait(59);
-    assert_eq!(peer.published().pop(), Some(Some(ServiceInstance::new("web", 1).with_health(Unhealthy))));
+    let mut expected = ServiceInstance::new("web", 1).with_health(Unhealthy);
+    expected.reason = Some("web:1: no report in time".to_owned());
+    assert_eq!(peer.published().pop(), Some(Some(expected)));
     assert!(matches!(&*decision.borrow(), Some(Err(RegistrationError::Refused(_)))));
     assert_eq!(peer.table.refused, 2);
 }
@@ -317,7 +325,7 @@ fn invalid_registration_changes_nothing() {
     {
         assert!(result.unwrap_err().to_string().contains("belongs to --service"));
     }
-    assert!(peer.table.set_drain("other", Some("a".repeat(1_025))).is_err());
+    assert!(peer.table.set_drain("other", Some("a".repeat(1_025)), None).is_err());
     assert_eq!(peer.published().len(), 1);
     peer.web(&many(CHECKS_PER_MEMBER_MAX - 1)).unwrap();
     let output = &format!("a{}", "é".repeat(9_000));
@@ -353,7 +361,7 @@ fn probe_counts_toward_deregistration_only_while_it_fails() {
     peer.wait(120);
     peer.probe(Unhealthy, true);
     peer.wait(59);
-    assert_eq!(peer.healths(), [Some(Unhealthy)]);
+    assert_eq!(peer.healths(), [Some(Unhealthy); 2], "the first result changes the reason");
     peer.wait(1);
     assert_eq!(peer.healths(), [None]);
 }
@@ -462,4 +470,72 @@ fn warning_needs_a_nearly_full_peer_with_unhealthy_instances() {
         let warning = stale_warning(&peer.table).map(|text| text.contains("96 of 128 instances"));
         assert_eq!(warning, warns.then_some(true), "{healthy} {stale}");
     }
+}
+
+#[test]
+fn reason_changes_only_with_the_health_of_its_check() {
+    let mut peer = Peer::new();
+    peer.web(
+        &json!([{"tcp": ":80", "name": "ready"}, {"ttl": "10s", "id": "disk", "initial_health": "healthy"}]),
+    )
+    .unwrap();
+    let reasons = |peer: &Peer| -> Vec<String> {
+        peer.published().into_iter().flatten().map(|it| it.reason.unwrap_or_default()).collect()
+    };
+    let serial = peer.table.registrations["web"].checks[0].serial;
+    for kind in [FailureKind::NoConnection, FailureKind::Status(503), FailureKind::TimedOut] {
+        let result = CheckResult { cause: Cause::Probe(kind), ..CheckResult::new(Unhealthy, "secret") };
+        peer.table.handle_probe(peer.now, "web", serial, &result);
+    }
+    peer.wait(10);
+    assert_eq!(reasons(&peer), ["ready: no result yet", "ready: cannot connect", "ready: status 503"]);
+    peer.probe(Healthy, false);
+    peer.report(None, Degraded).unwrap();
+    peer.report(None, Healthy).unwrap();
+    assert_eq!(reasons(&peer), ["disk: no report in time", "disk: reported degraded", ""]);
+    let check =
+        from_value(json!({"id": "http://user:secret@db/", "name": "redis-cli -a secret", "ttl": "1s"}))
+            .unwrap();
+    peer.table.add_check(peer.now, NODE, check).unwrap();
+    peer.report_saved(NODE, Unhealthy);
+    assert_eq!(reasons(&peer), ["ttl check: no result yet", "ttl check: reported unhealthy"]);
+}
+
+fn declarations(instances: &[(&str, Value)]) -> Declarations {
+    let declare = |(id, json): &(&str, Value)| {
+        let mut definition: Definition = from_value(json.clone()).unwrap();
+        definition.checks.iter_mut().for_each(|check| check.is_declared = true);
+        ((*id).to_owned(), Declaration { definition, ..Declaration::default() })
+    };
+    instances.iter().map(declare).collect()
+}
+
+#[test]
+fn first_probe_of_the_node_withdraws_instances_only_at_the_start() {
+    let web = ("web", json!({"service": "web"}));
+    let both =
+        declarations(&[web.clone(), (NODE, json!({"service": "", "checks": [{"id": "disk", "tcp": ":1"}]}))]);
+    let (mut running, mut starting) = (Peer::new(), Peer::new());
+    running.table.declare(running.now, &declarations(&[web])).unwrap();
+    for (peer, health) in [(&mut running, Healthy), (&mut starting, Unhealthy)] {
+        peer.table.declare(peer.now, &both).unwrap();
+        assert_eq!(peer.healths(), [Some(health)]);
+    }
+}
+
+#[test]
+fn saved_registration_waits_while_it_conflicts_with_a_file() {
+    let (mut old, mut peer, wall) = (Peer::new(), Peer::new(), Timestamp::default());
+    let checks = json!([{"id": "alive", "ttl": "1m"}]);
+    old.web(&checks).unwrap();
+    let saved = old.table.to_saved(old.now, wall);
+    peer.table
+        .declare(peer.now, &declarations(&[("api", json!({"service": "api", "checks": checks}))]))
+        .unwrap();
+    peer.table.restore_or_defer(peer.now, wall, saved[0].clone()).unwrap();
+    assert!(peer.table.restore_deferred(peer.now, wall).is_some_and(|it| it.contains("\"alive\"")));
+    assert_eq!(peer.table.to_saved(peer.now, wall), saved);
+    peer.table.declare(peer.now, &Declarations::new()).unwrap();
+    assert_eq!(peer.table.restore_deferred(peer.now, wall), None);
+    assert_eq!((peer.table.instances().count(), peer.table.to_saved(peer.now, wall)), (1, saved));
 }

@@ -4,6 +4,7 @@
 //! may never produce a result, so the core keeps its own deadline for them.
 
 use bytes::Bytes;
+use coterie_common::history::Claims;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::record::Topic;
 use coterie_common::{
@@ -140,6 +141,15 @@ impl std::fmt::Display for LossReason {
             LossReason::Drained => "drained",
         })
     }
+}
+
+/// What explains an advertisement. A cluster below version 6 gets neither part.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceNotes {
+    /// Why services are unhealthy.
+    pub reasons: coterie_common::HealthReasons,
+    /// The causes of this change.
+    pub claims: Claims,
 }
 
 /// A notice that this peer may have missed broadcasts. A message that it covers can still arrive later.
@@ -282,15 +292,17 @@ pub enum Input {
     /// The application replaces this peer's tags. The peer adds those that its token fixes.
     SetTags(Tags),
     /// The application replaces this peer's services. The advertisement must pass [`Advertisement::check`].
-    SetServices(Advertisement),
+    SetServices(Advertisement, ServiceNotes),
     /// States whether the application reads the catalog, which the peer assumes until then.
     ReadsServices(bool),
     /// The application replaces this peer's registered instances. They must pass [`coterie_common::check_instances`].
-    SetInstances(Vec<Arc<coterie_common::ServiceInstance>>),
+    SetInstances(Vec<Arc<coterie_common::ServiceInstance>>, Claims),
     /// The application starts a campaign in the election with this name. [`Effect::Campaign`] reports its progress.
     Campaign(CampaignId, String),
     /// The application ends a campaign. It must already have stopped acting as the leader.
     Resign(CampaignId),
+    /// States why a leadership is about to end. The history shows the text as this member's claim.
+    ExplainCampaign(CampaignId, String),
     /// Like `Resign`, and reports to the seeds that the work has failed. Repeated failures delay the next campaign.
     FailCampaign(CampaignId),
     /// The work of a leader has failed. `FailCampaign` follows when no successor must wait any longer.

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::election::check_name;
+use coterie_common::history::Claims;
 use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::record::Refusals;
 use coterie_common::{
@@ -43,6 +44,8 @@ pub(crate) struct Elections {
     /// The lost leaderships that the application has not resigned.
     lost: LostWork<CampaignId>,
     failed: FailedNumbers<CAMPAIGNS_PER_MEMBER_MAX>,
+    /// Why leaderships have ended, by election, until the seeds have confirmed that.
+    claims: Claims,
     /// The elections whose leaderships keep failing on this peer.
     pauses: Pauses<String>,
     /// The sequence number of the current set. A new campaign takes its number from this counter too.
@@ -70,6 +73,8 @@ struct OwnCampaign {
     elected_at: Option<Instant>,
     /// The token with which this peer last began to lead the election, while this campaign had its `number`.
     used_token: Option<u64>,
+    /// The application's statement of why its leadership ends.
+    claim: Option<String>,
 }
 
 impl Elections {
@@ -140,11 +145,28 @@ impl Elections {
         } else {
             let before = self.campaigns.insert(
                 id,
-                OwnCampaign { election, number: None, token: None, elected_at: None, used_token: None },
+                OwnCampaign {
+                    election,
+                    number: None,
+                    token: None,
+                    elected_at: None,
+                    used_token: None,
+                    claim: None,
+                },
             );
             return assert!(before.is_none(), "the shell reused {id:?}");
         };
         cx.emit(Effect::Campaign(id, CampaignState::Rejected(rejection)));
+    }
+
+    /// Records why the leadership of `id` is about to end.
+    pub(crate) fn explain(&mut self, id: CampaignId, text: String) {
+        self.campaigns.entry(id).and_modify(|campaign| campaign.claim = Some(text));
+    }
+
+    /// Returns why the leaderships have ended that the next update omits.
+    pub(crate) fn claims(&self) -> Claims {
+        self.claims.clone()
     }
 
     /// Ends a campaign at once on this peer. The shell learns when the seeds have ended it too.
@@ -184,6 +206,12 @@ impl Elections {
         self.lost.handle_stopped(&id);
         let campaign = self.campaigns.remove(&id)?;
         log_loss(cx, &campaign, LossReason::Resigned);
+        if let Some(claim) =
+            campaign.claim.as_deref().or(self.is_paused.then_some("an operator has drained it"))
+            && campaign.token.is_some()
+        {
+            self.claims.set(&campaign.election, claim);
+        }
         if campaign.number.is_some() {
             self.change_set();
             self.resigning.insert(id, self.sequence);
@@ -304,6 +332,9 @@ impl Elections {
     fn confirm(&mut self, cx: &mut Context, sequence: u64) {
         self.confirmed = self.confirmed.max(sequence);
         self.failed.confirm(sequence);
+        if sequence == self.sequence {
+            self.claims = Claims::default();
+        }
         for (id, _) in self.resigning.extract_if(.., |_, omitted_from| *omitted_from <= sequence) {
             cx.emit(Effect::Campaign(id, CampaignState::Lost(LossReason::Resigned)));
         }
@@ -340,6 +371,9 @@ impl Elections {
                 self.pauses.handle_uncounted_end(&campaign.election, Attempt::at(at), cx.now);
             }
             log_loss(cx, &campaign, reason);
+            if reason == LossReason::LeaseLapsed {
+                self.claims.set(&campaign.election, "its lease has run out");
+            }
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
             self.lost.handle_lost(cx.now, id);
         }

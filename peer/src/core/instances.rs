@@ -13,6 +13,7 @@ mod basic;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use coterie_common::history::Claims;
 use coterie_common::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
     CatalogUpdate, Epoch, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
@@ -40,6 +41,8 @@ pub(crate) struct Instances {
     is_basic: bool,
     /// The given instances that a basic record cannot express.
     unsupported: InstanceErrors,
+    /// The causes of the changes that the seeds have not decided about.
+    pub(crate) claims: Claims,
     /// The number of times that the application has set `desired`.
     revision: u64,
     /// The sequence number and the revision of each update that is not complete, oldest first.
@@ -253,6 +256,7 @@ impl Instances {
         let is_retryable = errors.values().any(|error| !matches!(error, ServiceError::NotAllowed(_)));
         self.retry_at = is_retryable.then(|| now + REJECTED_RESEND);
         self.outcome = Some(errors);
+        self.claims = Claims::default();
     }
 
     /// Handles a seed's announcement that the cluster version supports instances.

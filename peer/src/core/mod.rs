@@ -67,7 +67,7 @@ pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
     Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
-    DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot,
+    DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
 };
 pub use instances::InstanceErrors;
 

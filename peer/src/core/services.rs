@@ -12,19 +12,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coterie_common::history::Claims;
 use coterie_common::{
     Advertisement, Catalog, CatalogUpdate, Change, Epoch, Event, Instant, MemberId, PendingCatalog,
     RejectReason, Rejection, ServiceUpdate, View,
 };
 
 use crate::core::context::Context;
-use crate::core::effect::SeedSlot;
+use crate::core::effect::{SeedSlot, ServiceNotes};
 use crate::core::resend::{REJECTED_RESEND, Resend};
 
 /// This peer's part in service discovery.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Services {
     desired: Advertisement,
+    /// The reasons of `desired`, and the causes of the changes that the catalog does not show yet.
+    notes: ServiceNotes,
+    /// Whether the last update has omitted the reasons, because no seed had announced cluster version 6.
+    has_omitted_reasons: bool,
     /// The sequence number of `desired`.
     sequence: u64,
     /// The member ID under which an update was last sent. The seeds have no services of any later one.
@@ -101,6 +106,10 @@ impl Services {
         self.committed = Some((own.member, own.sequence));
         if own.sequence == self.sequence {
             self.rejection = None;
+            // A drain keeps its cause, because a rejoin repeats it.
+            if !self.desired.is_draining {
+                self.notes.claims = Claims::default();
+            }
             let names = self.desired.services.keys();
             self.unexplained =
                 names.filter(|name| !own.advertisement.services.contains_key(*name)).cloned().collect();
@@ -133,11 +142,32 @@ impl Services {
     // ---- this peer's advertisement ----
 
     /// Replaces the desired advertisement. The shell has checked it.
-    pub(crate) fn set(&mut self, advertisement: Advertisement) {
-        if advertisement != self.desired {
-            self.desired = advertisement;
+    pub(crate) fn set(&mut self, advertisement: Advertisement, notes: ServiceNotes) {
+        if advertisement != self.desired || notes.reasons != self.notes.reasons {
+            if advertisement.is_draining != self.desired.is_draining {
+                self.notes.claims = notes.claims;
+            }
+            (self.desired, self.notes.reasons) = (advertisement, notes.reasons);
             self.sequence += 1;
             self.refused.retain(|name, _| self.desired.services.contains_key(name));
+            self.restart();
+        }
+    }
+
+    /// Returns the cause of the last change of the maintenance mode.
+    pub(crate) fn claims(&self) -> Claims {
+        self.notes.claims.clone()
+    }
+
+    pub(crate) fn has_omitted_reasons(&self) -> bool {
+        self.has_omitted_reasons
+    }
+
+    /// Makes a new update due if there are reasons. Call it when the seeds accept them.
+    pub(crate) fn send_omitted_reasons(&mut self) {
+        self.has_omitted_reasons = false;
+        if !self.notes.reasons.is_empty() {
+            self.sequence += 1;
             self.restart();
         }
     }
@@ -232,7 +262,12 @@ impl Services {
 
     /// Returns the attempt number and the update of `me`, if one is due.
     #[must_use]
-    pub(crate) fn poll_update(&mut self, now: Instant, me: MemberId) -> Option<(usize, ServiceUpdate)> {
+    pub(crate) fn poll_update(
+        &mut self,
+        now: Instant,
+        me: MemberId,
+        has_reasons: bool,
+    ) -> Option<(usize, ServiceUpdate)> {
         if now < self.deadline(me) {
             return None;
         }
@@ -243,8 +278,11 @@ impl Services {
             self.sequence += 1;
             self.restart();
         }
-        let update =
-            ServiceUpdate { member: me, sequence: self.sequence, advertisement: self.desired.clone() };
+        let mut update = ServiceUpdate::new(me, self.sequence, self.desired.clone());
+        if has_reasons {
+            update.reasons.clone_from(&self.notes.reasons);
+        }
+        self.has_omitted_reasons |= update.reasons != self.notes.reasons;
         Some((self.resend.record_attempt(now), update))
     }
 

@@ -154,10 +154,14 @@ impl coterie_integrations::NodeApi for PeerApi {
         Some(self.messages.get_or_init(start_recording).clone())
     }
 
-    fn change_member(&self, change: MemberChange) -> Option<NodeFuture<Result<(), Rejection>>> {
+    fn change_member(
+        &self,
+        change: MemberChange,
+        claim: String,
+    ) -> Option<NodeFuture<Result<(), Rejection>>> {
         let handle = self.peer.clone();
         // A task of its own undoes a rejected change even if the client has disconnected.
-        let committing = tokio::spawn(async move { handle.commit_change(change, "http").await });
+        let committing = tokio::spawn(async move { handle.commit_change(change, "http", claim).await });
         Some(Box::pin(async move {
             committing
                 .await

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use coterie_common::history::Claims;
 use coterie_common::net::Failure;
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 use coterie_integrations::{
@@ -65,8 +66,13 @@ pub(super) fn start_registrations(
 struct PeerHost(Handle);
 
 impl InstanceHost for PeerHost {
-    fn set_instance(&self, id: &str, instance: Option<ServiceInstance>) -> Result<(), ServiceError> {
-        self.0.services().update_instances(|own| {
+    fn set_instance(
+        &self,
+        id: &str,
+        instance: Option<ServiceInstance>,
+        claim: Option<&str>,
+    ) -> Result<(), ServiceError> {
+        self.0.services().update_instances_with_claim(claim.map(|text| (id, text)), |own| {
             own.remove(id);
             own.extend(instance.map(|instance| (id.to_owned(), instance.into())));
         })
@@ -86,7 +92,10 @@ impl InstanceHost for PeerHost {
     }
 
     fn start_draining(&self) -> Result<(), ServiceError> {
-        self.0.services().update(|own| own.is_draining = true)
+        self.0.services().update_with_notes(|own, notes| {
+            own.is_draining = true;
+            notes.claims.set(Claims::MEMBER, "the registrations file has kept the drain over a restart");
+        })
     }
 
     fn drain_ended(&self) -> NodeFuture<()> {

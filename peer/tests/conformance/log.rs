@@ -111,7 +111,7 @@ impl Log {
             "advertise" => {
                 let member = self.members[&port].id;
                 let advertisement = web(tag.parse().unwrap_or(80));
-                self.set_services(ServiceUpdate { member, sequence: 1, advertisement });
+                self.set_services(ServiceUpdate::new(member, 1, advertisement));
             }
             "campaign" => self.set_campaigns(port, &[1]),
             "grant" => self.group.grant(self.members[&port].id, tag.parse().unwrap()),

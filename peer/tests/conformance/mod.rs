@@ -101,7 +101,7 @@ fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
             }
             ("advertise", _) => {
                 let port = step.words.get(1).map_or(80, |port| port.parse().unwrap());
-                seeds.inputs.push_back(Input::SetServices(web(port)));
+                seeds.inputs.push_back(Input::SetServices(web(port), Default::default()));
             }
             ("work", _) => {
                 let join = CandidacyRequest::Join { group: GROUP.to_owned(), shards: SHARDS };

@@ -434,7 +434,7 @@ impl script::Player for Player {
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
             ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
             ("reads-services", ..) => Input::ReadsServices(words.at(1).parse().unwrap()),
-            ("set-services", ..) => Input::SetServices(advertisement(words.from(1))),
+            ("set-services", ..) => Input::SetServices(advertisement(words.from(1)), Default::default()),
             ("services", ..) => return vec![show_services(&self.core)],
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),
             ("token-read", ..) => {

@@ -16,6 +16,7 @@ use crate::core::Counter;
 use crate::core::config::Config;
 use crate::core::effect::Effect;
 use crate::core::entry::{Body, Entry};
+use crate::core::request::{Actors, RequestId};
 
 /// The shared state that each module borrows during a step.
 #[derive(Clone, Debug)]
@@ -34,6 +35,8 @@ pub(crate) struct Context {
     pub(crate) warnings: Warnings,
     /// When this seed learned of each recent death. Informational only.
     pub(crate) confirmed: ConfirmedDeaths,
+    /// The origins of recent requests of operators. Informational only.
+    pub(crate) actors: Actors,
     wall_clock: WallClock,
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
@@ -51,6 +54,7 @@ impl Context {
             measured: BTreeMap::new(),
             warnings: Warnings::default(),
             confirmed: ConfirmedDeaths::default(),
+            actors: Actors::default(),
             effects: Vec::new(),
         }
     }
@@ -96,6 +100,14 @@ impl Context {
     /// Proposes an entry to the Raft log. The outcome arrives later, as a commit or as a failed proposal.
     pub(crate) fn propose(&mut self, body: Body) {
         self.propose_entry(Entry::new(body));
+    }
+
+    /// Proposes the entry of an operator's `request`, directly after one that names its origin.
+    pub(crate) fn propose_for(&mut self, request: RequestId, body: Body) {
+        if let Some(actor) = self.actors.get(request).cloned() {
+            self.propose(Body::Actor(Box::new(actor)));
+        }
+        self.propose(body);
     }
 
     /// Like [`propose`](Self::propose), for an entry whose version does not follow from its command.

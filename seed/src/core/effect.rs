@@ -56,6 +56,7 @@ impl Commit {
 
 /// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "almost every payload is an entry")]
 pub enum Payload {
     /// An application entry.
     Entry(Entry),
@@ -79,6 +80,15 @@ pub enum Input {
         wire: Wire,
         /// The message.
         message: Message,
+    },
+    /// The next message of this session is an operator's request from `actor`.
+    Operator {
+        /// The session.
+        session: SessionId,
+        /// The encoding of that message.
+        wire: Wire,
+        /// The origin of the session's connection.
+        actor: Box<coterie_common::history::Actor>,
     },
     /// A session has written its queued messages. Sent once per `Effect::Push`, and never for `Effect::Send`.
     SessionDrained(SessionId),

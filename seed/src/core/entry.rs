@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use coterie_common::history::Actor;
 use coterie_common::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
     RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote,
@@ -118,6 +119,8 @@ pub enum Body {
         /// The yes votes. A token that readmits the address already needs none.
         votes: RenewalVotes,
     },
+    /// Names the origin of the next entry, which is an operator's request. Only the history uses it.
+    Actor(Box<Actor>),
 }
 
 impl Body {
@@ -133,7 +136,7 @@ impl Body {
             | Body::Secure(_)
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
-            Body::Reachability(_) | Body::Renewal { .. } => Version::SIXTH,
+            Body::Reachability(_) | Body::Renewal { .. } | Body::Actor(_) => Version::SIXTH,
             Body::Join { joiner, .. } => joiner.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
@@ -209,7 +212,7 @@ pub enum Applied {
     AlreadyMember(Incarnation),
     /// The member left.
     Left,
-    /// The member has the tags or campaigns that it requested, now or from an earlier entry.
+    /// The member has the tags or campaigns that it requested, now or from an earlier entry. Also the result of naming an actor.
     Updated,
     /// The campaigns of a member without a lease were ended.
     CampaignsEnded,
@@ -272,6 +275,7 @@ impl fmt::Display for Entry {
             Body::Renewal { renewal, .. } => {
                 write!(f, "Renewal of {} at {}", renewal.member, renewal.sequence)
             }
+            Body::Actor(actor) => write!(f, "{actor:?}"),
             Body::LargeViews => write!(f, "LargeViews"),
             Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }

@@ -218,6 +218,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::NoVotePendingAfter { member, number, term, index } => {
             format!("no-vote-pending {member} {number} term={term} after={index}")
         }
+        MeshMessage::Actor { number, actor } => format!("actor {number} {actor:?}"),
         MeshMessage::Renewal(message) => format!("{message:?}"),
         MeshMessage::LapseProposal(p) => {
             format!(
@@ -288,6 +289,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
         | Body::Revoke(_)
         | Body::Lease(_)
         | Body::Renewal { .. }
+        | Body::Actor(_)
         | Body::LargeViews
         | Body::Upgrade(_) => entry.to_string(),
         Body::Deaths(verdicts) => {

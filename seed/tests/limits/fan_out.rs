@@ -95,7 +95,7 @@ impl Fleet {
         let services = [("web".to_owned(), Service { port: 80, is_healthy })].into();
         let advertisement = Advertisement { services, is_draining: false };
         let sequence = self.seed.registry().applied();
-        self.commit_own(OwnAction::Services(ServiceUpdate { member: member(0), sequence, advertisement }));
+        self.commit_own(OwnAction::Services(ServiceUpdate::new(member(0), sequence, advertisement)));
     }
 
     fn set_tag(&mut self, value: String) {

@@ -65,7 +65,7 @@ fn restarted_seed_waits_only_within_a_minute_of_the_first_rejoin() {
 #[test]
 fn recovered_seed_does_not_wait() {
     for members in [0, 2] {
-        let recovered = successor_of(registry(members, 0), record(), 1 << 50);
+        let recovered = successor_of(registry(members, 0), record(), 1 << 50, Timestamp::default());
         assert_eq!(seconds_without_view(recovered, 0, Duration::ZERO), 0);
     }
 }

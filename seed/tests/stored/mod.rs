@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::history::Actor;
 use coterie_common::log_event::hex;
 use coterie_common::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
@@ -123,7 +124,7 @@ fn services(member: MemberId, sequence: u64, is_draining: bool) -> Entry {
     let service = |name: &str, port, is_healthy| (name.to_owned(), Service { port, is_healthy });
     let services = [service("api", 8081, false), service("web", 80, true)].into();
     let advertisement = Advertisement { services, is_draining };
-    Entry::new(own_request(OwnAction::Services(ServiceUpdate { member, sequence, advertisement })))
+    Entry::new(own_request(OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement))))
 }
 
 /// Returns an entry in which seed 0 revokes `member` without its token.
@@ -168,6 +169,7 @@ fn sixth_version_entries() -> Vec<Entry> {
     vec![
         Entry::new(Body::Reachability(vec![ReachabilityRecord { change, ballot, votes }])),
         Entry::new(Body::Renewal { renewal, votes: [(SeedId(1), vote)].into() }),
+        Entry::new(Body::Actor(Box::new(Actor { address: Some("a".to_owned()), ..Actor::default() }))),
     ]
 }
 

@@ -143,8 +143,12 @@ fn inputs(
                 .into_iter()
                 .map(Into::into)
                 .collect(),
+            Default::default(),
         ),
-        17 => Input::SetServices(Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?),
+        17 => Input::SetServices(
+            Some(services::advertisement(stream)).filter(|it| it.check().is_ok())?,
+            Default::default(),
+        ),
         18 => Input::Session { seed, message: Message::Session(scopes::message(stream)) },
         _ => Input::Session { seed, message: Message::Session(elections::message(stream)) },
     };

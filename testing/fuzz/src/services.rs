@@ -24,7 +24,7 @@ pub(crate) fn advertisement(stream: &mut Stream<'_>) -> Advertisement {
 }
 
 pub(crate) fn update(stream: &mut Stream<'_>, member: MemberId) -> ServiceUpdate {
-    ServiceUpdate { member, sequence: stream.below(8), advertisement: advertisement(stream) }
+    ServiceUpdate::new(member, stream.below(8), advertisement(stream))
 }
 
 /// Generates instances, which may be invalid, out of order, or have the name of an advertised service as their ID.

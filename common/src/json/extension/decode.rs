@@ -171,7 +171,8 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
                 |(name, JsonService { port, healthy })| (name, Service { port, is_healthy: healthy });
             let services = services.into_iter().map(service).collect();
             let advertisement = Advertisement { services, is_draining: draining };
-            signer.request(|member| OwnAction::Services(ServiceUpdate { member, sequence, advertisement }))?
+            signer
+                .request(|member| OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement)))?
         }
         Request::SetRecord { signer, sequence, record } => {
             signer.request(|member| OwnAction::Record(RecordUpdate { member, sequence, record }))?

@@ -309,10 +309,12 @@ struct JsonServices<'a> {
     sequence: u64,
     services: BTreeMap<&'a str, JsonService>,
     draining: bool,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    reasons: &'a BTreeMap<String, String>,
 }
 
 impl<'a> JsonServices<'a> {
-    fn new(ServiceUpdate { member, sequence, advertisement }: &'a ServiceUpdate) -> Self {
+    fn new(ServiceUpdate { member, sequence, advertisement, reasons }: &'a ServiceUpdate) -> Self {
         let services = advertisement.services.iter();
         let services =
             services.map(|(name, it)| (name.as_str(), JsonService { port: it.port, healthy: it.is_healthy }));
@@ -321,6 +323,7 @@ impl<'a> JsonServices<'a> {
             sequence: *sequence,
             services: services.collect(),
             draining: advertisement.is_draining,
+            reasons,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::message::{Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage};
 use crate::net::Failure;
 use crate::net::connection;
@@ -255,6 +256,27 @@ impl Observer {
         };
         self.failures = Failures::default();
         self.request(SessionMessage::ShardGroupsRequest, is_answer).await
+    }
+
+    /// Requests the seed's status and events of the history. There are none below cluster version 6.
+    pub async fn history(
+        &mut self,
+        query: HistoryQuery,
+    ) -> Result<(SeedStatus, Option<HistoryPart>), Failure> {
+        let status = self.status().await?;
+        if status.cluster.is_none() {
+            return Err(self.failure("has not joined a cluster yet"));
+        }
+        if !self.supports(Version::SIXTH) {
+            return Ok((status, None));
+        }
+        let is_answer = |message| match message {
+            SessionMessage::History(HistoryMessage::Answer(part)) => Some(*part),
+            _ => None,
+        };
+        let part =
+            self.request(SessionMessage::History(HistoryMessage::Request(query.into())), is_answer).await?;
+        Ok((status, part.starts.is_some().then_some(part)))
     }
 
     /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.

@@ -25,6 +25,7 @@ const KEPT_BYTES: usize = 4 << 10;
 
 /// An event on a connection.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "almost every event is a message")]
 pub enum ConnectionEvent {
     /// A message arrived.
     Message {

@@ -1,7 +1,8 @@
 //! The serialized forms of an instance.
 //!
 //! The binary form is positional and released. The fields of version 6 therefore travel in a fourth variant of the health,
-//! and an instance without them keeps its released bytes. JSON omits the fields of Consul's API.
+//! and an instance without them keeps its released bytes. JSON omits the fields of Consul's API, and only a seed
+//! writes the reason in it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Health, ServiceInstance};
+use crate::binary::encoded_size;
 use crate::service::consul_fields::ConsulFields;
 
 /// The released fields, in their order.
@@ -42,8 +44,8 @@ impl<'a, H> Fields<'a, H> {
         }
     }
 
-    fn into_instance(self, split: impl FnOnce(H) -> (Health, Extension)) -> ServiceInstance {
-        let (health, Extension { consul }) = split(self.health);
+    fn into_instance(self, split: impl FnOnce(H) -> (Health, Extension<'a>)) -> ServiceInstance {
+        let (health, Extension { consul, reason }) = split(self.health);
         ServiceInstance {
             id: self.id.into_owned(),
             service: self.service.into_owned(),
@@ -54,6 +56,7 @@ impl<'a, H> Fields<'a, H> {
             weight: self.weight,
             health,
             is_draining: self.is_draining,
+            reason: reason.map(Cow::into_owned),
             consul,
         }
     }
@@ -62,24 +65,38 @@ impl<'a, H> Fields<'a, H> {
 /// The health in the binary form. The first three variants are those of [`Health`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Health", rename_all = "snake_case")]
-enum BinaryHealth {
+enum BinaryHealth<'a> {
     Healthy,
     Degraded,
     Unhealthy,
-    Extended(Health, Extension),
+    Extended(Health, Extension<'a>),
 }
 
 /// The fields of version 6.
 #[derive(Default, Serialize, Deserialize)]
-struct Extension {
+struct Extension<'a> {
     consul: Option<Arc<ConsulFields>>,
+    reason: Option<Cow<'a, str>>,
 }
 
-impl BinaryHealth {
-    fn of(instance: &ServiceInstance) -> Self {
+#[derive(Serialize)]
+struct Readable<'a> {
+    #[serde(flatten)]
+    fields: Fields<'a, Health>,
+    reason: &'a str,
+}
+
+pub(super) fn size_without_reason(instance: &ServiceInstance) -> usize {
+    encoded_size(&Fields::of(instance, BinaryHealth::of(instance, None)))
+}
+
+impl<'a> BinaryHealth<'a> {
+    fn of(instance: &ServiceInstance, reason: Option<&'a str>) -> Self {
         match instance.health {
-            health if instance.has_extension() => {
-                BinaryHealth::Extended(health, Extension { consul: instance.consul.clone() })
+            health if instance.consul.is_some() || reason.is_some() => {
+                let extension =
+                    Extension { consul: instance.consul.clone(), reason: reason.map(Cow::Borrowed) };
+                BinaryHealth::Extended(health, extension)
             }
             Health::Healthy => BinaryHealth::Healthy,
             Health::Degraded => BinaryHealth::Degraded,
@@ -87,7 +104,7 @@ impl BinaryHealth {
         }
     }
 
-    fn split(self) -> (Health, Extension) {
+    fn split(self) -> (Health, Extension<'a>) {
         match self {
             BinaryHealth::Healthy => (Health::Healthy, Extension::default()),
             BinaryHealth::Degraded => (Health::Degraded, Extension::default()),
@@ -99,10 +116,12 @@ impl BinaryHealth {
 
 impl Serialize for ServiceInstance {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            Fields::of(self, self.health).serialize(serializer)
-        } else {
-            Fields::of(self, BinaryHealth::of(self)).serialize(serializer)
+        match (serializer.is_human_readable(), self.reason.as_deref()) {
+            (true, None) => Fields::of(self, self.health).serialize(serializer),
+            (true, Some(reason)) => {
+                Readable { fields: Fields::of(self, self.health), reason }.serialize(serializer)
+            }
+            (false, reason) => Fields::of(self, BinaryHealth::of(self, reason)).serialize(serializer),
         }
     }
 }

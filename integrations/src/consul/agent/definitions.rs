@@ -9,7 +9,7 @@ use coterie_common::{ConsulFields, Health, TaggedAddress};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::fields::{Fields, Invalid};
+use super::fields::{Fields, Invalid, is_unset};
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::json::{CRITICAL, PASSING, WARNING};
 use crate::registrations::definition::{CheckDefinition, Definition, NODE, Time};
@@ -145,19 +145,21 @@ fn parse_weights(weights: Option<Object>) -> Result<(Option<u16>, Option<u16>), 
     fields.finish().map(|()| (Some(passing), Some(warning)))
 }
 
-fn parse_tagged_addresses(
-    given: BTreeMap<String, Object>,
-) -> Result<BTreeMap<String, TaggedAddress>, Invalid> {
-    let parse = |(name, object)| {
-        let mut fields = Fields::new(object)?;
-        let address = TaggedAddress { address: fields.take("Address")?, port: fields.take("Port")? };
-        fields.finish().map(|()| (name, address))
+/// Some encoders write an empty map as `[]`, and a missing address as `null`.
+fn parse_tagged_addresses(given: Value) -> Result<BTreeMap<String, TaggedAddress>, Invalid> {
+    let invalid = |error: serde_json::Error| Invalid::field("TaggedAddresses", error);
+    let given: BTreeMap<String, Value> =
+        if is_unset(&given) { BTreeMap::new() } else { serde_json::from_value(given).map_err(invalid)? };
+    let parse = |(name, value): (String, Value)| {
+        let parse_fields = |object| {
+            let mut fields = Fields::new(object)?;
+            let address = TaggedAddress { address: fields.take("Address")?, port: fields.take("Port")? };
+            fields.finish().map(|()| (name, address))
+        };
+        parse_fields(serde_json::from_value(value).map_err(invalid)?)
+            .map_err(|it| Invalid::field("TaggedAddresses", it.text))
     };
-    given
-        .into_iter()
-        .map(parse)
-        .collect::<Result<_, _>>()
-        .map_err(|it| Invalid::field("TaggedAddresses", it.text))
+    given.into_iter().filter(|(_, value)| value.is_object() || !is_unset(value)).map(parse).collect()
 }
 
 /// Parses the checks of a service, and gives them the IDs that clients expect.
@@ -410,5 +412,13 @@ mod tests {
             assert_eq!(convert(&body).unwrap().1["checks"][0][key], expected, "{body}");
         }
         assert_eq!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap().0, NODE);
+    }
+
+    #[test]
+    fn empty_tagged_addresses_are_accepted_in_every_form() {
+        for empty in [json!([]), json!(""), json!({"lan": null}), json!({"lan": ""})] {
+            assert!(parse_tagged_addresses(empty).is_ok_and(|it| it.is_empty()));
+        }
+        assert!(parse_tagged_addresses(json!({"lan": "10.0.0.1"})).is_err());
     }
 }

@@ -111,7 +111,7 @@ pub(in crate::consul) fn normalize(key: &str) -> String {
 
 /// Returns whether a client sends `value` for a field that the program has not set. A nested object counts as set,
 /// because an empty one can request a feature with its defaults.
-fn is_unset(value: &Value) -> bool {
+pub(super) fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(flag) => !flag,

@@ -13,6 +13,7 @@ use crate::consul::error::ConsulError;
 use crate::consul::extractors::{Body, Name};
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
+use crate::http::access::Requester;
 use crate::registrations::Registrations;
 use crate::registrations::error::RegistrationError;
 use crate::registrations::table::{OtherChecks, Report};
@@ -89,6 +90,7 @@ pub(super) async fn register_check(
 /// Removing the check that stands for a maintenance mode ends that mode.
 pub(super) async fn deregister_check(
     State(state): State<ConsulState>,
+    Requester(claim): Requester,
     Name(check): Name,
     _: Parameters,
 ) -> Written {
@@ -96,9 +98,9 @@ pub(super) async fn deregister_check(
     if let Some(instance) = store.owner_of(&check) {
         answer_removal(store.remove_check(&instance, &check).await)
     } else if let Some(instance) = check.strip_prefix(SERVICE_MAINTENANCE).filter(|id| !id.is_empty()) {
-        answer_removal(store.set_drain(instance, None).await)
+        answer_removal(store.set_drain(instance, None, &claim).await)
     } else if check == NODE_MAINTENANCE {
-        drain_node(&state, None).await
+        drain_node(&state, None, claim).await
     } else if let Some(instance) = check.strip_prefix("service:").filter(|id| !id.is_empty()) {
         // This fails for the check of a service that the command line defines.
         answer_removal(store.remove_check(instance, &check).await)
@@ -177,11 +179,12 @@ fn take_maintenance(parameters: &mut Parameters) -> Result<Option<String>, Consu
 
 pub(super) async fn service_maintenance(
     State(state): State<ConsulState>,
+    Requester(claim): Requester,
     Name(id): Name,
     mut parameters: Parameters,
 ) -> Written {
     let reason = take_maintenance(&mut parameters)?;
-    match store(&state)?.set_drain(&id, reason).await {
+    match store(&state)?.set_drain(&id, reason, &claim).await {
         Err(error @ RegistrationError::UnknownInstance(_)) => Err(ConsulError::not_found(error.to_string())),
         result => answer(result),
     }
@@ -189,14 +192,15 @@ pub(super) async fn service_maintenance(
 
 pub(super) async fn node_maintenance(
     State(state): State<ConsulState>,
+    Requester(claim): Requester,
     mut parameters: Parameters,
 ) -> Written {
     let reason = take_maintenance(&mut parameters)?;
-    drain_node(&state, reason).await
+    drain_node(&state, reason, claim).await
 }
 
-async fn drain_node(state: &ConsulState, reason: Option<String>) -> Written {
-    let committed = state.http.node.change_member(MemberChange::Draining(reason.is_some()));
+async fn drain_node(state: &ConsulState, reason: Option<String>, claim: String) -> Written {
+    let committed = state.http.node.change_member(MemberChange::Draining(reason.is_some()), claim);
     let (committed, store) = (committed.ok_or_else(not_a_peer)?, store(state)?);
     // The drain continues if the client disconnects, so it must be saved then too.
     let task = tokio::spawn(async move {

@@ -25,15 +25,15 @@ use tree::{Mistake, Node, to_object};
 
 /// The common settings of Consul's agent, which often share a directory with the services. They are ignored. Any other
 /// key is an error, because a mistyped `service` would otherwise remove an instance.
-const AGENT_SETTINGS: &str = "acl addresses advertise_addr advertise_addr_wan alt_domain auto_config auto_encrypt \
+const AGENT_SETTINGS: &str = "acl acl_datacenter addresses advertise_addr advertise_addr_wan alt_domain auto_config auto_encrypt \
     auto_reload_config autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cert_file client_addr config_entries \
     connect data_dir datacenter disable_host_node_id disable_remote_exec disable_update_check dns_config domain \
     enable_central_service_config enable_debug enable_local_script_checks enable_script_checks enable_syslog encrypt \
     encrypt_verify_incoming encrypt_verify_outgoing http_config key_file leave_on_terminate limits log_file log_json \
     log_level log_rotate_bytes log_rotate_duration log_rotate_max_files node_id node_meta node_name peering performance \
     pid_file ports primary_datacenter raft_protocol recursors rejoin_after_leave retry_interval retry_join retry_join_wan \
-    retry_max server skip_leave_on_interrupt start_join syslog_facility telemetry tls ui ui_config verify_incoming \
-    verify_outgoing verify_server_hostname watches";
+    retry_max server skip_leave_on_interrupt start_join syslog_facility tagged_addresses telemetry tls \
+    translate_wan_addrs ui ui_config verify_incoming verify_outgoing verify_server_hostname watches";
 
 /// Reads and validates the definitions in `path`. An error names the file, the line and the cause.
 pub fn open_services_directory(path: &Path, allows_scripts: bool) -> Result<ServicesDirectory, String> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::{Instant, ServiceError, check_instance_totals};
+use coterie_common::{Health, Instant, ServiceError, check_instance_totals};
 
 use super::{Registration, Table, check_among};
 use crate::registrations::definition::{Declaration, Declarations, NODE};
@@ -56,7 +56,13 @@ impl Table {
     ) -> Result<Registration, RegistrationError> {
         let old = self.registrations.get(id).cloned();
         let keeps_added = id == NODE || old.as_ref().is_some_and(|old| old.is_declared);
-        let definition = declaration.definition.clone();
+        let mut definition = declaration.definition.clone();
+        // The node's first probe counts from its first result too, unless the peer is starting.
+        if id == NODE && old.is_none() && !self.registrations.is_empty() {
+            for probe in definition.checks.iter_mut().filter(|check| check.ttl.is_none()) {
+                probe.initial_health.get_or_insert(Health::Healthy);
+            }
+        }
         let mut new =
             self.build(now, id, definition, |check| keeps_added && !check.definition.is_declared)?;
         new.is_declared = id != NODE;
@@ -79,7 +85,7 @@ impl Table {
     ) -> Result<(), RegistrationError> {
         let removed: Vec<_> =
             self.registrations.keys().filter(|id| !next.contains_key(*id)).cloned().collect();
-        removed.iter().try_for_each(|id| self.remove(id, "file"))?;
+        removed.iter().try_for_each(|id| self.remove(id, super::Removal::File))?;
         next.retain(|id, new| {
             self.registrations.get(id).is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
         });

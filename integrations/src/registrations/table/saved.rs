@@ -40,6 +40,38 @@ impl Table {
         self.put(&id, Some(Registration { drain_reason, ..new }))
     }
 
+    /// Like `restore`, but keeps a registration that conflicts with the declarations for `restore_deferred`.
+    pub(in crate::registrations) fn restore_or_defer(
+        &mut self,
+        now: Instant,
+        wall: Timestamp,
+        saved: SavedInstance,
+    ) -> Result<(), RegistrationError> {
+        match self.restore(now, wall, saved.clone()) {
+            Err(RegistrationError::Refused(cause))
+                if saved.id != NODE && !self.registrations.contains_key(&saved.id) =>
+            {
+                self.deferred.insert(saved.id.clone(), (saved, cause));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Adds the deferred registrations that now fit. Describes one of those that are left.
+    pub(in crate::registrations) fn restore_deferred(
+        &mut self,
+        now: Instant,
+        wall: Timestamp,
+    ) -> Option<String> {
+        for (id, (saved, cause)) in std::mem::take(&mut self.deferred) {
+            if self.restore_or_defer(now, wall, saved.clone()).is_err() {
+                self.deferred.insert(id, (saved, cause));
+            }
+        }
+        self.deferred.first_key_value().map(|(id, (_, cause))| format!("instance {id:?}: {cause}"))
+    }
+
     /// Returns the content of the file. `wall` is the system's time at `now`.
     pub(in crate::registrations) fn to_saved(&self, now: Instant, wall: Timestamp) -> Vec<SavedInstance> {
         let save = |it: &Registration| {
@@ -63,6 +95,7 @@ impl Table {
         let has_state = |it: &SavedInstance| {
             it.drain_reason.is_some() || !it.reports.is_empty() || !it.registration.checks.is_empty()
         };
-        self.registrations.values().map(save).filter(|it| !it.is_declared || has_state(it)).collect()
+        let active = self.registrations.values().map(save).filter(|it| !it.is_declared || has_state(it));
+        active.chain(self.deferred.values().map(|(saved, _)| saved.clone())).collect()
     }
 }

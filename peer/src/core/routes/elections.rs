@@ -55,7 +55,12 @@ impl Peer {
             && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
         {
             let failed = if self.seeds.accepts_failures() { self.elections.failed() } else { Vec::new() };
-            self.send_own_request(&seeds, attempt, OwnAction::campaigns(update, failed));
+            self.send_own_request(
+                &seeds,
+                attempt,
+                OwnAction::campaigns(update, failed),
+                self.elections.claims(),
+            );
         }
     }
 

@@ -24,7 +24,12 @@ impl Peer {
             if !seeds.is_empty() {
                 let allows_changes = seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH));
                 let (attempt, update) = self.instances.next_update(self.cx.now, me, allows_changes);
-                self.send_own_request(&seeds, attempt, OwnAction::Record(update));
+                self.send_own_request(
+                    &seeds,
+                    attempt,
+                    OwnAction::Record(update),
+                    self.instances.claims.clone(),
+                );
             } else if let Some(rejection) = self.unsupported(KIND) {
                 self.instances.handle_unsupported(self.cx.now, me, &rejection);
             }

@@ -1,5 +1,6 @@
 //! Joining the cluster, identifying this member to seeds, and leaving.
 
+use coterie_common::history::Claims;
 use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
 use coterie_common::record::seeds_too_old;
 use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
@@ -243,7 +244,7 @@ impl Peer {
     /// Sends a leave or tag request. If no session is open, this attempt is lost and the caller retries or times out.
     fn send_to_open_seeds(&mut self, attempt: usize, action: OwnAction) {
         let open: Vec<SeedSlot> = self.seeds.open().collect();
-        self.send_own_request(&open, attempt, action);
+        self.send_own_request(&open, attempt, action, Claims::default());
     }
 
     /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.

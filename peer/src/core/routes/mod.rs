@@ -100,14 +100,18 @@ impl Peer {
                 }
             }
             Input::SetTags(tags) => self.set_tags(tags),
-            Input::SetServices(advertisement) => {
+            Input::SetServices(advertisement, notes) => {
                 if !advertisement.is_draining {
                     self.elections.resume();
                 }
-                self.services.set(advertisement);
+                self.services.set(advertisement, notes);
             }
             Input::ReadsServices(reads) => self.reads_services = reads,
-            Input::SetInstances(instances) => self.instances.set(instances),
+            Input::SetInstances(instances, claims) => {
+                self.instances.claims.extend(&claims);
+                self.instances.set(instances);
+            }
+            Input::ExplainCampaign(id, text) => self.elections.explain(id, text),
             Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),

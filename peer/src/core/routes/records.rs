@@ -1,5 +1,6 @@
 //! Connects the subscriptions and the records that this peer owns to the sessions.
 
+use coterie_common::history::Claims;
 use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::record::{RecordAnswer, RecordKind, seeds_too_old};
 use coterie_common::{Instant, Message, Rejection, Version};
@@ -10,11 +11,23 @@ use crate::core::effect::{LossReason, SeedSlot};
 impl Peer {
     /// Signs `action` and sends it to two of `seeds`, because one may have just failed or hung. The leader merges the
     /// duplicates. Each `attempt` starts at the next seed.
-    pub(super) fn send_own_request(&mut self, seeds: &[SeedSlot], attempt: usize, action: OwnAction) {
-        let request = SessionMessage::Own(OwnRequest::new(self.membership.key(), action));
+    pub(super) fn send_own_request(
+        &mut self,
+        seeds: &[SeedSlot],
+        attempt: usize,
+        action: OwnAction,
+        claims: Claims,
+    ) {
+        let claims = if self.accept_notes(seeds) { claims } else { Claims::default() };
+        let request = SessionMessage::Own(OwnRequest::with_claims(self.membership.key(), action, claims));
         for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
             self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
         }
+    }
+
+    /// Returns whether `seeds` accept claims and the reasons of advertised services.
+    pub(super) fn accept_notes(&self, seeds: &[SeedSlot]) -> bool {
+        seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH))
     }
 
     /// Returns `deadline` if an update of `version` can be sent. Otherwise the update waits for a session instead.

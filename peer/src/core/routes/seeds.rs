@@ -218,6 +218,8 @@ impl Peer {
             | SessionMessage::Unsubscribe(_)
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::ShardGroups(_)
+            | SessionMessage::History(_)
+            | SessionMessage::SeedsRequest
             | SessionMessage::TokensRequest
             | SessionMessage::Tokens(_)
             | SessionMessage::EnableLargeViews

@@ -13,15 +13,19 @@ impl Peer {
         self.cx.set_warning("this peer's services are not advertised", reason);
         let refusal = self.services.refused().values().next().map(|it| ServiceError::from(it).to_string());
         self.cx.set_warning("a service of this peer is not advertised", refusal);
+        if self.services.has_omitted_reasons() && self.seeds.have_all_reached(Version::SIXTH) {
+            self.services.send_omitted_reasons();
+        }
         let Some(me) = self.member_with_pending_services() else { return };
         if self.seeds.are_all_older_than(Version::FOURTH) && self.services.rejection().is_none() {
             self.services.reject(self.cx.now, seeds_too_old("services", Version::FOURTH));
         }
         let seeds = self.seeds.supporting(Version::FOURTH);
+        let has_reasons = self.accept_notes(&seeds);
         if !seeds.is_empty()
-            && let Some((attempt, update)) = self.services.poll_update(self.cx.now, me)
+            && let Some((attempt, update)) = self.services.poll_update(self.cx.now, me, has_reasons)
         {
-            self.send_own_request(&seeds, attempt, OwnAction::Services(update));
+            self.send_own_request(&seeds, attempt, OwnAction::Services(update), self.services.claims());
         }
     }
 

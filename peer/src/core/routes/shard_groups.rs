@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::history::Claims;
 use coterie_common::message::OwnAction;
 use coterie_common::record::RecordKind;
 
@@ -105,7 +106,9 @@ impl Peer {
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
         {
-            self.send_own_request(&seeds, attempt, OwnAction::Record(update));
+            let cause = if self.stop_deadline.is_some() { "it is stopping" } else { "it is draining" };
+            let claims = if hands_over { Claims::single(Claims::MEMBER, cause) } else { Claims::default() };
+            self.send_own_request(&seeds, attempt, OwnAction::Record(update), claims);
         }
     }
 

@@ -15,13 +15,14 @@ use super::activity::ActiveUntil;
 use super::dropped::Dropped;
 use crate::core::{CampaignId, CampaignState, Input, LossReason};
 
-/// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends at most three.
+/// A request from a handle. The queue has no bound, because `drop` cannot wait. Each handle sends only a few.
 #[derive(Debug)]
 enum Request {
     Start(CampaignId, String, Published),
     LeaseExpired(CampaignId),
     Resign(CampaignId),
     Fail(CampaignId),
+    Explain(CampaignId, String),
     #[cfg(feature = "cli")]
     LeaderFailed(CampaignId),
     /// The application has dropped a leadership without resigning.
@@ -170,6 +171,12 @@ impl CampaignHandle {
         self.end(Request::Fail(self.id));
     }
 
+    /// States why the leadership is about to end. Every member can read the text in the history.
+    #[doc(hidden)]
+    pub fn explain(&self, text: String) {
+        let _ = self.requests.send(Request::Explain(self.id, text));
+    }
+
     /// Counts a failure of the leader's work now, and keeps the leadership until [`fail`](Self::fail).
     #[cfg(feature = "cli")]
     pub(crate) fn count_failure(&self) {
@@ -203,6 +210,7 @@ impl CampaignHandle {
 impl Drop for CampaignHandle {
     fn drop(&mut self) {
         if std::thread::panicking() {
+            self.explain("its thread has panicked".to_owned());
             self.fail();
         } else if matches!(self.state(), CampaignState::Leading { .. }) {
             self.end(Request::Dropped(self.id));
@@ -296,6 +304,7 @@ impl CampaignTable {
             Request::LeaseExpired(id) => Input::LeaseExpired(id),
             Request::Resign(id) => Input::Resign(id),
             Request::Fail(id) => Input::FailCampaign(id),
+            Request::Explain(id, text) => Input::ExplainCampaign(id, text),
             #[cfg(feature = "cli")]
             Request::LeaderFailed(id) => Input::LeaderFailed(id),
             Request::Dropped(id) => {

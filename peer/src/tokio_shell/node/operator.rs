@@ -84,7 +84,8 @@ impl Node {
                 );
                 return answer(Err(Rejection::new(RejectReason::NotAllowed, detail)));
             }
-            answer(handle.commit_change(change, &requester).await);
+            let key = origin.key.map(|key| format!(" with the key {key}")).unwrap_or_default();
+            answer(handle.commit_change(change, &requester, format!("requested by {requester}{key}")).await);
         });
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::history::Claims;
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::message::{MemberChange, TagEdits};
 use coterie_common::{EventLine, RejectReason, Rejection, Scope, ServiceError, Tags, tag_bytes};
@@ -136,8 +137,13 @@ impl Handle {
 
     /// Applies a change that `requester` was allowed to request, and waits for the commit.
     ///
-    /// A rejected change is undone. After the reason `NoQuorum`, the peer keeps trying.
-    pub(crate) async fn commit_change(&self, change: MemberChange, requester: &str) -> Result<(), Rejection> {
+    /// `claim` names the requester in the history. A rejected change is undone. After the reason `NoQuorum`, the peer keeps trying.
+    pub(crate) async fn commit_change(
+        &self,
+        change: MemberChange,
+        requester: &str,
+        claim: String,
+    ) -> Result<(), Rejection> {
         let name = match change {
             MemberChange::Draining(true) | MemberChange::Drain { resigns: false } => "drain",
             MemberChange::Drain { resigns: true } => "drain_and_resign",
@@ -147,13 +153,13 @@ impl Handle {
         self.log(EventLine::new("CHANGE_REQUEST").with("change", name).with("from", requester)).await;
         let committed = async {
             match change {
-                MemberChange::Draining(is_draining) => self.commit_draining(is_draining).await,
-                MemberChange::Drain { resigns: false } => self.commit_draining(true).await,
+                MemberChange::Draining(is_draining) => self.commit_draining(is_draining, &claim).await,
+                MemberChange::Drain { resigns: false } => self.commit_draining(true, &claim).await,
                 MemberChange::Drain { resigns: true } => {
                     // The drain can commit after the requester has given up, so the task outlives this call.
                     let handle = self.clone();
                     let task = tokio::spawn(async move {
-                        handle.commit_draining(true).await?;
+                        handle.commit_draining(true, &claim).await?;
                         handle.request_own(OwnEvent::DrainCampaigns).await
                     });
                     task.await.map_err(|_| stopping())?
@@ -170,12 +176,14 @@ impl Handle {
         })
     }
 
-    async fn commit_draining(&self, is_draining: bool) -> Result<(), Rejection> {
+    async fn commit_draining(&self, is_draining: bool, claim: &str) -> Result<(), Rejection> {
         let services = self.services();
         let rejection = |error: ServiceError| Rejection::new(RejectReason::Limit, error.to_string());
         let mut was_draining = false;
-        let replaced =
-            services.update(|own| was_draining = std::mem::replace(&mut own.is_draining, is_draining));
+        let replaced = services.update_with_notes(|own, notes| {
+            was_draining = std::mem::replace(&mut own.is_draining, is_draining);
+            notes.claims.set(Claims::MEMBER, claim);
+        });
         replaced.map_err(rejection)?;
         if let Err(error) = services.committed().await {
             // Otherwise the change would take effect much later, such as after an upgrade.

@@ -1,18 +1,24 @@
 //! The application's handle to this peer's services and to the catalog, and the node's end of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use coterie_common::history::Claims;
+use coterie_common::limits::CLAIMS_MAX;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
-use crate::core::{Input, InstanceErrors, Peer};
+use crate::core::{Input, InstanceErrors, Peer, ServiceNotes};
 
 /// The services that the application wants.
 #[derive(Clone, Debug, Default)]
 struct Desired {
     revisions: Revisions,
     advertisement: Advertisement,
+    /// The reasons of the advertisement, and the cause of the last change of its maintenance mode.
+    notes: ServiceNotes,
+    /// The latest claims about instances, each with its revision and the instance's ID.
+    instance_claims: VecDeque<(u64, String, String)>,
     /// The registered instances, by ID.
     instances: BTreeMap<String, Arc<ServiceInstance>>,
     /// Whether the application has started to read the catalog.
@@ -81,13 +87,29 @@ impl Services {
     ///
     /// If the result is invalid or the peer has stopped, returns the reason and changes nothing.
     pub fn update(&self, change: impl FnOnce(&mut Advertisement)) -> Result<(), ServiceError> {
+        self.update_with_notes(|advertisement, _| change(advertisement))
+    }
+
+    /// Like [`update`](Self::update). `change` can also set the reasons of unhealthy services, and claim why it starts or
+    /// ends the maintenance mode.
+    pub(crate) fn update_with_notes(
+        &self,
+        change: impl FnOnce(&mut Advertisement, &mut ServiceNotes),
+    ) -> Result<(), ServiceError> {
         self.modify(|desired| {
             let mut advertisement = desired.advertisement.clone();
-            change(&mut advertisement);
+            let mut notes =
+                ServiceNotes { reasons: desired.notes.reasons.clone(), claims: Claims::default() };
+            change(&mut advertisement, &mut notes);
             advertisement.check()?;
             check_ids(&advertisement, &desired.instances)?;
-            desired.revisions.advertisement += u64::from(advertisement != desired.advertisement);
-            desired.advertisement = advertisement;
+            notes.reasons.retain(|name, _| advertisement.services.get(name).is_some_and(|it| !it.is_healthy));
+            if advertisement.is_draining == desired.advertisement.is_draining {
+                notes.claims = desired.notes.claims.clone();
+            }
+            desired.revisions.advertisement +=
+                u64::from(advertisement != desired.advertisement || notes != desired.notes);
+            (desired.advertisement, desired.notes) = (advertisement, notes);
             Ok(())
         })
     }
@@ -107,6 +129,15 @@ impl Services {
         &self,
         change: impl FnOnce(&mut BTreeMap<String, Arc<ServiceInstance>>),
     ) -> Result<(), ServiceError> {
+        self.update_instances_with_claim(None, change)
+    }
+
+    /// Like [`update_instances`](Self::update_instances). `claim` is the ID of an instance, and the cause of its change.
+    pub(crate) fn update_instances_with_claim(
+        &self,
+        claim: Option<(&str, &str)>,
+        change: impl FnOnce(&mut BTreeMap<String, Arc<ServiceInstance>>),
+    ) -> Result<(), ServiceError> {
         self.modify(|desired| {
             let mut instances = desired.instances.clone();
             change(&mut instances);
@@ -116,6 +147,11 @@ impl Services {
             check_ids(&desired.advertisement, &instances)?;
             desired.revisions.instances += u64::from(instances != desired.instances);
             desired.instances = instances;
+            if let Some((id, text)) = claim {
+                let claims = &mut desired.instance_claims;
+                claims.drain(..claims.len().saturating_sub(CLAIMS_MAX - 1));
+                claims.push_back((desired.revisions.instances, id.to_owned(), text.to_owned()));
+            }
             Ok(())
         })
     }
@@ -243,12 +279,16 @@ impl ServiceChannels {
         }
         // The advertisement goes first, because it may drain the instances.
         Some(if desired.revisions.advertisement == self.revisions.advertisement {
+            let mut claims = Claims::default();
+            let new =
+                desired.instance_claims.iter().filter(|(revision, ..)| *revision > self.revisions.instances);
+            new.for_each(|(_, id, text)| claims.set(id, text));
             self.revisions.instances = desired.revisions.instances;
             self.instance_inputs += 1;
-            Input::SetInstances(desired.instances.values().cloned().collect())
+            Input::SetInstances(desired.instances.values().cloned().collect(), claims)
         } else {
             self.revisions.advertisement = desired.revisions.advertisement;
-            Input::SetServices(desired.advertisement.clone())
+            Input::SetServices(desired.advertisement.clone(), desired.notes.clone())
         })
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::{Backoff, EventLine, Instant, ServiceInstance};
-use coterie_supervision::{HealthChange, HealthCheck, HealthTracker};
+use coterie_common::{Backoff, EventLine, Instant, ServiceInstance, health_reason};
+use coterie_supervision::{FailureKind, HealthChange, HealthCheck, HealthTracker};
 
 use crate::tokio_shell::node::Handle;
 
@@ -42,21 +42,23 @@ impl Monitor {
         let clock = Clock::start();
         let mut health = HealthTracker::new(rise, fall);
         let mut start_retry = Backoff::new(START_RETRY.min(interval), interval);
-        let mut logged_reason = None;
+        let (mut logged_reason, mut is_starting) = (None, true);
         let mut may_log_at = Instant::START;
         // The peer's address can change.
         while let Some(member) = self.handle.address().await {
-            let failure = self
-                .check
-                .run(SocketAddr::new(member.ip(), self.instance.port), timeout)
-                .await
-                .err()
-                .map(|it| it.reason);
+            let failure =
+                self.check.run(SocketAddr::new(member.ip(), self.instance.port), timeout).await.err();
             let now = clock.now();
             let change = health.handle_result(now, failure.is_none());
-            match (change, failure) {
+            // A service starts unhealthy, so its failures change only the reason, up to the first one that has connected.
+            if change.is_some() || is_starting {
+                self.publish(change == Some(HealthChange::Healthy), failure.as_ref().map(|it| it.kind));
+            }
+            is_starting &=
+                change.is_none() && failure.as_ref().is_some_and(|it| it.kind == FailureKind::NoConnection);
+            match (change, failure.map(|it| it.reason)) {
                 (Some(change), failure) => {
-                    self.publish(change, failure.as_deref().unwrap_or_default()).await;
+                    self.log_change(change, failure.as_deref().unwrap_or_default()).await;
                     logged_reason = failure;
                 }
                 (None, None) => logged_reason = None,
@@ -70,23 +72,31 @@ impl Monitor {
         }
     }
 
-    async fn publish(&self, change: HealthChange, reason: &str) {
-        // A change of health alone exceeds no limit, so this fails only if the peer has stopped.
+    fn publish(&self, is_healthy: bool, failure: Option<FailureKind>) {
         let (services, id) = (self.handle.services(), &self.instance.id);
-        let is_healthy = change == HealthChange::Healthy;
+        let check = match self.check {
+            HealthCheck::Tcp(_) => "tcp check",
+            HealthCheck::Http(..) | HealthCheck::Https(..) => "http check",
+            HealthCheck::Command(_) => "command check",
+        };
+        let reason = failure.map(|kind| health_reason(check, &kind.to_string()));
+        // A change of health alone exceeds no limit, so this fails only if the peer has stopped.
         let _ = if self.is_plain {
-            services.update(|own| {
-                if let Some(service) = own.services.get_mut(id) {
-                    service.is_healthy = is_healthy;
-                }
+            services.update_with_notes(|own, notes| {
+                own.services.entry(id.clone()).and_modify(|service| service.is_healthy = is_healthy);
+                notes.reasons.extend(reason.map(|reason| (id.clone(), reason)));
             })
         } else {
             services.update_instances(|own| {
-                if let Some(instance) = own.get_mut(id) {
-                    Arc::make_mut(instance).health = is_healthy.into();
+                if let Some(instance) = own.get_mut(id).map(Arc::make_mut) {
+                    (instance.health, instance.reason) = (is_healthy.into(), reason);
                 }
             })
         };
+    }
+
+    async fn log_change(&self, change: HealthChange, reason: &str) {
+        let id = &self.instance.id;
         let line = match change {
             HealthChange::Healthy => self.event("SERVICE_HEALTHY"),
             HealthChange::Unhealthy { hold } => {

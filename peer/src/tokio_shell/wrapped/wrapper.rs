@@ -9,10 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::Health;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::process::reload;
 use coterie_common::net::{Failure, notify};
+use coterie_common::{Advertisement, Health};
 use coterie_integrations::Registrations;
 use coterie_supervision::child::{
     self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::WrapArgs;
+use crate::core::ServiceNotes;
 use crate::tokio_shell::Handle;
 
 /// The default of `--drain-time` for a peer with services. It lets load balancers that poll every second catch up.
@@ -93,7 +94,7 @@ impl Wrapper {
                 stop_checks();
                 registrations.stop();
                 // A death takes a ballot, and the end of any lease. This takes one log entry.
-                let has_services = mark_unhealthy(peer);
+                let has_services = mark_unhealthy(peer, &format!("command: exit status {status}"));
                 command.kill().await;
                 if status == 0 {
                     return leave(peer, running).await.map(|()| 0);
@@ -130,13 +131,21 @@ fn has_instances(peer: &Handle) -> bool {
 }
 
 /// Marks every instance unhealthy, and returns whether there is one.
-fn mark_unhealthy(peer: &Handle) -> bool {
+fn mark_unhealthy(peer: &Handle, reason: &str) -> bool {
     let services = peer.services();
+    let mark_advertised = |own: &mut Advertisement, notes: &mut ServiceNotes| {
+        for (name, service) in &mut own.services {
+            service.is_healthy = false;
+            notes.reasons.insert(name.clone(), reason.to_owned());
+        }
+    };
     has_instances(peer)
-        && services.update(|state| state.services.values_mut().for_each(|it| it.is_healthy = false)).is_ok()
+        && services.update_with_notes(mark_advertised).is_ok()
         && services
             .update_instances(|own| {
-                own.values_mut().for_each(|it| Arc::make_mut(it).health = Health::Unhealthy);
+                for instance in own.values_mut().map(Arc::make_mut) {
+                    (instance.health, instance.reason) = (Health::Unhealthy, Some(reason.to_owned()));
+                }
             })
             .is_ok()
 }

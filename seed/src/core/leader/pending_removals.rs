@@ -59,6 +59,7 @@ impl PendingRemovals {
             | Body::LargeViews
             | Body::Reachability(_)
             | Body::Renewal { .. }
+            | Body::Actor(_)
             | Body::Upgrade(_) => {}
         }
     }

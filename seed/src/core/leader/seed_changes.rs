@@ -133,7 +133,7 @@ impl SeedChanges {
             self.proposed.push((body.clone(), request));
         }
         if is_first {
-            cx.propose(body);
+            cx.propose_for(request, body);
         }
     }
 
@@ -153,8 +153,8 @@ impl SeedChanges {
         if let Body::Revoke(revocation) = &body {
             pending_removals.insert_revocation(revocation);
         }
-        if self.proposed.iter().any(|(other, _)| *other == body) {
-            cx.propose(body);
+        if let Some((_, request)) = self.proposed.iter().find(|(other, _)| *other == body) {
+            cx.propose_for(*request, body);
         }
     }
 

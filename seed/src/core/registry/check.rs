@@ -42,6 +42,7 @@ impl Registry {
             self.admissions.check_count()?;
             self.reusable_tokens.check(|address| self.at(address).is_some())?;
             self.bars.check()?;
+            self.history.check()?;
             self.renewed_tokens.check(|address| self.at(address).is_some())?;
             self.check_services()?;
             self.check_scopes()?;

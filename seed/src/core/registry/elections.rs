@@ -28,6 +28,9 @@ pub(super) struct Elections {
     /// Empty below version 6. The encoding of this type is released, so it has a section of its own.
     #[serde(skip)]
     pub(super) stopped: StoppedElections,
+    /// The elections whose leader the current entry has changed, each with the former one. It is empty between entries.
+    #[serde(skip)]
+    changed: BTreeMap<String, Option<Campaign>>,
 }
 
 impl Elections {
@@ -66,6 +69,7 @@ impl Elections {
             let queue = self.queues.entry(name.clone()).or_default();
             if queue.is_empty() {
                 self.epoch = Epoch(index);
+                self.changed.entry(name.clone()).or_default();
             }
             if !queue.iter().any(|campaign| campaign.member == *member && campaign.number == *number) {
                 queue.push(Campaign { member: *member, number: *number, token: index });
@@ -89,6 +93,11 @@ impl Elections {
     /// Completes an entry that was proposed at `at`.
     pub(super) fn finish_entry(&mut self, at: Timestamp) {
         self.stopped.finish_entry(at);
+    }
+
+    /// Returns the elections whose leader the current entry has changed, each with the former one. Call it for each entry.
+    pub(super) fn take_changes(&mut self) -> BTreeMap<String, Option<Campaign>> {
+        std::mem::take(&mut self.changed)
     }
 
     /// Ends every campaign, because the cluster continues under a new ID at `index`.
@@ -118,6 +127,7 @@ impl Elections {
             queue.retain(|campaign| is_kept(name, campaign));
             if let Some(former) = former {
                 self.epoch = Epoch(index);
+                self.changed.entry(name.clone()).or_insert(Some(former));
                 if let Some(next) = queue.first_mut()
                     && next.token <= former.token
                     && version >= Version::SIXTH

@@ -18,6 +18,7 @@ use super::admissions::Admissions;
 use super::bars::Bars;
 use super::capacity::ViewSize;
 use super::elections::Elections;
+use super::history::History;
 use super::known_tokens::KnownTokens;
 use super::records::Records;
 use super::renewed_tokens::RenewedTokens;
@@ -86,6 +87,7 @@ impl Serialize for Registry {
             services,
             records,
             marks,
+            history,
             predecessors,
             applied,
             epoch,
@@ -126,6 +128,7 @@ impl Serialize for Registry {
                     .into_iter()
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
                     .chain(section(Marks::SECTION, marks))
+                    .chain(section(History::SECTION, history))
                     .chain(section(StoppedElections::SECTION, &elections.stopped))
                     .chain(renewed_tokens.section())
                     .chain(has_large_views.then(|| (LARGE_VIEWS.to_owned(), Vec::new())))
@@ -192,6 +195,7 @@ impl<'de> Deserialize<'de> for Registry {
                 let known_tokens =
                     take_section(&mut sections, KnownTokens::SECTION).map_err(D::Error::custom)?;
                 let marks = take_section(&mut sections, Marks::SECTION).map_err(D::Error::custom)?;
+                let history = take_section(&mut sections, History::SECTION).map_err(D::Error::custom)?;
                 let mut elections = elections.into_owned();
                 elections.stopped =
                     take_section(&mut sections, StoppedElections::SECTION).map_err(D::Error::custom)?;
@@ -207,6 +211,7 @@ impl<'de> Deserialize<'de> for Registry {
                     has_large_views,
                     known_tokens,
                     marks,
+                    history,
                     records: Records::from_sections(sections).map_err(D::Error::custom)?,
                     renewed_tokens,
                     ..base

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
+use coterie_common::limits::{INSTANCES_PER_MEMBER_MAX, INSTANCES_WITH_REASONS_MAX};
 use coterie_common::record::Refusals;
 use coterie_common::{
     Epoch, InstanceChanges, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope,
@@ -187,6 +187,12 @@ impl Instances {
                         instances[place] = instances[place].after_refusal_of(new);
                     }
                 }
+            }
+        }
+        if self.usage.count > INSTANCES_WITH_REASONS_MAX {
+            let is_new = |id: &str| find_instance(&changes.changed, id).is_some();
+            for instance in instances.iter_mut().filter(|it| it.reason.is_some() && is_new(&it.id)) {
+                Arc::make_mut(instance).reason = None;
             }
         }
         let accepted = Arc::new(MemberInstances { member, sequence, instances });

@@ -17,6 +17,7 @@ mod capacity;
 mod check;
 mod elections;
 mod encoding;
+mod history;
 mod instances;
 mod known_tokens;
 mod limits;
@@ -101,6 +102,7 @@ pub struct Registry {
     services: Services,
     records: Records,
     marks: Marks,
+    history: history::History,
     ended: Tombstones,
     admissions: Admissions,
     reusable_tokens: ReusableTokens,
@@ -127,6 +129,7 @@ impl Registry {
     /// Applies the entry at `index`.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Outcome {
         self.applied = index;
+        let before = self.before_entry(&entry.body);
         let mut changes = Vec::new();
         let applied = match &entry.body {
             Body::Bootstrap { cluster, seeds } => self.bootstrap(*cluster, entry.version, seeds),
@@ -163,6 +166,7 @@ impl Registry {
                 self.has_large_views = true;
                 Applied::Upgraded
             }
+            Body::Actor(_) => Applied::Updated,
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
             Body::Reachability(records) => self.apply_reachability(index, records, &mut changes),
@@ -182,7 +186,9 @@ impl Registry {
                 self.epoch_times.pop_front();
             }
         }
-        Outcome { applied, changes }
+        let outcome = Outcome { applied, changes };
+        self.record_history(index, entry, before, &outcome);
+        outcome
     }
 
     /// Applies Raft's membership entry, which sets the voter sets from `index` on.

@@ -12,7 +12,7 @@ use super::instances::{Instances, Usage};
 use super::known_tokens::Bounds;
 use super::record_store::{EntryContext, RecordStore};
 use super::sections::{section, take_section};
-use super::shard_groups::ShardGroups;
+use super::shard_groups::{ShardGroups, ShardMove};
 
 /// The name of the snapshot's section with the sequence numbers.
 const SEQUENCES: &str = "record sequences";
@@ -100,6 +100,16 @@ impl Records {
 
     pub(super) fn finish_entry(&mut self, entry: EntryContext<'_>) {
         RecordKind::ALL.into_iter().for_each(|kind| self.store_mut(kind).finish_entry(entry));
+    }
+
+    /// Returns how the entry at `index` has changed the shards. Call it for each entry, after `finish_entry`.
+    pub(super) fn take_shard_changes(&mut self, index: u64) -> Vec<ShardMove> {
+        self.shard_groups.take_moves(index)
+    }
+
+    /// Returns the owner of a shard, and its token.
+    pub(super) fn shard_owner(&self, group: &str, shard: u32) -> Option<(MemberId, u64)> {
+        self.shard_groups.owner(group, shard)
     }
 
     pub(super) fn continue_at(&mut self, index: u64) {

@@ -45,6 +45,7 @@ impl SeedSet<'_> {
             | Body::Lease(_)
             | Body::LargeViews
             | Body::Renewal { .. }
+            | Body::Actor(_)
             | Body::Lapse { .. }
             | Body::Reachability(_)
             | Body::Upgrade(_) => None,

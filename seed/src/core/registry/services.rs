@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coterie_common::limits::INSTANCES_WITH_REASONS_MAX;
 use coterie_common::record::{self, RecordUpdate};
 use coterie_common::{
     CatalogUpdate, Change, Epoch, Event, Health, Member, MemberId, MemberInstances, RejectReason, Rejection,
@@ -44,7 +45,7 @@ impl Services {
     fn replace(
         &mut self,
         index: u64,
-        update: ServiceUpdate,
+        mut update: ServiceUpdate,
         registered: &Instances,
         limits: Limits,
     ) -> Result<(), Rejection> {
@@ -64,6 +65,9 @@ impl Services {
         }
         self.epoch = Epoch(index);
         self.instances = instances;
+        update
+            .reasons
+            .retain(|name, _| instances <= INSTANCES_WITH_REASONS_MAX && new.services.contains_key(name));
         self.records.insert(update.member, Record { epoch: self.epoch, update: Arc::new(update) });
         Ok(())
     }
@@ -103,6 +107,10 @@ impl Registry {
             return Applied::Updated;
         }
         let mut allowed = update.clone();
+        // Invalid reasons must not keep a change of health out of the catalog.
+        if !allowed.reasons.is_empty() && allowed.check().is_err() {
+            allowed.reasons.clear();
+        }
         self.drop_refused_services(&mut allowed);
         if let Err(rejection) = self.services.replace(index, allowed, self.records.instances(), self.limits())
         {
@@ -257,16 +265,14 @@ impl Registry {
             (own, registered) => {
                 let (sequence, advertised) =
                     own.map(|(_, own)| (own.sequence, own.advertisement.clone())).unwrap_or_default();
-                Arc::new(ServiceUpdate {
-                    member,
-                    sequence,
-                    advertisement: advertised.with_instances(member, registered),
-                })
+                Arc::new(ServiceUpdate::new(member, sequence, advertised.with_instances(member, registered)))
             }
         };
         let published =
             members.collect::<BTreeSet<_>>().into_iter().map(|it| self.published_services(&combine(it)));
-        CatalogUpdate::new(update.epoch, published.collect())
+        let mut older = CatalogUpdate::new(update.epoch, published.collect());
+        older.remove_reasons();
+        older
     }
 
     /// Checks that the records are valid, belong to members, and are no newer than the view.
@@ -278,7 +284,7 @@ impl Registry {
             if !is_in_view || record.update.member != *id {
                 return Err(format!("the services of {id} do not match the view"));
             }
-            record.update.advertisement.check().map_err(|error| format!("{id}: {error}"))?;
+            record.update.check().map_err(|error| format!("{id}: {error}"))?;
         }
         for (committed, record) in self.records.instances().all() {
             if self.member(record.member).is_none_or(|member| committed > member.updated.min(*epoch)) {

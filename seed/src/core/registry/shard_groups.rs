@@ -5,6 +5,7 @@ mod group;
 use std::collections::BTreeMap;
 
 use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::history::{ShardsChange, UpdateKind};
 use coterie_common::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
@@ -18,6 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::known_tokens::Bounds;
 use super::record_store::{EntryContext, RecordStore};
 use group::{Declines, Group};
+
+pub(super) use group::ShardMove;
 
 /// The end of a stored refusal of a shard count. It is replicated state, so every release must store the same text.
 const STORED_COUNT_ADVICE: &str = "use another name or stop all its candidates first";
@@ -34,6 +37,9 @@ pub struct ShardGroups {
     listed: BTreeMap<CandidateId, Result<String, Rejection>>,
     /// The index of the entry that last removed a group. It is the epoch of every group that does not exist.
     last_removal: Epoch,
+    /// The groups that the current entry has ended. It is empty between entries.
+    #[serde(skip)]
+    ended: Vec<ShardMove>,
 }
 
 impl ShardGroups {
@@ -73,6 +79,17 @@ impl ShardGroups {
                 declines;
         }
         Ok(())
+    }
+
+    /// Returns how the entry at `index` has changed the shards, and forgets the causes that it has noted.
+    pub(super) fn take_moves(&mut self, index: u64) -> Vec<ShardMove> {
+        let mut moves = std::mem::take(&mut self.ended);
+        self.groups.iter_mut().for_each(|(name, group)| group.take_moves(name, index, &mut moves));
+        moves
+    }
+
+    pub(super) fn owner(&self, group: &str, shard: u32) -> Option<(MemberId, u64)> {
+        self.groups.get(group)?.owner(shard)
     }
 
     fn listed_by(
@@ -138,8 +155,10 @@ impl ShardGroups {
     fn unlist(&mut self, index: u64, id: CandidateId, has_failed: bool) {
         let Some(Ok(name)) = self.listed.remove(&id) else { return };
         let Some(group) = self.groups.get_mut(&name) else { return };
-        group.remove(index, id);
+        group.remove(index, id, if has_failed { UpdateKind::Failed } else { UpdateKind::Ended });
         if group.candidates() == 0 && !has_failed {
+            let (change, cause) = (ShardsChange::GroupEnded, Some((id.member, UpdateKind::Ended)));
+            self.ended.push(ShardMove { group: name.clone(), change, shards: Vec::new(), cause });
             self.remove_groups(index, |other, _| other == name);
         }
     }
@@ -275,7 +294,7 @@ impl RecordStore for ShardGroups {
 
     fn handle_reachability(&mut self, member: MemberId) {
         for name in self.groups_of(member).cloned().collect::<Vec<_>>() {
-            self.groups.entry(name).and_modify(Group::request_plan);
+            self.groups.entry(name).and_modify(|group| group.request_plan(member));
         }
     }
 

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use coterie_common::history::ClusterEvent;
 use coterie_common::limits::{FIRST_EPOCH_MAX, PREDECESSORS_KEPT, SUCCESSOR_INDEX_GAP};
 use coterie_common::message::{ClusterId, SeedRecord};
 use coterie_common::{Ending, Epoch, Timestamp};
@@ -50,7 +51,14 @@ pub fn successor_index(known: u64, now: Timestamp) -> u64 {
 /// # Panics
 /// If the cluster has not bootstrapped, `seed` has no directory ID, or `index` is not above the applied index.
 #[must_use]
-pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Registry {
+pub fn successor_of(registry: Registry, seed: SeedRecord, index: u64, now: Timestamp) -> Registry {
+    let mut registry = continue_under_new_id(registry, seed, index);
+    registry.record_succession(index, now, ClusterEvent::Recovered);
+    registry.verify();
+    registry
+}
+
+fn continue_under_new_id(mut registry: Registry, seed: SeedRecord, index: u64) -> Registry {
     let applied = registry.applied;
     assert!(index > applied, "successor index {index} is not above the applied index {applied}");
     let Some(former) = registry.cluster else { panic!("no cluster to recover") };
@@ -73,7 +81,6 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
     registry.applied = index;
     registry.voters.changed_at = index;
     registry.epoch = Epoch(index);
-    registry.verify();
     registry
 }
 
@@ -87,13 +94,14 @@ pub fn successor_of(mut registry: Registry, seed: SeedRecord, index: u64) -> Reg
 /// As [`successor_of`].
 #[must_use]
 pub fn restored_from(backup: Registry, seed: SeedRecord, index: u64, now: Timestamp) -> Registry {
-    let mut registry = successor_of(backup, seed, index);
+    let mut registry = continue_under_new_id(backup, seed, index);
     registry.ended = Tombstones::default();
     registry.deaths.clear();
     registry.epoch_times = [(Epoch(index), now)].into();
     for address in registry.members.keys().copied().collect::<Vec<_>>() {
         registry.remove_member(address, Epoch(index), Ending::Left);
     }
+    registry.record_succession(index, now, ClusterEvent::Restored);
     registry.verify();
     registry
 }

@@ -273,7 +273,7 @@ fn successor_keeps_members_with_one_seed() {
     assert_eq!(registry.apply(2, &join(6001, 5, 0, &[0, 1])).applied, Applied::Joined(Incarnation(2)));
     let former = registry.cluster().unwrap();
     let seed = SeedRecord { address: "s2:1".to_owned(), directory_id: Some(99), key: None };
-    let successor = successor_of(registry.clone(), seed.clone(), 1_000_002);
+    let successor = successor_of(registry.clone(), seed.clone(), 1_000_002, Timestamp::default());
     assert!(successor.cluster().is_some_and(|cluster| cluster != former));
     assert_eq!(successor.predecessors(), [former]);
     assert_eq!(successor.members().len(), 1);
@@ -291,7 +291,7 @@ fn successor_keeps_members_with_one_seed() {
     assert_eq!(outcome.changes.len(), 1, "{outcome:?}");
     // A successor can be recovered in turn. The oldest predecessors are eventually dropped.
     for index in 2..40 {
-        successor = successor_of(successor, seed.clone(), index * 1_000_000);
+        successor = successor_of(successor, seed.clone(), index * 1_000_000, Timestamp::default());
     }
     assert_eq!(successor.predecessors().len(), PREDECESSORS_KEPT);
 }

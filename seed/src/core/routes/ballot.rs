@@ -24,6 +24,9 @@ impl Seed {
             MeshMessage::Request { number, forwarded } => {
                 self.handle_request(RequestId { seed: from, number }, forwarded);
             }
+            MeshMessage::Actor { number, actor } => {
+                self.handle_actor(RequestId { seed: from, number }, *actor);
+            }
             MeshMessage::Renewal(message) => self.handle_renewal_ballot_message(from, message),
             MeshMessage::Reply { number, answer } => self.handle_answer(number, answer),
             MeshMessage::RegisterProposal(proposal) => {

@@ -92,7 +92,7 @@ impl Seed {
             Body::Deaths(records) => self.handle_deaths_applied(records, &outcome.applied),
             Body::Lapse { lapse, .. } => self.handle_lapse_applied(index, *lapse, &outcome.applied),
             Body::Reachability(records) => self.handle_reachability_applied(index, records, &outcome.applied),
-            Body::Lease(_) | Body::SeedDirectory { .. } => {}
+            Body::Lease(_) | Body::SeedDirectory { .. } | Body::Actor(_) => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
             Body::LargeViews => self.handle_large_views_applied(index, had_large_views),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
@@ -343,6 +343,8 @@ impl Seed {
             Body::Bootstrap { .. } => self.leadership.handle_bootstrap_failed(),
             // The member presents its token again.
             Body::Renewal { .. } => {}
+            // It is proposed again with its request.
+            Body::Actor(_) => {}
             // Upkeep proposes it again.
             Body::SeedDirectory { .. }
             | Body::SeedKey { .. }

@@ -9,6 +9,7 @@ mod backup;
 mod ballot;
 mod capacity;
 mod elections;
+mod history;
 mod lapse;
 mod lease;
 mod log;
@@ -44,6 +45,7 @@ impl Seed {
         match input {
             Input::Wake => {}
             Input::Session { session, wire, message } => self.handle_session(session, wire, message),
+            Input::Operator { session, wire, actor } => self.handle_operator(session, wire, actor),
             Input::SessionDrained(session) => {
                 self.sessions.handle_drained(&mut self.cx, &self.registry, &self.presence, session);
             }
@@ -110,6 +112,9 @@ impl Seed {
             };
         }
         let number = self.forwarding.add(self.cx.now, forwarded.clone(), caller);
+        if forwarded.is_of_operator() {
+            self.remember_actor(number, caller);
+        }
         self.send_to_leader(number, forwarded);
     }
 
@@ -118,6 +123,9 @@ impl Seed {
     fn send_to_leader(&mut self, number: u64, forwarded: ForwardedRequest) {
         let leader = self.leadership.leader().filter(|_| self.leadership.accepts_requests(&self.registry));
         let Some(leader) = leader else { return };
+        if forwarded.is_of_operator() {
+            self.send_actor(leader, number);
+        }
         if self.leadership.leads() {
             self.handle_request(RequestId { seed: leader, number }, forwarded);
         } else if self.leadership.versions_of(&self.cx, leader).max >= forwarded.version() {

@@ -33,7 +33,7 @@ const FEW_CHANGES: u64 = 100;
 const NO_LEADER_SEEN: &str = "this seed has not seen a leader since it started";
 
 /// The reason why a seed does not serve observers while it applies the entries from before its start.
-const CATCHING_UP: &str = "this seed has not caught up with the log since it started";
+pub(super) const CATCHING_UP: &str = "this seed has not caught up with the log since it started";
 
 impl Seed {
     /// Returns the reason why this seed cannot serve a view yet, if any.
@@ -186,6 +186,17 @@ impl Seed {
         for part in past.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
             self.sessions.send(&mut self.cx, id, SessionMessage::Past(part.to_vec()));
         }
+    }
+
+    pub(super) fn handle_seeds_request(&mut self, id: SessionId) {
+        if let Some(reason) = self.unavailable_reason().or((!self.has_caught_up()).then_some(CATCHING_UP)) {
+            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
+        }
+        let records = || self.registry.seeds().values();
+        let seeds = records().map(|record| record.address.clone()).collect();
+        let keys = records().filter_map(|record| Some((record.address.clone(), record.key?))).collect();
+        let since = self.registry.voters_changed_at();
+        self.sessions.send(&mut self.cx, id, SessionMessage::Seeds { since, seeds, keys });
     }
 
     pub(super) fn handle_status_request(&mut self, id: SessionId) {

@@ -24,12 +24,12 @@ impl Seed {
             OwnAction::FailedCampaigns { update, failed } => {
                 ("failed campaigns", update.is_valid() && failed.len() <= CAMPAIGNS_PER_MEMBER_MAX)
             }
-            OwnAction::Services(update) => ("services", update.advertisement.check().is_ok()),
+            OwnAction::Services(update) => ("services", update.check().is_ok()),
             OwnAction::Record(update) => (update.record.kind().name(), update.record.check().is_ok()),
         };
         let member = request.member();
         // A correct peer checks its request before it sends.
-        if !is_valid || self.sessions.member_on(id) != Some(member) {
+        if !is_valid || !request.claims.is_valid() || self.sessions.member_on(id) != Some(member) {
             return self.cx.count(Counter::FramesOutOfPlace);
         }
         if self.registry.version() < request.version() {

@@ -44,9 +44,8 @@ impl Seed {
         if let Applied::Rejected(_) = applied {
             return self.cx.count(Counter::KeysRefused);
         }
-        // The switch is permanent, so a seed logs it even while catching up.
-        let is_unlogged_switch = matches!(body, Body::Secure(_)) && index > self.cx.config.printed;
-        if self.leadership.is_new_entry(index) || is_unlogged_switch {
+        // A seed that restarts with a new key applies that entry while it catches up, and the operator waits for the line.
+        if self.leadership.is_new_entry(index) || index > self.cx.config.printed {
             self.cx.log(self.seed_change_line(body));
         }
         if let Body::SeedKey { seed, .. } = body {

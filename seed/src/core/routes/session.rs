@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
     Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
@@ -81,6 +82,7 @@ impl Seed {
                 | SessionMessage::ReportsRequest
                 | SessionMessage::ShardGroupsRequest
                 | SessionMessage::TokensRequest
+                | SessionMessage::History(HistoryMessage::Request(_))
                 | SessionMessage::BackupRequest { .. }
         );
         let is_delta_request =
@@ -90,7 +92,12 @@ impl Seed {
                 "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
             ));
         }
-        let members = self.registry.whole_view_cost();
+        let members = match message {
+            SessionMessage::History(HistoryMessage::Request(query)) => {
+                self.registry.history_cost(&query.subject)
+            }
+            _ => self.registry.whole_view_cost(),
+        };
         let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
         is_too_much.then(|| {
             format!(
@@ -171,6 +178,10 @@ impl Seed {
             SessionMessage::Unsubscribe(topic) => self.sessions.unsubscribe(id, &topic),
             SessionMessage::ShardGroupsRequest => self.handle_shard_groups_request(id),
             SessionMessage::Renewal(message) => self.handle_renewal_message(id, message),
+            SessionMessage::History(HistoryMessage::Request(query)) => {
+                self.handle_history_request(id, &query);
+            }
+            SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
             SessionMessage::CapacityRequest => {
@@ -206,6 +217,7 @@ impl Seed {
             | SessionMessage::Reports(_)
             | SessionMessage::Outages(_)
             | SessionMessage::Failures(_)
+            | SessionMessage::History(HistoryMessage::Answer(_))
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)

@@ -63,7 +63,16 @@ impl Sessions {
                 Self::send_shared(cx, to, SessionMessage::InstanceChanges(changes.into()));
             }
         }
-        let to = at(Version::FIFTH..=Version(u8::MAX)).collect();
+        let mut lowest = Version::FIFTH;
+        if update.members.iter().any(|it| !it.reasons.is_empty()) {
+            let (to, mut older) = (at(Version::FIFTH..=Version::FIFTH).collect::<Vec<_>>(), update.clone());
+            if !to.is_empty() {
+                older.remove_reasons();
+                Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(older)));
+            }
+            lowest = Version::SIXTH;
+        }
+        let to = at(lowest..=Version(u8::MAX)).collect();
         Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(update)));
     }
 }

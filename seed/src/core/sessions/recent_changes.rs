@@ -303,7 +303,8 @@ mod tests {
         let mut registry = Registry::default();
         let seeds = (0..3).map(|number| (SeedId(number), record(number + 1))).collect();
         registry.apply(1, &Entry::new(Body::Bootstrap { cluster: ClusterId([1; 16]), seeds }));
-        let successor = successor_of(registry, record(9), 1 + SUCCESSOR_INDEX_GAP);
+        let successor =
+            successor_of(registry, record(9), 1 + SUCCESSOR_INDEX_GAP, coterie_common::Timestamp::default());
         let recent = RecentChanges::from_registry(&successor);
         recent.verify(successor.epoch());
         assert_eq!(recent.since(Epoch(7)), None, "the peer needs the whole view");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coterie_common::history::Actor;
 use coterie_common::message::{ClusterId, ViewDigest};
 use coterie_common::record::Topic;
 use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
@@ -22,6 +23,8 @@ pub(super) struct Session {
     pub(super) version: Version,
     /// The other end's statement about its program, if it made one.
     pub(super) build: Option<Build>,
+    /// The origin of the connection, once it has made an operator's request.
+    pub(super) actor: Option<Box<Actor>>,
     /// The last cluster version that was sent.
     pub(super) sent_cluster_version: Version,
     /// The last digest of its view that the other end sent.
@@ -91,6 +94,7 @@ impl Session {
             wire,
             version: Version::FIRST,
             build: None,
+            actor: None,
             sent_cluster_version: Version::FIRST,
             digest: None,
             cluster: None,

@@ -1,5 +1,6 @@
 //! The version of each session, and the statements that members make about themselves on it.
 
+use coterie_common::history::Actor;
 use coterie_common::message::{MemberReport, SessionMessage, ViewDigest};
 use coterie_common::{Build, Message, Version, Wire};
 
@@ -50,6 +51,15 @@ impl Sessions {
             session.sent_cluster_version = registry.version();
             self.send(cx, id, message);
         }
+    }
+
+    /// Records the origin of an operator's session.
+    pub(crate) fn set_actor(&mut self, id: SessionId, actor: Box<Actor>) {
+        self.session(id).actor = Some(actor);
+    }
+
+    pub(crate) fn actor(&self, id: SessionId) -> Option<&Actor> {
+        self.all.get(&id)?.actor.as_deref()
     }
 
     /// Records the digest of the view that the other end holds.

@@ -36,7 +36,7 @@ impl Store {
         let index = successor_index(registry.applied(), now);
         let key = registry.seed_at(address).and_then(|id| registry.seeds().get(&id)?.key);
         let record = SeedRecord { address: address.to_owned(), directory_id: Some(directory_id), key };
-        self.write_successor(&successor_of(registry, record, index), term + 1)
+        self.write_successor(&successor_of(registry, record, index, now), term + 1)
     }
 
     /// Returns the longer of the `configured` lease and the longest that any entry on this disk records.

@@ -7,6 +7,7 @@
 //! A read-only token allows every read, but no registration, broadcast or session of a member.
 
 use coterie_common::clock::wall;
+use coterie_common::history::Actor;
 use coterie_common::message::{CloseReason, Credentials, Joiner, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
@@ -33,6 +34,15 @@ const CANNOT_BROADCAST: &str =
 
 /// The reason for closing a connection that claims to be a member with a read-only token.
 const CANNOT_OPEN: &str = "the token is read-only, so it cannot open the session of a member";
+
+/// Returns the origin of `connection` if `message` is a change that the history records.
+pub(super) fn actor_of(connection: &OpenConnection, message: &Message) -> Option<Box<Actor>> {
+    use SessionMessage::{ChangeSeeds, EnableLargeViews, Revoke, Upgrade};
+    let actor =
+        || Actor { address: Some(connection.outbox.remote()), key: connection.key, ..Actor::default() };
+    matches!(message, Message::Session(ChangeSeeds(_) | Revoke(_) | Upgrade(_) | EnableLargeViews))
+        .then(|| actor().into())
+}
 
 /// The result of checking a session's message against the rules for reads.
 pub(super) enum Verdict {
@@ -144,6 +154,8 @@ impl Access<'_> {
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::TokensRequest
             | SessionMessage::CapacityRequest
+            | SessionMessage::History(_)
+            | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
                     connection.was_authorized = true;
@@ -208,12 +220,13 @@ impl Access<'_> {
             | SessionMessage::Catalog(_)
             | SessionMessage::ServicesRejected { .. }
             | SessionMessage::Outages(_)
-| SessionMessage::Failures(_)
+            | SessionMessage::Failures(_)
             | SessionMessage::Capacity(_)
             | SessionMessage::RecordUpdated(_)
             | SessionMessage::Topic(_)
             | SessionMessage::ShardGroups(_)
-            | SessionMessage::Instances(_) | SessionMessage::InstanceChanges(_)
+            | SessionMessage::Instances(_)
+            | SessionMessage::InstanceChanges(_)
             | SessionMessage::Scope(_)
             | SessionMessage::CampaignsRefused { .. }
             | SessionMessage::ServicesRefused { .. }

@@ -7,7 +7,7 @@ use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::{Message, Wire};
 
 use super::Node;
-use super::access::{Access, Verdict};
+use super::access::{Access, Verdict, actor_of};
 use super::connections::ConnectionKind;
 use super::data_directory::{check_own_directory, check_supported, copied_directory_failure, log_stopped};
 use super::events::TaskEvent;
@@ -245,6 +245,7 @@ impl Node {
         if let Some(rejection) = access.change_rejection(connection, &message) {
             return self.send(id, &Message::Session(rejection));
         }
+        let actor = actor_of(connection, &message);
         let was_reader = connection.reader_token.is_some();
         let verdict = access.authorize_read(connection, &message);
         // `poll_tokens` records the later reads of the connection.
@@ -252,7 +253,12 @@ impl Node {
             self.core.note_token_read(token, wall());
         }
         match verdict {
-            Verdict::Allow => self.step(Input::Session { session: SessionId(id), wire, message }),
+            Verdict::Allow => {
+                if let Some(actor) = actor {
+                    self.step(Input::Operator { session: SessionId(id), wire, actor });
+                }
+                self.step(Input::Session { session: SessionId(id), wire, message });
+            }
             Verdict::Discard => {}
             Verdict::Answer(answer) => self.send(id, &answer),
             Verdict::Close(reason) => self.close_with_reason(id, reason),

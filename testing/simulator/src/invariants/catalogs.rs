@@ -45,6 +45,23 @@ fn without_registrations(catalog: &Catalog) -> Catalog {
     older
 }
 
+/// Returns what a program of version 5 has instead of `catalog`.
+fn without_extensions(catalog: &Catalog) -> Catalog {
+    let mut older = catalog.clone();
+    for member in members_with_endpoints(catalog) {
+        older.set(member, catalog.advertised_by(member).cloned());
+        older.set_instances(member, catalog.registered_by(member).iter().map(|it| basic(it)).collect());
+    }
+    older
+}
+
+/// Returns `instance` without the fields of version 6.
+fn basic(instance: &ServiceInstance) -> ServiceInstance {
+    let mut basic = instance.clone();
+    (basic.reason, basic.consul) = (None, None);
+    basic
+}
+
 fn members_with_endpoints(catalog: &Catalog) -> impl Iterator<Item = MemberId> {
     catalog.endpoint_names().flat_map(|name| catalog.endpoints(name)).map(|it| it.member)
 }
@@ -68,6 +85,7 @@ impl Catalogs {
             Some(logged) if self.version_of(peer) == Version::FOURTH => {
                 Cow::Owned(without_registrations(logged))
             }
+            Some(logged) if self.version_of(peer) == Version::FIFTH => Cow::Owned(without_extensions(logged)),
             logged => logged.map(Cow::Borrowed).unwrap_or_default(),
         }
     }
@@ -88,7 +106,10 @@ impl Catalogs {
 
     /// Describes how the log or the outcome at `peer` differs from the instances that its application has registered.
     fn find_missing_instances(&self, peer: Address, core: &Peer, truth: &Truth) -> Option<String> {
-        let desired = self.registered.get(&peer).map_or(&[][..], Vec::as_slice);
+        let mut desired = self.registered.get(&peer).cloned().unwrap_or_default();
+        if truth.registry().version() < Version::SIXTH {
+            desired = desired.iter().map(basic).collect();
+        }
         let logged = truth.registry().registered_by(core.member()?);
         let errors = core.instances_outcome().map(|errors| errors.len());
         let is_settled = if truth.registry().version() < Version::FIFTH {

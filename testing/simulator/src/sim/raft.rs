@@ -426,6 +426,7 @@ impl Simulation {
             | Body::Revoke(_)
             | Body::Lease(_)
             | Body::Renewal { .. }
+            | Body::Actor(_)
             | Body::LargeViews
             | Body::Deaths(_) => {}
         }

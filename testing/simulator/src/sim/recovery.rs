@@ -93,7 +93,7 @@ impl Simulation {
         let has_clock = self.plan.injected_bug != Some(InjectedBug::RecoveryIgnoresClock);
         let clock = if has_clock { self.now.since(Instant::START) } else { Duration::ZERO };
         let index = successor_index(registry.applied(), Timestamp::default().after(clock));
-        let successor = successor_of(registry, record, index);
+        let successor = successor_of(registry, record, index, Timestamp::default().after(clock));
         self.operator.end_recovery(self.now, successor.cluster());
         self.checker.truth_mut().recover(successor.clone());
         self.observe(&Observed::Recovered);

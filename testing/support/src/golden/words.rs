@@ -223,7 +223,7 @@ pub fn advertisement(words: Words<'_>) -> Advertisement {
 /// Parses an update of services: `6002#3 sequence=2 web:80 draining`.
 pub fn service_update(words: Words<'_>) -> ServiceUpdate {
     let sequence = words.number("sequence").unwrap_or_else(|| panic!("the update needs sequence=N"));
-    ServiceUpdate { member: id(words.at(0)), sequence, advertisement: advertisement(words.from(2)) }
+    ServiceUpdate::new(id(words.at(0)), sequence, advertisement(words.from(2)))
 }
 
 /// Parses a catalog's epoch and its updates: `9 & 6002#3 sequence=2 web:80 & 6003#4 sequence=1 none`.

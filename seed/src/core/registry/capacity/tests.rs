@@ -202,7 +202,7 @@ fn large_views_need_the_fifth_version_and_survive_every_recovery() {
     assert!(!older.limits().too_many_instances().detail.contains("--large-views"));
     let registry: Registry = from_trusted_bytes(&to_bytes(&large_cluster())).unwrap();
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
-    assert!(successor_of(registry.clone(), seed.clone(), 1 << 41).has_large_views());
+    assert!(successor_of(registry.clone(), seed.clone(), 1 << 41, Timestamp::default()).has_large_views());
     assert!(restored_from(registry, seed, 1 << 41, Timestamp::default()).has_large_views());
 }
 
@@ -210,7 +210,7 @@ fn large_views_need_the_fifth_version_and_survive_every_recovery() {
 fn advertise(registry: &mut Registry, member: &Member, count: usize) -> Applied {
     let service = |n| (format!("{n:0SERVICE_NAME_BYTES_MAX$}"), Service { port: u16::MAX, is_healthy: true });
     let advertisement = Advertisement { services: (0..count).map(service).collect(), is_draining: false };
-    let update = ServiceUpdate { member: member.id, sequence: (1 << 40) + count as u64, advertisement };
+    let update = ServiceUpdate::new(member.id, (1 << 40) + count as u64, advertisement);
     registry.update_services(registry.applied(), member, &update, &mut Vec::new())
 }
 

@@ -42,10 +42,7 @@ fn register(registry: &mut Registry, member: MemberId, instances: &[ServiceInsta
 }
 
 fn advertise(registry: &mut Registry, member: MemberId, advertisement: Advertisement) -> Applied {
-    apply(
-        registry,
-        OwnAction::Services(ServiceUpdate { member, sequence: registry.applied(), advertisement }),
-    )
+    apply(registry, OwnAction::Services(ServiceUpdate::new(member, registry.applied(), advertisement)))
 }
 
 fn api() -> Advertisement {
@@ -228,7 +225,8 @@ fn snapshot_and_successor_keep_instances_and_restore_drops_them() {
     register(&mut registry, member, &[web("a", 80).with_metadata("k", "v")]);
     assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
-    let successor = successor_of(registry.clone(), seed.clone(), 100).whole_catalog().unwrap();
+    let successor =
+        successor_of(registry.clone(), seed.clone(), 100, Timestamp::default()).whole_catalog().unwrap();
     assert_eq!((successor.epoch, successor.instances[0].instances.len()), (Epoch(100), 1));
     let restored = restored_from(registry, seed, 100, Timestamp::default());
     assert_eq!(restored.whole_catalog().unwrap().instances, []);

@@ -79,7 +79,7 @@ fn mark_hides_the_health_of_instances_until_it_is_cleared() {
     let member = add_member(&mut cluster, 1);
     let services = [("api".to_owned(), Service { port: 81, is_healthy: true })].into();
     let advertisement = Advertisement { services, is_draining: false };
-    cluster.request(member, OwnAction::Services(ServiceUpdate { member, sequence: 1, advertisement }));
+    cluster.request(member, OwnAction::Services(ServiceUpdate::new(member, 1, advertisement)));
     toggle(&mut cluster, member);
     assert_eq!(cluster.registry.last_withdrawal(), cluster.registry.epoch());
     let web = ServiceInstance::new("web", 80).with_health(Health::Degraded);

@@ -191,7 +191,7 @@ fn record_survives_a_recovery_and_a_restore_without_the_signer() {
     cluster.renew(member, &new).unwrap();
     let key = Some(cluster.keys[1].public());
     let seed = SeedRecord { address: "s:1".to_owned(), directory_id: Some(9), key };
-    let recovered = successor_of(cluster.registry.clone(), seed.clone(), 1_000);
+    let recovered = successor_of(cluster.registry.clone(), seed.clone(), 1_000, Timestamp::default());
     for registry in [recovered, restored_from(cluster.registry.clone(), seed, 1_000, cluster.now)] {
         let admits = |port| registry.check_token(&cluster.joiner(port, &new), cluster.now).is_ok();
         assert_eq!([1, 2].map(admits), [true, false]);

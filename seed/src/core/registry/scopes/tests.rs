@@ -79,7 +79,7 @@ impl Cluster {
             |&(name, is_healthy): &(&str, bool)| (name.to_owned(), Service { port: 80, is_healthy });
         let advertisement =
             Advertisement { services: services.iter().map(service).collect(), is_draining: false };
-        let update = ServiceUpdate { member, sequence: self.registry.applied(), advertisement };
+        let update = ServiceUpdate::new(member, self.registry.applied(), advertisement);
         assert_eq!(self.request(member, OwnAction::Services(update.clone())), Applied::Updated);
         self.registry.refused_services(&update).into_iter().map(|(_, it)| it.detail).collect()
     }
@@ -362,7 +362,7 @@ fn scope_survives_a_recovery_and_a_restore() {
     let joiner = Joiner { tags: tags(&[("team", "b")]), ..cluster.joiner(1, &token) };
     assert_eq!(restored.check_scope(&joiner).unwrap_err().reason, RejectReason::NotAllowed);
 
-    cluster.registry = successor_of(cluster.registry, seed, 1_000);
+    cluster.registry = successor_of(cluster.registry, seed, 1_000, coterie_common::Timestamp::default());
     assert_eq!(cluster.campaign(member, &[(2, "cron"), (3, "a-cron")]).len(), 1);
     assert_eq!(cluster.elections(), ["a-cron"]);
 }

@@ -25,7 +25,7 @@ fn advertise(
     sequence: u64,
     advertisement: Advertisement,
 ) -> Applied {
-    let action = OwnAction::Services(ServiceUpdate { member, sequence, advertisement });
+    let action = OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement));
     let entry = Entry::new(Body::Own(OwnRequest::new(&SecretKey::from_bytes([1; 32]), action)));
     registry.apply(registry.applied() + 1, &entry).applied
 }
@@ -56,11 +56,11 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
     for (port, first) in (2..).zip((1..INSTANCES_MAX).step_by(SERVICES_PER_MEMBER_MAX)) {
         last = id(port, registry.applied() + 1);
         registry.apply(last.incarnation.0, &join(port, 10, 0, &[0]));
-        let update = ServiceUpdate {
-            member: last,
-            sequence: 1,
-            advertisement: advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
-        };
+        let update = ServiceUpdate::new(
+            last,
+            1,
+            advertisement(SERVICES_PER_MEMBER_MAX.min(INSTANCES_MAX - first), true),
+        );
         // This skips the signature, which would dominate the test's run time.
         registry
             .services
@@ -81,11 +81,11 @@ fn full_cluster_rejects_new_instances_but_accepts_health_changes() {
 #[test]
 fn largest_catalog_fits_one_message() {
     let address = Address::new(Ipv6Addr::from([0x2001; 8]).into(), u16::MAX);
-    let update = Arc::new(ServiceUpdate {
-        member: MemberId { address, incarnation: Incarnation(u64::MAX) },
-        sequence: u64::MAX,
-        advertisement: advertisement(INSTANCES_MAX.div_ceil(MEMBERS_MAX), true),
-    });
+    let update = Arc::new(ServiceUpdate::new(
+        MemberId { address, incarnation: Incarnation(u64::MAX) },
+        u64::MAX,
+        advertisement(INSTANCES_MAX.div_ceil(MEMBERS_MAX), true),
+    ));
     let whole = CatalogUpdate::new(Epoch(u64::MAX), vec![update; MEMBERS_MAX]);
     let bytes = to_bytes(&Message::Session(SessionMessage::Catalog(Arc::new(whole)))).len();
     assert!(bytes < MESSAGE_BYTES_MAX, "{bytes}");
@@ -98,7 +98,7 @@ fn snapshot_and_successor_keep_services_and_restore_drops_them() {
     assert_eq!(members[0].member, member);
     assert_eq!(from_bytes::<Registry>(&to_bytes(&registry)).unwrap(), registry);
     let seed = SeedRecord { address: "s9:1".to_owned(), directory_id: Some(9), key: None };
-    let successor = successor_of(registry.clone(), seed.clone(), 100);
+    let successor = successor_of(registry.clone(), seed.clone(), 100, Timestamp::default());
     assert_eq!(successor.whole_catalog(), Some(CatalogUpdate::new(Epoch(100), members)));
     let restored = restored_from(registry, seed, 100, Timestamp::default());
     assert_eq!(restored.whole_catalog(), Some(CatalogUpdate::new(Epoch(100), Vec::new())));

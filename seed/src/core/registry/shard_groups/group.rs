@@ -7,12 +7,14 @@
 //! Every seed runs the planner on the same entries, so a change to it needs a new cluster version.
 
 mod declines;
+mod moves;
 mod planner;
 mod released_planner;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::history::UpdateKind;
 use coterie_common::limits::GROUP_SHARDS_MAX;
 use coterie_common::message::GroupFailures;
 use coterie_common::shard_group::{
@@ -22,6 +24,7 @@ use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 
 pub(in crate::core::registry) use declines::Declines;
+pub(in crate::core::registry) use moves::ShardMove;
 
 use crate::core::registry::record_store::EntryContext;
 
@@ -46,6 +49,9 @@ pub(super) struct Group {
     /// Whether the current entry has changed the group. It is false between entries.
     #[serde(skip)]
     needs_plan: bool,
+    /// Why the current entry has changed the group. It is empty between entries.
+    #[serde(skip)]
+    causes: moves::Causes,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -105,6 +111,7 @@ impl Group {
             empty_since: None,
             declines: Declines::default(),
             needs_plan: true,
+            causes: moves::Causes::default(),
         }
     }
 
@@ -112,13 +119,18 @@ impl Group {
 
     pub(super) fn add(&mut self, id: CandidateId, hash: u64, claims_remainder: bool) {
         self.candidates.insert(id, Candidate { hash, claims_remainder, ..Candidate::default() });
+        self.causes.note(id.member, UpdateKind::Started);
         self.needs_plan = true;
     }
 
     /// Removes a candidate and frees its shards.
-    pub(super) fn remove(&mut self, index: u64, id: CandidateId) {
+    pub(super) fn remove(&mut self, index: u64, id: CandidateId, cause: UpdateKind) {
         if let Some(candidate) = self.candidates.remove(&id) {
-            candidate.shards().for_each(|shard| self.free(index, shard, candidate.hash));
+            self.causes.note(id.member, cause);
+            for shard in candidate.shards() {
+                self.causes.note_freed(shard, id.member, cause);
+                self.free(index, shard, candidate.hash);
+            }
             self.declines.replace(id, &[], |_| false);
             self.needs_plan = true;
         }
@@ -133,25 +145,32 @@ impl Group {
                 .iter()
                 .filter(|it| candidate.kept.contains_key(it))
                 .for_each(|it| self.declines.adopt(*it, id));
+            self.causes.note(id.member, UpdateKind::Declines);
             self.needs_plan = true;
         }
     }
 
-    pub(super) fn request_plan(&mut self) {
+    /// Makes the planner run, because the state of `member` has changed.
+    pub(super) fn request_plan(&mut self, member: MemberId) {
+        self.causes.note(member, UpdateKind::Services);
         self.needs_plan = true;
     }
 
     /// Applies a candidate's withdrawal and releases. A release with another token than the shard's has no effect.
     pub(super) fn update(&mut self, index: u64, id: CandidateId, candidacy: &Candidacy) {
         let Some(candidate) = self.candidates.get_mut(&id) else { return };
-        self.needs_plan |=
-            candidacy.is_withdrawing && !std::mem::replace(&mut candidate.is_withdrawing, true);
+        if candidacy.is_withdrawing && !std::mem::replace(&mut candidate.is_withdrawing, true) {
+            self.causes.note(id.member, UpdateKind::Ended);
+            self.needs_plan = true;
+        }
         let mut released = Vec::new();
         for (shard, token) in &candidacy.released {
             let current = candidate.kept.get(shard).or(candidate.releasing.get(shard).map(|it| &it.token));
             if current == Some(token) {
                 candidate.kept.remove(shard);
-                candidate.releasing.remove(shard);
+                let requested = candidate.releasing.remove(shard).map(|it| Epoch(it.requested));
+                let cause = requested.map_or(UpdateKind::Released, UpdateKind::ReleasedOnRequest);
+                self.causes.note_freed(*shard, id.member, cause);
                 released.push(*shard);
             }
         }
@@ -213,6 +232,13 @@ impl Group {
     /// Returns the member of each candidate.
     pub(super) fn members(&self) -> impl Iterator<Item = MemberId> {
         self.candidates.keys().map(|id| id.member)
+    }
+
+    /// Returns the owner of `shard`, and its token.
+    pub(super) fn owner(&self, shard: u32) -> Option<(MemberId, u64)> {
+        self.candidates.iter().find_map(|(id, it)| {
+            Some((id.member, *it.kept.get(&shard).or(it.releasing.get(&shard).map(|it| &it.token))?))
+        })
     }
 
     pub(super) fn has(&self, id: CandidateId) -> bool {

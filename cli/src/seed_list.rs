@@ -1,0 +1,34 @@
+//! `coterie status --format seed-list`: prints the seeds and keys that the log has, as a seed list file.
+
+use coterie_common::Version;
+use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::net::observer::Observer;
+use coterie_common::net::{Failure, diagnostics};
+use coterie_common::seed_list::split_host_port;
+
+use crate::seed_client::{print, staleness_warning};
+
+/// Prints one line per seed. `status` is the answer of the seed of `session`.
+pub(crate) async fn print_seed_list(status: &SeedStatus, session: &mut Observer) -> Result<(), Failure> {
+    if status.cluster.is_none() {
+        return Err(session.failure("has not joined a cluster yet"));
+    }
+    if !session.supports(Version::SIXTH) {
+        return Err(session.failure(
+            "cannot list the keys of the seeds; it runs an older release, or has --max-cluster-version",
+        ));
+    }
+    if let Some(warning) = staleness_warning(status) {
+        diagnostics::print_line(&warning);
+    }
+    let is_answer = |message| match message {
+        SessionMessage::Seeds { seeds, keys, .. } => Some((seeds, keys)),
+        _ => None,
+    };
+    let (seeds, keys) = session.request(SessionMessage::SeedsRequest, is_answer).await?;
+    let line = |seed: &String| {
+        let (host, port) = split_host_port(seed).map_err(Failure::running)?;
+        Ok(format!("{host},{port}{}", keys.get(seed).map(|key| format!(",{key}")).unwrap_or_default()))
+    };
+    print(&seeds.iter().map(line).collect::<Result<Vec<_>, Failure>>()?.join("\n")).map(drop)
+}
