@@ -6,8 +6,9 @@ import re
 import unittest
 
 from browser import Browser, wait
+from test_page import AXE
 
-TABS = ("events", "members", "services", "seeds")
+TABS = ("events", "members", "seeds")
 
 SCREENS = {"desktop": (1300, 800), "phone": (360, 740)}
 
@@ -47,7 +48,19 @@ class PageCase(unittest.TestCase):
         self.browser = self.enterContext(Browser())
 
     def open_tab(self, tab):
+        if self.browser.all("#overlay[hidden]"):
+            self.open_view("")
         self.browser.execute_script("document.getElementById(arguments[0]).click()", f"tab-{tab}")
+
+    def open_view(self, path):
+        """Opens a full-width view, such as `services/web?by=tag.zone`, or the overlay if the path is empty."""
+        script = """
+            const [hash, done] = arguments;
+            if (location.hash === hash) return done();
+            addEventListener('hashchange', () => done(), { once: true });
+            location.hash = hash;
+        """
+        self.browser.execute_async_script(script, f"#/{path}")
 
     def expect(self, selector, pattern):
         """Waits until the text of an element matches a regular expression. White space counts as one space."""
@@ -68,15 +81,33 @@ class PageCase(unittest.TestCase):
         self.open_tab(tab)
         self.expect("#panel", pattern)
 
+    def expect_view(self, path, pattern, selector="#content"):
+        self.open_view(path)
+        self.expect(selector, pattern)
+
+    def resize(self, width, height):
+        metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+
     def headline_state(self):
         return self.browser.execute_script("return document.getElementById('agreement').dataset.state")
 
     def assert_readable(self, name, tabs=TABS):
         """Checks the layout of each tab on each screen. `name` is the prefix of the screenshots."""
-        for screen, (width, height) in SCREENS.items():
-            metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
-            self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+        for screen, size in SCREENS.items():
+            self.resize(*size)
             for tab in tabs:
                 self.open_tab(tab)
                 self.browser.picture(f"{name}-{screen}-{tab}")
                 self.assertEqual(self.browser.execute_script(LAYOUT_FAULTS), [], f"{name}, {screen}, {tab} tab")
+
+    def assert_view_readable(self, name):
+        """Checks the layout and the accessibility of the open view on each screen."""
+        if not self.browser.execute_script("return 'axe' in window"):
+            self.browser.execute_script(AXE.read_text())
+        for screen, size in reversed(SCREENS.items()):
+            self.resize(*size)
+            self.browser.picture(f"{name}-{screen}")
+            violations = self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"]
+            self.assertEqual([(it["id"], it["nodes"][0]["html"]) for it in violations], [], f"{name}, {screen}")
+            self.assertEqual(self.browser.execute_script(LAYOUT_FAULTS), [], f"{name}, {screen}")

@@ -126,6 +126,10 @@ class ProxyTest(PageCase):
         urllib.request.urlopen(kill).close()
         self.expect("#counters", "^1 member .* 1 died")
         self.browser.picture("proxy-page")
+        self.expect_view("history", "p2 .*died")
+        self.browser.refresh()
+        self.expect("#history", "p2 .*died")
+        self.assertEqual([url for url in self.browser.asked() if self.front in url and "/coterie" not in url], [])
 
     def check_secure_api(self):
         base = f"https://{self.front}/coterie"
@@ -208,6 +212,9 @@ class ProxyTest(PageCase):
         self.visit(f"https://{self.front}/coterie/#token={self.token}")
         self.expect("#agreement", AGREED)
         self.send_message()
+        self.open_view("history")
+        self.browser.refresh()
+        self.expect("#history", "p2 .*joined")
         self.assertEqual(self.browser.all("#login[open]"), [])
 
     def start_seed(self, *options):
@@ -243,6 +250,9 @@ class ProxyTest(PageCase):
         self.expect("#login p", "^Enter the token from the file that --http-read-token names")
         self.enter_token("reader")
         self.expect("#agreement", "^waiting for the first member")
+        self.open_view("history")
+        wait("the first event of the cluster", lambda: self.browser.all("#history li"))
+        self.open_view("")
         # Only `coterie up` shows the form for commands.
         self.browser.execute_script("document.getElementById('orders').hidden = false")
         self.browser.all("#orders input")[0].send_keys("hello", Keys.ENTER)

@@ -34,20 +34,25 @@ class ServicesTest(PageCase):
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 healthy$")
         self.expect("#agreement", "^2 of 2 nodes at epoch")
-        self.assert_readable("services-healthy", tabs=["services"])
+        self.expect_view("services", "admin 1 of 1 available web 1 of 1 available$")
+        self.assert_view_readable("services-healthy")
         (self.directory / "broken").touch()
         self.expect("#agreement", "^service web has no available instance$")
         self.assertEqual(self.headline_state(), "outage")
-        self.expect_tab("services", "web 0 1 .* port 8000 unhealthy admin 1 1 .* port 9000 healthy$")
-        self.expect_tab("events", f"127.0.0.1:{peer}: web is unhealthy")
-        self.assert_readable("services-outage", tabs=["services", "events"])
+        self.expect_view("services", "web 0 of 1 available, 1 unhealthy .* admin 1 of 1 available$")
+        self.assert_view_readable("services-outage")
+        self.expect_view("services/web", f"^127.0.0.1:8000 127.0.0.1:{peer} unhealthy", "#content tbody")
+        self.expect_view("services/admin", f"^127.0.0.1:9000 127.0.0.1:{peer} healthy$", "#content tbody")
+        self.open_tab("events")
+        self.expect("#panel li.unhealthy", f"web instance at 127.0.0.1:8000 is unhealthy .* 127.0.0.1:{peer}")
+        self.assert_readable("services-outage", tabs=["events"])
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 unhealthy$")
         urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{http}/v1/drain", method="PUT")).close()
         self.expect("td.services", "^draining admin:9000 healthy web:8000 unhealthy$")
         self.browser.execute_script(AXE.read_text())
         self.assertEqual(self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"], [])
-        self.assert_readable("services", tabs=["members", "services"])
+        self.assert_readable("services", tabs=["members"])
 
     def test_instances_show_their_details_as_text(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -65,16 +70,22 @@ class ServicesTest(PageCase):
         self.browser.get(f"http://127.0.0.1:{http}/")
         self.open_tab("members")
         self.expect("td.services", r"^web:8001 \(canary\) healthy db at db.example:5432 healthy job healthy web:8000")
-        self.expect_tab(
-            "services",
-            "db 1 1 .* at db.example:5432 healthy long=x+ job 1 1 .* no port healthy "
-            r"web 2 2 .* port 8001 \(canary\) healthy weight 5, tag <img src=x>, version=<b>2 ",
-        )
-        self.assertEqual(self.browser.all("#panel img, #panel .details b"), [])
+        self.expect_view("services", "db 1 of 1 available job 1 of 1 available web 2 of 2 available <img src=x>$")
+        self.assertEqual(self.browser.all("#view img"), [])
+        self.expect_view("services/job", r"^127.0.0.1 \S+ healthy$", "#content tbody")
+        self.expect_view("services/db", r"^db.example:5432 \S+ healthy long=x+…x+$", "#content tbody")
+        self.browser.all("#content td a")[0].click()
+        self.expect("#content dl", "^Address db.example:5432 Member .* Metadata long=x{300}$")
+        self.assert_view_readable("instance")
+        self.expect_view("services/web", r"127.0.0.1:8001 \(canary\) \S+ healthy weight 5 <img src=x> version=<b>2 ")
+        self.assertEqual(self.browser.all("#view img, #content b"), [])
         (self.directory / "broken").touch()
-        self.expect_tab("services", r"web 1 2 .* port 8001 \(canary\) unhealthy")
-        self.expect_tab("events", r"web \(canary\) is unhealthy")
-        self.assert_readable("instances", tabs=["members", "services"])
+        self.expect("#summary", "^1 of 2 available, 1 unhealthy$")
+        self.expect("#content tbody", r"^127.0.0.1:8001 \(canary\) \S+ unhealthy")
+        self.assert_view_readable("instances")
+        self.open_tab("events")
+        self.expect("#panel li.unhealthy", "canary.* unhealthy")
+        self.assert_readable("instances", tabs=["members"])
 
     def test_degraded_instance_is_available_and_a_draining_one_is_not(self):
         members = view({}, {})
@@ -82,8 +93,10 @@ class ServicesTest(PageCase):
         instances = [web | {"id": "a", "health": "degraded"}, web | {"id": "b", "draining": True}]
         members["members"][1] |= {"instances": instances}
         self.visit({"/v1/view": members})
-        self.expect_tab("services", r"web 1 2 .* \(a\) degraded .* \(b\) draining$")
-        self.assert_readable("degraded-instance", tabs=["services", "members"])
+        self.expect_view("services/web", r"\(a\) \S+ degraded .* \(b\) \S+ draining$", "#content tbody")
+        self.expect("#summary", "^1 of 2 available, 1 degraded, 1 draining$")
+        self.assert_view_readable("degraded-instance")
+        self.assert_readable("degraded-instance", tabs=["members"])
 
     def test_outages_that_only_the_seeds_see_reach_the_headline(self):
         blocked = {"leaders_without_grant": ["jobs"]}
@@ -92,8 +105,10 @@ class ServicesTest(PageCase):
         self.visit({"/v1/view": view({}, {}), "/v1/seeds": seeds, "/v1/elections": {"elections": elections}})
         self.expect("#agreement", "^service web has no available instance, election jobs has no acting leader$")
         self.expect("#elections", f"jobs: {P1} is first, but has no lease$")
-        self.expect_tab("services", "web 0 0 its last instance has died$")
-        self.assert_readable("seed-outages", tabs=["services"])
+        self.expect_view("services", "web no instance its last instance has died$")
+        self.assert_view_readable("seed-outages")
+        self.expect_view("elections", f"jobs {P1} is first, but has no lease token 9$")
+        self.open_view("")
         seeds = seed_list(ready(S1, **blocked), ready(S2), ready(S3))
         self.browser.execute_script("answers['/v1/seeds'] = arguments[0]", seeds)
         self.expect("#elections", "leads with token 9$")
@@ -111,6 +126,8 @@ class ServicesTest(PageCase):
         members["members"][1] |= {"services": services | {"billing": {"port": 80, "healthy": False}}}
         self.visit({"/v1/view": members})
         self.expect_tab("members", f"{P1} .*{P2} .* billing:80 unhealthy")
-        self.assert_readable("long-services", tabs=["services", "members"])
+        self.expect_view("services", "billing 0 of 1 available")
+        self.assert_view_readable("long-services")
+        self.assert_readable("long-services", tabs=["members"])
         self.browser.all(".search input")[0].send_keys("billing")
         self.expect("#panel tbody", f"^{P2} ")

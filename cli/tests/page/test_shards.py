@@ -18,7 +18,7 @@ class ShardsTest(PageCase):
         self.browser.get(next(line for line in up.stdout if line.startswith("web page: ")).split()[-1])
         self.expect("#shards", r"jobs: 12 shards p\d: 4, p\d: 4, p\d: 4$")
         self.browser.execute_script(KILL, "p3")
-        self.expect("#panel", "shard group jobs: 4 shards moved from p3 to p")
+        self.expect("#panel", r"(shards \d+, \d+ of jobs went to p[12] with token \d+ p3 died .*){2}")
         self.browser.picture("shards-moved")
         self.browser.execute_script(KILL, "p1 p2")
         self.expect("#agreement", "shard group jobs has 12 shards without an owner")

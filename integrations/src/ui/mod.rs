@@ -4,7 +4,10 @@
 //! nothing from other origins, so it works without internet access. Its URLs are relative, so a proxy may serve it under
 //! a prefix.
 
+use std::future::ready;
+
 use axum::Router;
+use axum::body::Bytes;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::get;
 
@@ -24,10 +27,11 @@ const D3: &str = concat!(
 );
 
 /// The URL path, media type and content of each file.
-const FILES: [(&str, &str, &str); 20] = [
+const FILES: [(&str, &str, &str); 34] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("/page/views.css", "text/css; charset=utf-8", include_str!("page/views.css")),
     ("/page/d3.js", SCRIPT, D3),
     ("/page/api.js", SCRIPT, include_str!("page/api.js")),
     ("/page/cluster.js", SCRIPT, include_str!("page/cluster.js")),
@@ -37,21 +41,54 @@ const FILES: [(&str, &str, &str); 20] = [
     ("/page/drawing.js", SCRIPT, include_str!("page/drawing.js")),
     ("/page/elections.js", SCRIPT, include_str!("page/elections.js")),
     ("/page/events.js", SCRIPT, include_str!("page/events.js")),
+    ("/page/feeds.js", SCRIPT, include_str!("page/feeds.js")),
+    ("/page/history.js", SCRIPT, include_str!("page/history.js")),
+    ("/page/instances.js", SCRIPT, include_str!("page/instances.js")),
     ("/page/layout.js", SCRIPT, include_str!("page/layout.js")),
+    ("/page/listing.js", SCRIPT, include_str!("page/listing.js")),
     ("/page/main.js", SCRIPT, include_str!("page/main.js")),
     ("/page/orders.js", SCRIPT, include_str!("page/orders.js")),
     ("/page/outages.js", SCRIPT, include_str!("page/outages.js")),
     ("/page/panel.js", SCRIPT, include_str!("page/panel.js")),
+    ("/page/parts.js", SCRIPT, include_str!("page/parts.js")),
+    ("/page/patch.js", SCRIPT, include_str!("page/patch.js")),
+    ("/page/routes.js", SCRIPT, include_str!("page/routes.js")),
     ("/page/services.js", SCRIPT, include_str!("page/services.js")),
+    ("/page/shard-map.js", SCRIPT, include_str!("page/shard-map.js")),
     ("/page/shards.js", SCRIPT, include_str!("page/shards.js")),
+    ("/page/view-elections.js", SCRIPT, include_str!("page/view-elections.js")),
+    ("/page/view-history.js", SCRIPT, include_str!("page/view-history.js")),
+    ("/page/view-services.js", SCRIPT, include_str!("page/view-services.js")),
+    ("/page/view-shards.js", SCRIPT, include_str!("page/view-shards.js")),
+    ("/page/views.js", SCRIPT, include_str!("page/views.js")),
     ("/page/LICENSE", "text/plain; charset=utf-8", include_str!("page/d3/LICENSE")),
 ];
+
+/// Returns a file as the node serves it: the page's own scripts lose the lines that are only comments. Line numbers stay
+/// the same, so a browser's errors match the sources. The comments of d3 are copyright notices, and stay.
+fn served(path: &str, kind: &str, text: &str) -> String {
+    if kind != SCRIPT || path == "/page/d3.js" {
+        return text.to_owned();
+    }
+    let mut code = String::new();
+    let mut is_in_block = false;
+    for line in text.lines() {
+        is_in_block |= line.trim_start().starts_with("/**");
+        if !is_in_block && !line.trim_start().starts_with("//") {
+            code.push_str(line);
+        }
+        is_in_block &= !line.contains("*/");
+        code.push('\n');
+    }
+    code
+}
 
 /// Returns the routes that serve the page's files.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, (path, kind, text)| {
         let headers = [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
-        router.route(path, get(async move || (headers, text)))
+        let body = Bytes::from(served(path, kind, text));
+        router.route(path, get(move || ready((headers, body))))
     })
 }
 
@@ -61,8 +98,22 @@ mod tests {
 
     #[test]
     fn page_stays_under_200_kb() {
-        let bytes: usize = FILES.iter().map(|(.., text)| text.len()).sum();
+        let bytes: usize = FILES.iter().map(|(path, kind, text)| served(path, kind, text).len()).sum();
         assert!(bytes < 200_000, "{bytes} bytes");
+    }
+
+    #[test]
+    fn scripts_lose_comments_and_keep_line_numbers() {
+        let script = "// a\n/** b */\nf('//');\n  /**\n   * c\n   */\n  g();\n";
+        assert_eq!(served("/page/a.js", SCRIPT, script), "\n\nf('//');\n\n\n\n  g();\n");
+    }
+
+    #[test]
+    fn no_code_follows_a_comment_on_its_line() {
+        for (path, _, text) in FILES.iter().filter(|(path, ..)| *path != "/page/d3.js") {
+            let comments = text.lines().filter(|line| line.trim_start().starts_with(['/', '*']));
+            assert!(comments.filter(|line| line.contains("*/")).all(|line| line.ends_with("*/")), "{path}");
+        }
     }
 
     #[test]

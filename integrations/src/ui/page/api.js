@@ -20,8 +20,12 @@ const withStorage = (use) => {
  * The token of `--http-token` or `--http-read-token`. `coterie up --secure` prints a link with the former. Browsers do
  * not send the fragment.
  */
-let token = new URLSearchParams(window.location.hash.slice(1)).get('token')
-  ?? withStorage((storage) => storage.getItem(STORAGE_KEY));
+const linkedToken = new URLSearchParams(window.location.hash.slice(1)).get('token');
+
+// Another view replaces the fragment, and must still work after a reload.
+if (linkedToken) withStorage((storage) => storage.setItem(STORAGE_KEY, linkedToken));
+
+let token = linkedToken ?? withStorage((storage) => storage.getItem(STORAGE_KEY));
 
 let isPromptDismissed = false;
 

@@ -76,7 +76,7 @@ export class Cluster extends EventTarget {
   members = new Map();
   /** The lives that are over, as far as the seeds remember, the last first. */
   former = [];
-  /** The changes of health and drain state that this page has seen, the last first. The seeds keep no such history. */
+  /** The changes of health and drain state that this page has seen, the last first. They stand in for a missing history. */
   updates = [];
   /** When an epoch was made, as far as the seeds remember it. */
   times = new Map();
@@ -106,6 +106,13 @@ export class Cluster extends EventTarget {
   elections = new Elections();
   /** The list of `/v1/shard-groups`. */
   shardGroups = [];
+  /** Whether `elections` and `shardGroups` have been loaded since the page last connected. */
+  hasElections = false;
+  hasShardGroups = false;
+  /** The last `version` that was known, or 0. */
+  lastVersion = 0;
+  /** `former` by incarnation, and the list from which that map was built. */
+  #formerIndex = { list: null, map: null };
   /** When the running poll of the seeds began. */
   #pollBegan = null;
   #source = null;
@@ -143,6 +150,23 @@ export class Cluster extends EventTarget {
     return Math.max(0, ...(this.seeds?.seeds ?? []).map(({ status }) => status?.cluster_version ?? 0));
   }
 
+  /** A value that changes when the page learns of a change that the history records. */
+  get revision() {
+    const tokens = this.elections.names.map((name) => this.elections.leaderOf(name)?.token);
+    return [this.epoch, tokens, this.shardGroups.map(({ epoch }) => epoch), this.seeds?.unreachable].join();
+  }
+
+  /** Returns the present or former member with this address and incarnation. If it is unknown, `tags` has only a given `name`, or is null. */
+  find({ address, incarnation, name }) {
+    const member = this.members.get(address);
+    if (member?.incarnation === incarnation) return member;
+    if (this.#formerIndex.list !== this.former) {
+      this.#formerIndex = { list: this.former, map: new Map(this.former.map((life) => [life.incarnation, life])) };
+    }
+    const former = this.#formerIndex.map.get(incarnation);
+    return former?.address === address ? former : { address, incarnation, tags: name ? { name } : null };
+  }
+
   /** Begins to listen, or begins anew. */
   follow() {
     this.#source?.close();
@@ -178,6 +202,7 @@ export class Cluster extends EventTarget {
     this.seeds = seeds.value ?? (this.seeds && unheard(this.seeds));
     // A seed that waits for the cluster to form lists no seeds, not even itself.
     if (this.seeds?.waiting) this.seeds.seeds = [this.seeds.waiting];
+    this.lastVersion = this.version || this.lastVersion;
     // Members from before a lost connection belong to a cluster that has been replaced by an empty one.
     if (this.isEmpty) [this.epoch, this.members, this.former, this.#news] = [0, new Map(), [], []];
     this.#tell();
@@ -204,6 +229,7 @@ export class Cluster extends EventTarget {
     const answer = await json('/v1/elections', ANSWER_MS_MAX).catch(() => null);
     if (!answer?.elections || this.lost) return;
     this.elections.update(answer.elections);
+    this.hasElections = true;
     this.#tell();
   }
 
@@ -212,8 +238,9 @@ export class Cluster extends EventTarget {
     const answer = await json('/v1/shard-groups').catch(() => null);
     if (!answer?.groups || this.lost) return;
     const moves = describeMoves(this.shardGroups, answer.groups, ({ name, address }) => nameOf({ address, tags: { name } }));
-    this.updates = [...moves.map((move) => ({ ...move, epoch: this.epoch, at: new Date() })), ...this.updates].slice(0, UPDATES_MAX);
+    this.updates = [...moves.map((move) => ({ ...move, at: new Date() })), ...this.updates].slice(0, UPDATES_MAX);
     this.shardGroups = answer.groups;
+    this.hasShardGroups = true;
   }
 
   /** Fetches the members' builds if one is missing. The build of an incarnation never changes. */
@@ -330,6 +357,8 @@ export class Cluster extends EventTarget {
     this.hasLinks = false;
     this.elections.clear();
     this.shardGroups = [];
+    this.hasElections = false;
+    this.hasShardGroups = false;
     this.agreement = null;
     this.seedsError = null;
     this.seeds &&= unheard(this.seeds);

@@ -1,6 +1,8 @@
 // The leaders of the elections, and the takeovers that the page has seen.
 
 import { make, the } from './dom.js';
+import { keyed, patch } from './patch.js';
+import { linkTo } from './routes.js';
 
 /** How long a change of leader is highlighted, in milliseconds. */
 const HIGHLIGHT_MS = 10_000;
@@ -8,13 +10,25 @@ const HIGHLIGHT_MS = 10_000;
 /** How long an election stays in the list after it has lost its last candidate. */
 const VACANT_MS = 60_000;
 
-const STOPPED = 'stopped, because its last candidate has failed';
+export const STOPPED = 'stopped, because its last candidate has failed';
 
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
+
+/** Returns why the `leader` of an election may not be acting, or null. See `Elections.show` for the last argument. */
+export const describeFault = (name, leader, { isConfirmed, unreachable, blocked }) => {
+  if (!isConfirmed) return 'is unconfirmed without a quorum';
+  if (unreachable.includes(leader.address)) return 'is first, but is unreachable';
+  return blocked.includes(name) ? 'is first, but has no lease' : null;
+};
 
 export class Elections {
   /** Each election's `leader`, its `former` leader and the time at which the page saw the change, by name. */
   #all = new Map();
+
+  /** The names of the elections that have a leader, or had one a moment ago. */
+  get names() {
+    return [...this.#all.keys()];
+  }
 
   /** Applies the list of `/v1/elections`. */
   update(elections, now = Date.now()) {
@@ -63,22 +77,17 @@ export class Elections {
       let state = [stopped.includes(name) ? make('span', { className: 'outage' }, STOPPED) : 'no leader'];
       if (leader) {
         const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
-        button.dataset.election = name;
-        const warn = (text) => [button, make('span', { className: 'outage' }, text)];
-        if (!isConfirmed) state = warn(' is unconfirmed without a quorum');
-        else if (unreachable.includes(leader.address)) state = warn(' is first, but is unreachable');
-        else if (blocked.includes(name)) state = warn(' is first, but has no lease');
-        else state = [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
+        const fault = describeFault(name, leader, { isConfirmed, unreachable, blocked });
+        state = fault ? [button, make('span', { className: 'outage' }, ` ${fault}`)]
+          : [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
       }
       const change = former && (leader ? `took over from ${labelOf(former)} at` : `${labelOf(former)} led until`);
-      return make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },
-        make('b', {}, name), ': ', ...state,
-        change && make('p', { className: 'quiet' }, `${change} ${CLOCK.format(changedAt)}`));
+      return keyed(name, make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },
+        make('b', {}, linkTo('elections', name)), ': ', ...state,
+        change && make('p', { className: 'quiet' }, `${change} ${CLOCK.format(changedAt)}`)));
     };
     const sorted = [...all].sort(([a, one], [b, other]) =>
       stopped.includes(b) - stopped.includes(a) || other.changedAt - one.changedAt || a.localeCompare(b));
-    const focused = document.activeElement?.dataset.election;
-    section.querySelector('ul').replaceChildren(...sorted.map(row));
-    if (focused) [...section.querySelectorAll('button')].find(({ dataset }) => dataset.election === focused)?.focus();
+    patch(section.querySelector('ul'), ...sorted.map(row));
   }
 }

@@ -5,11 +5,14 @@ import { abbreviate, Cluster, escapeControls, isReady, nameOf } from './cluster.
 import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
+import { Feeds } from './feeds.js';
 import { pick, takeOrders } from './orders.js';
 import { blockedElections, describeOutages, describeWarnings, stoppedElections, unreachableMembers } from './outages.js';
 import { Panel } from './panel.js';
+import { parseRoute } from './routes.js';
 import { serviceNames } from './services.js';
 import { showShardGroups } from './shards.js';
+import { Views } from './views.js';
 
 const LOOK_EVERY = 2000;
 const PLAY_EVERY = 700;
@@ -27,11 +30,19 @@ const choose = (name) => {
   light(name ? [name] : []);
 };
 const drawing = new Drawing(document.querySelector('canvas'), choose);
-const panel = new Panel(cluster, light, choose);
+const feeds = new Feeds(() => showSoon());
+const panel = new Panel(cluster, feeds, light, choose, (incarnation) => {
+  death = incarnation;
+  writeOverlayUrl();
+});
+const views = new Views(() => read());
 const search = document.querySelector('.search input');
 
 /** The epoch that is looked at; none: the newest, whichever that is. */
 let past = null;
+let route = parseRoute(location.hash);
+/** The incarnation of the death that the panel shows, and of the one that the URL requests until it can be shown. */
+let [death, requestedDeath] = [null, null];
 let lit = new Set();
 let playing = null;
 
@@ -48,6 +59,9 @@ const countVoters = () => {
 
 /** Returns whether the last poll of the seeds succeeded. */
 const hasSeedStatus = () => Boolean(cluster.seeds?.suspected);
+
+/** Returns whether a poll of the seeds has ended. Until then, the page does not know whether they have a quorum. */
+const isPolled = () => hasSeedStatus() || cluster.seedsError !== null;
 
 /** Returns whether the seed that this node asked is in no cluster yet. */
 const isForming = () => hasSeedStatus() && countVoters().all === 0;
@@ -157,12 +171,12 @@ const notice = (members) => {
   return null;
 };
 
-const show = () => {
-  const epoch = past ?? cluster.epoch;
+/** Unless the overlay `wasShown`, the members that went in the meantime do not fade as if they had just gone. */
+const showOverlay = (epoch, members, wasShown) => {
   const words = search.value.trim().toLowerCase();
   const isFound = (life) => words !== ''
     && JSON.stringify([life.address, life.tags, serviceNames(life)]).toLowerCase().includes(words);
-  const members = cluster.at(epoch).sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  members.sort((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
   // Where all are on one host, its address tells nothing.
   const all = [...members.map((life) => life.address), ...(cluster.seeds?.seeds ?? []).map(({ seed }) => seed)];
   const hosts = new Set(all.map((address) => address.replace(/:\d+$/, '')));
@@ -201,20 +215,15 @@ const show = () => {
   const dead = [...lit].filter((name) => past === null && went.get(name) === 'died' && !cluster.members.has(name))
     .map((name) => ({ name, label: short(cluster.nameAt(name)) }));
   const scene = { epoch, past: past !== null, peers, seeds, dead, links, lit: marked, left, isSearched: words !== '' };
-  drawing.show(scene);
+  drawing.show({ ...scene, fades: wasShown });
   panel.show({ ...scene, isKnown: cluster.hasView || cluster.isEmpty });
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
-  // Until the first poll of the seeds ends, the page does not know whether they have a quorum.
-  const isHidden = past !== null || !(hasSeedStatus() || cluster.seedsError);
+  const isHidden = past !== null || !isPolled();
   const [blocked, stopped] = [blockedElections(cluster), stoppedElections(cluster)];
   cluster.elections.show({ isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select: choose });
   showShardGroups(isHidden ? [] : cluster.shardGroups, labelOf, isConfirmed);
   showDegrees(past === null && cluster.hasLinks ? members.map(({ address }) => address) : [], links);
 
-  const [state, text] = agreement();
-  the('agreement').dataset.state = state;
-  if (the('agreement').lastChild.textContent !== text) the('agreement').lastChild.textContent = text;
-  the('counters').replaceChildren(...counters(members, epoch));
   the('map').classList.toggle('past', past !== null);
   the('map').classList.toggle('lost', cluster.lost !== null);
   const said = notice(members);
@@ -230,10 +239,51 @@ const show = () => {
   the('play').textContent = playing ? '❚❚ pause' : '▶ play';
 };
 
+const show = () => {
+  const epoch = past ?? cluster.epoch;
+  const members = cluster.at(epoch);
+  const [state, text] = agreement();
+  the('agreement').dataset.state = state;
+  if (the('agreement').lastChild.textContent !== text) the('agreement').lastChild.textContent = text;
+  the('counters').replaceChildren(...counters(members, epoch));
+  const wasOverlayShown = !the('overlay').hidden;
+  views.show({ cluster, feeds, route, isConfirmed: isWorkConfirmed(), isPolled: isPolled() });
+  if (route.path.length === 0) showOverlay(epoch, members, wasOverlayShown);
+  feeds.flush();
+};
+
+/** The timer of the next update, and the duration of the last one in milliseconds. */
+let [showTimer, showDuration] = [null, 0];
+
+/** Batches updates, so that they take at most a fifth of the time in a large, busy cluster. */
+const showSoon = () => {
+  showTimer ??= setTimeout(() => {
+    showTimer = null;
+    const began = performance.now();
+    explainRequestedDeath();
+    show();
+    showDuration = performance.now() - began;
+  }, 4 * showDuration);
+};
+
+/** Waits for the former members, which have the name of the dead one. */
+const explainRequestedDeath = () => {
+  if (requestedDeath === null || !(cluster.hasHistory || cluster.seedsError)) return;
+  const incarnation = requestedDeath;
+  requestedDeath = null;
+  panel.explain(cluster.former.find((life) => life.incarnation === incarnation) ?? { incarnation });
+};
+
+const writeOverlayUrl = () => {
+  if (route.path.length > 0) return;
+  const query = new URLSearchParams(Object.entries({ death, epoch: past }).filter(([, value]) => value !== null)).toString();
+  history.replaceState(null, '', query ? `#${query}` : location.pathname);
+};
+
 /** Looks at an epoch; the address of the page says which, for somebody else to see. */
 const go = (epoch) => {
   past = epoch === null || epoch >= cluster.epoch ? null : epoch;
-  history.replaceState(null, '', past === null ? location.pathname : `#epoch=${past}`);
+  writeOverlayUrl();
   show();
 };
 
@@ -263,8 +313,12 @@ const play = () => {
 };
 
 const read = () => {
-  const asked = /^#epoch=(\d+)$/.exec(location.hash);
-  past = asked ? Number(asked[1]) : null;
+  route = parseRoute(location.hash);
+  const numberOf = (key) => (route.path.length === 0 && /^\d+$/.test(route.query[key]) ? Number(route.query[key]) : null);
+  [past, requestedDeath] = [numberOf('epoch'), numberOf('death')];
+  if (route.path.length > 0) pause();
+  if (death !== null && requestedDeath === null) panel.open('events');
+  explainRequestedDeath();
   show();
 };
 
@@ -279,18 +333,22 @@ the('keys').onclick = () => the('help').showModal();
 window.onhashchange = read;
 document.onkeydown = (event) => {
   if (the('help').open || the('login').open) return;
-  if (event.target.matches('input, [role="tab"]') || event.ctrlKey || event.altKey || event.metaKey) {
+  if (event.target.matches('input, select, [role="tab"]') || event.ctrlKey || event.altKey || event.metaKey) {
     if (event.key === 'Escape') event.target.blur();
     return;
   }
-  const act = {
+  const overlayKeys = {
     ArrowLeft: () => step(-1),
     ArrowRight: () => step(1),
     ' ': event.target.matches('button') ? null : play,
     '/': () => search.focus(),
     d: () => panel.explain(),
-    '?': () => the('help').showModal(),
     Escape: () => (panel.open('events'), go(null)),
+  };
+  const act = {
+    ...(route.path.length === 0 ? overlayKeys : { '/': () => views.focusSearch() }),
+    ...Object.fromEntries([...document.querySelectorAll('nav a')].map((anchor, index) => [index + 1, () => anchor.click()])),
+    '?': () => the('help').showModal(),
   }[event.key];
   if (act) {
     event.preventDefault();
@@ -301,11 +359,11 @@ document.onkeydown = (event) => {
 cluster.addEventListener('change', () => {
   if (past !== null && cluster.epoch > 0 && past >= cluster.epoch) past = null;
   if (past !== null) past = Math.max(past, cluster.oldest);
-  show();
+  showSoon();
 });
 /** Who asked whom about it is shown on the map; of many deaths at once, those of the last. */
 cluster.addEventListener('death', async ({ detail: { address, incarnation } }) => {
-  if (past !== null) return;
+  if (past !== null || route.path.length > 0) return;
   // Where no seed can tell yet, there is nothing to be shown.
   const evidence = await cluster.evidence(incarnation).catch(() => null);
   if (!evidence) return;

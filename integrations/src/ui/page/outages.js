@@ -6,19 +6,16 @@ import { describeFailingCandidates, describeShardOutages } from './shards.js';
 /** Returns what each seed that answered reports under `key` of its status. */
 const reports = ({ seeds }, key) => (seeds?.seeds ?? []).filter(({ status }) => status).map(({ status }) => status[key] ?? []);
 
-/** Returns each service's `name`, `instances` and number of `available` ones. Outages come first. */
-export const listServices = (cluster) => {
-  const instances = new Map(reports(cluster, 'lost_services').flat().map((name) => [name, []]));
+/** Returns the names of the services whose last instance has recently died. */
+export const lostServices = (cluster) => [...new Set(reports(cluster, 'lost_services').flat())];
+
+/** Returns the names of the services without an available instance, sorted. */
+const unavailableServices = (cluster) => {
+  const isServed = new Map(lostServices(cluster).map((name) => [name, false]));
   for (const member of cluster.members.values()) {
-    for (const instance of instancesOf(member)) {
-      if (!instances.has(instance.service)) instances.set(instance.service, []);
-      instances.get(instance.service).push({ ...instance, member });
-    }
+    for (const instance of instancesOf(member)) isServed.set(instance.service, isServed.get(instance.service) || isAvailable(instance));
   }
-  const rank = ({ available, instances: all }) => (available === 0 ? 0 : available < all.length ? 1 : 2);
-  return [...instances]
-    .map(([name, all]) => ({ name, instances: all, available: all.filter(isAvailable).length }))
-    .sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
+  return [...isServed.keys()].filter((name) => !isServed.get(name)).sort((a, b) => a.localeCompare(b));
 };
 
 /** Returns the names of the elections whose leader lacks the grants of a majority of the seeds that answered. */
@@ -51,8 +48,7 @@ export const describeWarnings = (cluster) => [
 
 /** Returns a phrase for each outage. */
 export const describeOutages = (cluster) => [
-  ...listServices(cluster).filter(({ available }) => available === 0)
-    .map(({ name }) => `service ${name} has no available instance`),
+  ...unavailableServices(cluster).map((name) => `service ${name} has no available instance`),
   ...describeElectionOutages(cluster),
   ...describeShardOutages(cluster.shardGroups),
 ];

@@ -3,13 +3,17 @@
 import { escapeControls, isReady, nameOf } from './cluster.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
-import { listServices } from './outages.js';
-import { serviceRow, showServices } from './services.js';
+import { loadHistory, showEvent } from './history.js';
+import { note, showTime } from './parts.js';
+import { keyed, patch } from './patch.js';
+import { showServices } from './services.js';
 
 const ROWS_MAX = 300;
-const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
 
 const WHAT = { joined: 'joined', left: 'left', died: 'died', replaced: 'restarted' };
+
+/** The events that the page derives from the members and the departures. Those need no history and arrive sooner. */
+const DERIVED = new Set(['member_joined', 'member_left', 'member_died', 'member_replaced']);
 
 /** What it means that a node's own measure of itself is bad. */
 const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before suspecting others';
@@ -17,18 +21,16 @@ const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before s
 const DIVERGED = 'view differs from this node at the same epoch';
 
 /** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
-const WIDE = new Set(['services', 'instances', 'tags', 'state', 'version']);
+const WIDE = new Set(['services', 'tags', 'state', 'version']);
 
 const columnClass = (head) => (WIDE.has(head) ? `wide ${head}` : '');
 
-/** Builds a table. Each row has its `cells` in the order of `heads`, and is highlighted if it `isLit`. */
+/** Builds a table. Each row has a `key` and its `cells` in the order of `heads`, and is highlighted if it `isLit`. */
 const table = (heads, rows) => make('table', {},
   make('thead', {}, make('tr', {},
     ...heads.map((head) => make('th', { scope: 'col', className: columnClass(head) }, head)))),
-  make('tbody', {}, ...rows.map(({ cells, isLit }) => make('tr', { className: isLit ? 'lit' : '' },
-    ...cells.map((cell, column) => make('td', { className: columnClass(heads[column]) }, cell))))));
-
-const note = (text) => make('p', { className: 'quiet' }, text);
+  make('tbody', {}, ...rows.map(({ key, cells, isLit }) => keyed(key, make('tr', { className: isLit ? 'lit' : '' },
+    ...cells.map((cell, column) => make('td', { className: columnClass(heads[column]) }, cell)))))));
 
 /** Describes a node's release and the versions that it supports. */
 const describeBuild = (build) => {
@@ -44,13 +46,14 @@ const NO_HISTORY = 'This list may be incomplete: former members have not been lo
 
 export class Panel {
   #cluster;
+  #feeds;
+  #onDeath;
   #light;
   #choose;
   #tab = 'events';
   #lists = {
     events: (scene) => this.#events(scene),
     members: (scene) => this.#members(scene),
-    services: (scene) => this.#services(scene),
     seeds: (scene) => this.#seeds(scene),
   };
   /** Draws the open list anew. */
@@ -58,8 +61,9 @@ export class Panel {
   /** The death that is being looked at. */
   #death = null;
 
-  constructor(cluster, light, choose) {
-    [this.#cluster, this.#light, this.#choose] = [cluster, light, choose];
+  /** `onDeath` receives the incarnation of the death that is shown, or null. */
+  constructor(cluster, feeds, light, choose, onDeath) {
+    [this.#cluster, this.#feeds, this.#light, this.#choose, this.#onDeath] = [cluster, feeds, light, choose, onDeath];
     const tabs = [...document.querySelectorAll('[role="tab"]')];
     for (const tab of tabs) {
       tab.addEventListener('click', () => this.open(tab.id.slice(4)));
@@ -75,6 +79,7 @@ export class Panel {
 
   open(tab) {
     this.#tab = tab;
+    if (this.#death) this.#onDeath(null);
     this.#death = null;
     this.#light([]);
     for (const each of document.querySelectorAll('[role="tab"]')) {
@@ -91,6 +96,7 @@ export class Panel {
     if (!life) return;
     this.open('events');
     this.#death = life;
+    this.#onDeath(life.incarnation);
     const back = make('button', { onclick: () => this.open('events') }, 'all events');
     let told;
     try {
@@ -106,34 +112,41 @@ export class Panel {
   show(scene) {
     this.#redraw = () => {
       if (this.#death) return;
-      const focused = the('panel').contains(document.activeElement) ? document.activeElement.dataset.key : null;
-      the('panel').replaceChildren(this.#lists[this.#tab](scene));
-      if (focused) the('panel').querySelector(`[data-key="${focused}"]`)?.focus();
+      patch(the('panel'), keyed(this.#tab, this.#lists[this.#tab](scene)));
     };
     this.#redraw();
   }
 
-  #events({ epoch, isKnown }) {
+  #events({ epoch, past, isKnown }) {
     const { members, former, updates, hasHistory } = this.#cluster;
     const came = [...members.values(), ...former].map((life) => ({ epoch: life.incarnation, how: 'joined', life }));
     const went = former.map((life) => ({ epoch: life.epoch, how: life.how, life }));
     // Who was started again comes and goes at one epoch: that is one event.
     const again = new Set(went.filter(({ how }) => how === 'replaced').map((event) => event.epoch));
-    const events = [...came.filter((event) => !again.has(event.epoch)), ...went, ...updates]
-      .filter((event) => event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
+    const history = loadHistory({ cluster: this.#cluster, feeds: this.#feeds }, { limit: ROWS_MAX, until: past ? this.#endOf(epoch) : undefined });
+    const stored = history.isLoading ? [] : history.events?.filter(({ kind }) => !DERIVED.has(kind));
+    // An event of the history may be newer than the view. Within an epoch, a departure comes above its many effects.
+    const events = [...came.filter((event) => !again.has(event.epoch)), ...went, ...(stored ?? updates)]
+      .filter((event) => !past || event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
     const gap = hasHistory ? null : note(NO_HISTORY);
     if (events.length === 0) return isKnown ? gap ?? note('No events yet.') : note(NO_VIEW);
-    const list = make('ol', {}, ...events.map(({ epoch, how, life, subject, text, at }) => {
-      const why = make('button', { onclick: () => this.explain(life) }, 'explain');
-      why.dataset.key = life?.incarnation;
-      const time = this.#cluster.times.get(epoch) ?? at;
-      return make('li', { className: how },
+    const list = make('ol', {}, ...events.map((event) => {
+      if (event.kind) return showEvent(event, this.#cluster, true);
+      const { epoch, how, life, subject, text, at } = event;
+      return keyed(`${epoch} ${how} ${life?.address ?? subject} ${text}`, make('li', { className: how },
         make('span', { title: `epoch ${epoch}` }, `${epoch}`),
-        make('time', { title: time?.toLocaleString() ?? 'time unknown' }, time ? CLOCK.format(time) : ''),
+        showTime(this.#cluster.times.get(epoch) ?? at),
         make('span', { className: 'what' }, text ? `${subject ?? nameOf(life)}: ${text}` : `${nameOf(life)} ${WHAT[how] ?? how}`),
-        how === 'died' ? why : null);
+        how === 'died' ? make('button', { onclick: () => this.explain(life) }, 'explain') : null));
     }));
-    return make('div', {}, gap, list);
+    return make('div', {}, gap, history.problem && note(history.problem), keyed('list', list));
+  }
+
+  /** Returns a time just after a past epoch, if the newest events do not reach back to it. */
+  #endOf(epoch) {
+    const { events, answer } = loadHistory({ cluster: this.#cluster, feeds: this.#feeds }, { limit: ROWS_MAX });
+    const time = this.#cluster.times.get(epoch);
+    return time && answer?.has_more && events.at(-1).epoch > epoch ? new Date(time.getTime() + 1).toISOString() : undefined;
   }
 
   /** What is to be said of a member but that it is well. */
@@ -156,13 +169,12 @@ export class Panel {
     const row = (peer) => {
       const { name, life } = peer;
       const member = make('button', { onclick: () => this.#choose(name) }, name);
-      member.dataset.key = name;
       // Of the past neither is known.
       const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
       const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
       const version = describeBuild(this.#cluster.builds.get(life.incarnation));
       const services = past ? '' : showServices(life);
-      return { cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
+      return { key: name, cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
     };
     // Nodes with a different view come first, so that the row limit does not hide them.
     const diverged = new Set(past ? [] : this.#cluster.diverged);
@@ -170,17 +182,7 @@ export class Panel {
     const heads = ['member', 'incarnation', 'links', 'services', 'version', 'tags', 'state'];
     const shown = table(heads, sorted.slice(0, ROWS_MAX).map(row));
     const more = peers.length - ROWS_MAX;
-    return more > 0 ? make('div', {}, shown, note(`${more} more not shown. Use the search field.`)) : shown;
-  }
-
-  #services({ past, isKnown }) {
-    if (!isKnown) return note(NO_VIEW);
-    if (past) return note('The seeds keep no history of services. Return to live to see them.');
-    const services = listServices(this.#cluster);
-    if (services.length === 0) return note('No member advertises a service. Start a peer with --service NAME:PORT.');
-    const rows = services.slice(0, ROWS_MAX).map((service) => serviceRow(service, nameOf, this.#choose));
-    const more = services.length - ROWS_MAX;
-    return make('div', {}, table(['service', 'available', 'total', 'instances'], rows), more > 0 ? note(`${more} more not shown.`) : null);
+    return make('div', {}, shown, more > 0 ? note(`${more} more not shown. Use the search field.`) : null);
   }
 
   #seeds({ lit }) {
@@ -215,11 +217,10 @@ export class Panel {
       const name = this.#cluster.names[seed.seed];
       const called = name ? `${name} ${seed.seed}` : seed.seed;
       const button = make('button', { onclick: () => this.#choose(seed.seed) }, called);
-      button.dataset.key = seed.seed;
-      return { cells: [button, `${epoch}`, `${sessions}`, describeBuild(build), state(seed)], isLit: lit.has(seed.seed) };
+      return { key: seed.seed, cells: [button, `${epoch}`, `${sessions}`, describeBuild(build), state(seed)], isLit: lit.has(seed.seed) };
     };
     const shown = table(['seed', 'epoch', 'sessions', 'version', 'state'], seeds.seeds.map(row));
     const { version } = this.#cluster;
-    return make('div', {}, problem ? note(problem) : null, shown, version ? note(`Cluster version ${version}.`) : null);
+    return make('div', {}, problem ? note(problem) : null, keyed('table', shown), version ? note(`Cluster version ${version}.`) : null);
   }
 }

@@ -1,6 +1,10 @@
-// Services and drain states, as the lists of members, services and events show them.
+// Services and drain states, as the lists of members and events show them.
 
 import { make } from './dom.js';
+import { linkTo } from './routes.js';
+
+/** The maximum number of instances that the list shows of one member. */
+const INSTANCES_MAX = 12;
 
 /** Returns the instances of a member. A node of an earlier release sends only `services`. */
 export const instancesOf = ({ instances, services = {}, draining = false }) => instances
@@ -11,7 +15,7 @@ export const instancesOf = ({ instances, services = {}, draining = false }) => i
 export const isAvailable = ({ health, draining }) => health !== 'unhealthy' && !draining;
 
 /** Returns `unhealthy`, `draining`, `degraded` or `healthy`: the first that applies. */
-const stateOf = ({ health, draining }) => (health !== 'unhealthy' && draining ? 'draining' : health);
+export const stateOf = ({ health, draining }) => (health !== 'unhealthy' && draining ? 'draining' : health);
 
 /** Returns the address of an instance if that is not the IP address of `member`, and otherwise null. */
 const ownAddress = ({ host, port }, member) => {
@@ -27,12 +31,16 @@ const showId = ({ service, id }) => (id === service ? [] : [' (', make('bdi', {}
 export const showServices = (member) => {
   const { draining = false } = member;
   const item = (className, ...parts) => make('p', { className }, ...parts);
-  const items = instancesOf(member).map((instance) => {
+  const all = instancesOf(member);
+  const problemsFirst = (a, b) => (stateOf(a) === 'healthy') - (stateOf(b) === 'healthy');
+  const shown = all.length > INSTANCES_MAX ? all.toSorted(problemsFirst).slice(0, INSTANCES_MAX) : all;
+  const items = shown.map((instance) => {
     const state = draining ? instance.health : stateOf(instance);
     const address = ownAddress(instance, member);
     const place = address ? ` at ${address}` : instance.port ? `:${instance.port}` : '';
-    return item(state, `${instance.service}${place}`, ...showId(instance), ` ${state}`);
+    return item(state, linkTo('services', instance.service), place, ...showId(instance), ` ${state}`);
   });
+  if (all.length > shown.length) items.push(item('quiet', `and ${all.length - shown.length} more`));
   if (draining) items.unshift(item('draining', 'draining'));
   return items.length === 0 ? '' : make('div', {}, ...items);
 };
@@ -57,36 +65,4 @@ export const describeUpdate = (before, member) => {
     events.push(draining ? { how: 'draining', text: 'draining' } : { how: 'healthy', text: 'no longer draining' });
   }
   return events;
-};
-
-/** The maximum number of instances that the list shows of one service. */
-const INSTANCES_MAX = 20;
-
-/** Returns the weight, the tags and the metadata of an instance, or nothing if it has none. */
-const showDetails = ({ weight = 1, instance_tags: tags = [], metadata = {} }) => {
-  const words = [
-    ...(weight === 1 ? [] : [`weight ${weight}`]),
-    ...tags.map((tag) => `tag ${tag}`),
-    ...Object.entries(metadata).map(([key, value]) => `${key}=${value}`),
-  ];
-  const parts = words.flatMap((word, index) => [index === 0 ? ' ' : ', ', make('bdi', {}, word)]);
-  return words.length === 0 ? [] : [make('span', { className: 'details' }, ...parts)];
-};
-
-/** Returns the table row of a service. `labelOf` names a member, and `select` receives a clicked address. */
-export const serviceRow = ({ name, instances, available }, labelOf, select) => {
-  const item = (instance) => {
-    const { member, id, port } = instance;
-    const button = make('button', { title: member.address, onclick: () => select(member.address) }, labelOf(member));
-    button.dataset.key = `${id}@${member.address}`;
-    const [state, address] = [stateOf(instance), ownAddress(instance, member)];
-    const place = address ? `at ${address}` : port ? `port ${port}` : 'no port';
-    return make('p', { className: state }, button, ` ${place}`, ...showId(instance), ` ${state}`, ...showDetails(instance));
-  };
-  const sorted = instances.toSorted((a, b) => (stateOf(a) === 'healthy') - (stateOf(b) === 'healthy'));
-  const items = sorted.slice(0, INSTANCES_MAX).map(item);
-  if (instances.length > INSTANCES_MAX) items.push(make('p', {}, `and ${instances.length - INSTANCES_MAX} more`));
-  if (instances.length === 0) items.push(make('p', { className: 'unhealthy' }, 'its last instance has died'));
-  const marked = (text) => make('span', { className: available === 0 ? 'outage' : '' }, text);
-  return { cells: [marked(name), marked(`${available}`), `${instances.length}`, make('div', {}, ...items)] };
 };

@@ -1,6 +1,8 @@
 // The shard groups, and the moves that the page has seen.
 
 import { make, the } from './dom.js';
+import { keyed, patch } from './patch.js';
+import { linkTo } from './routes.js';
 
 /** The maximum number of candidates that the list shows of one group. */
 const CANDIDATES_MAX = 20;
@@ -11,7 +13,7 @@ const NAMED_CANDIDATES_MAX = 3;
 /** The maximum number of failing shards that the list names of one group. */
 const FAILING_SHARDS_MAX = 8;
 
-const counted = (count) => `${count} ${count === 1 ? 'shard' : 'shards'}`;
+export const countedShards = (count) => `${count} ${count === 1 ? 'shard' : 'shards'}`;
 
 const isUnreachableOwner = ({ unreachable, owned }) => unreachable && owned > 0;
 
@@ -26,7 +28,7 @@ export const describeFailingCandidates = (groups) => groups.filter(({ candidates
 
 /** Returns a phrase for each group with shards without an owner, an unreachable owner or a hanging release. */
 export const describeShardOutages = (groups) => groups.flatMap(({ group, unowned, candidates }) => {
-  if (unowned > 0) return [`shard group ${group} has ${counted(unowned)} without an owner`];
+  if (unowned > 0) return [`shard group ${group} has ${countedShards(unowned)} without an owner`];
   if (candidates.some(isUnreachableOwner)) return [`shard group ${group} has an unreachable owner`];
   return candidates.some(({ hanging }) => hanging) ? [`shard group ${group} has a hanging release`] : [];
 });
@@ -42,32 +44,40 @@ const gains = (from, to) => {
 export const describeMoves = (before, after, labelOf) => after.flatMap((group) => {
   const former = before.find((it) => it.group === group.group);
   if (!former || former.epoch >= group.epoch) return [];
-  const event = (how, text) => [{ how, text, subject: `shard group ${group.group}` }];
-  if (group.unowned > former.unowned) return event('unhealthy', `no owner for ${counted(group.unowned)}`);
+  const event = (how, text) => [{ how, text, epoch: group.epoch, subject: `shard group ${group.group}` }];
+  if (group.unowned > former.unowned) return event('unhealthy', `no owner for ${countedShards(group.unowned)}`);
   const [receivers, givers] = [gains(former, group), gains(group, former)];
   const list = (all) => (all.length > 3 ? `${all.length} candidates` : all.map(labelOf).join(', '));
   const count = receivers.reduce((sum, { gain }) => sum + gain, 0);
   const source = givers.length > 0 ? ` from ${list(givers)}` : '';
-  return count > 0 ? event('healthy', `${counted(count)} moved${source} to ${list(receivers)}`) : [];
+  return count > 0 ? event('healthy', `${countedShards(count)} moved${source} to ${list(receivers)}`) : [];
 });
+
+/** Returns the problems of a group, to follow its number of shards. The arguments are those of `showShardGroups`. */
+export const showProblems = ({ shards, unowned, failing_shards: failingShards = [], candidates }, labelOf, isConfirmed) => {
+  const outage = (text) => make('span', { className: 'outage' }, text);
+  const named = (noun, items, max) => items.length > 0 ? outage(`; ${noun}${items.length === 1 ? '' : 's'} ${listed(items, max)}`) : null;
+  const hanging = candidates.find((it) => it.hanging);
+  return [
+    unowned > 0 ? outage(`, ${unowned} without an owner`) : null,
+    hanging ? outage(`, a release by ${labelOf(hanging)} hangs`) : null,
+    !isConfirmed && unowned < shards ? outage('; owners are unconfirmed without a quorum') : null,
+    named('unreachable owner', candidates.filter(isUnreachableOwner).map(labelOf), NAMED_CANDIDATES_MAX),
+    named('failing shard', failingShards, FAILING_SHARDS_MAX),
+    named('failing candidate', candidates.filter(isFailing).map(labelOf), NAMED_CANDIDATES_MAX),
+  ];
+};
 
 /** Lists the groups. `labelOf` names a candidate. `isConfirmed` is false without a quorum. */
 export const showShardGroups = (groups, labelOf, isConfirmed) => {
-  const outage = (text) => make('span', { className: 'outage' }, text);
-  const named = (noun, items, max) => items.length > 0 ? outage(`; ${noun}${items.length === 1 ? '' : 's'} ${listed(items, max)}`) : null;
-  const row = ({ group, shards, unowned, failing_shards: failingShards = [], candidates }) => {
+  const row = (group) => {
+    const { group: name, shards, candidates } = group;
     const shares = candidates.slice(0, CANDIDATES_MAX).map((it) => `${labelOf(it)}: ${it.owned}`);
     if (candidates.length > CANDIDATES_MAX) shares.push(`and ${candidates.length - CANDIDATES_MAX} more`);
-    const hanging = candidates.find((it) => it.hanging);
-    return make('li', {}, make('b', {}, group), `: ${counted(shards)}`,
-      unowned > 0 ? outage(`, ${unowned} without an owner`) : null,
-      hanging ? outage(`, a release by ${labelOf(hanging)} hangs`) : null,
-      !isConfirmed && unowned < shards ? outage('; owners are unconfirmed without a quorum') : null,
-      named('unreachable owner', candidates.filter(isUnreachableOwner).map(labelOf), NAMED_CANDIDATES_MAX),
-      named('failing shard', failingShards, FAILING_SHARDS_MAX),
-      named('failing candidate', candidates.filter(isFailing).map(labelOf), NAMED_CANDIDATES_MAX),
-      make('p', { className: 'quiet' }, shares.join(', ') || 'no candidate'));
+    return keyed(name, make('li', {}, make('b', {}, linkTo('shard-groups', name)), `: ${countedShards(shards)}`,
+      ...showProblems(group, labelOf, isConfirmed),
+      make('p', { className: 'quiet' }, shares.join(', ') || 'no candidate')));
   };
   the('shards').hidden = groups.length === 0;
-  the('shards').querySelector('ul').replaceChildren(...groups.map(row));
+  patch(the('shards').querySelector('ul'), ...groups.map(row));
 };
