@@ -1,4 +1,4 @@
-"""Runs the fencing statement of docs/integrate/shards.md in SQLite."""
+"""Runs the fencing statement of docs/concepts/fencing.md in SQLite."""
 
 import sqlite3
 from contextlib import closing
@@ -7,7 +7,7 @@ from recipes_host import blocks
 
 
 def test_statement_rejects_only_a_lower_token_of_the_same_shard():
-    (statement,) = blocks("integrate/shards.md", "Fence each shard", "sql")
+    (statement,) = blocks("concepts/fencing.md", "Make the resource check the fencing token", "sql")
     with closing(sqlite3.connect(":memory:")) as database:
         database.executescript("CREATE TABLE shards (shard, token, state); INSERT INTO shards VALUES (3,0,0), (4,0,0)")
         writes = [(3, 7), (3, 9), (3, 7), (3, 9), (4, 7)]
