@@ -212,7 +212,7 @@ fn check_seed_status(
 ) -> Vec<CheckResult> {
     let seed = &status.seed;
     let warnings = status.warnings.iter().map(|(warning, _)| {
-        Err(format!("{seed} has a health warning: {warning}. See docs/operate/monitoring.md"))
+        Err(format!("{seed} has a health warning: {warning}. See docs/reference/health.md"))
     });
     let mut results: Vec<CheckResult> = warnings.collect();
     let Some((own, cluster)) = status.cluster.zip(cluster) else {

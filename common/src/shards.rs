@@ -4,7 +4,7 @@
 //! key and the shard's number, so a member that joins or departs moves no shard between two other members.
 //!
 //! The hash must never change, because members of different releases and languages must agree on every owner.
-//! docs/integrate/shards.md specifies it, with test vectors.
+//! docs/reference/shard-hash.md specifies it, with test vectors.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

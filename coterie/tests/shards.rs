@@ -36,7 +36,7 @@ fn owners(shards: &Shards, members: &[Arc<Member>]) -> Vec<MemberId> {
 
 /// Returns the cells of the manual's table whose header starts with `header`.
 fn manual_table(header: &str) -> Vec<Vec<String>> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/integrate/shards.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/shard-hash.md");
     let page = std::fs::read_to_string(page).unwrap();
     let rows = page.lines().skip_while(|line| !line.starts_with(header)).skip(2);
     let cells = |row: &str| row.split('|').skip(1).map(|cell| cell.trim().replace('`', "")).collect();

@@ -1,6 +1,6 @@
 """Shard ownership by rendezvous hashing, with the same results as the Rust library.
 
-Each member has a score for each shard, and the highest score owns the shard. docs/integrate/shards.md specifies the
+Each member has a score for each shard, and the highest score owns the shard. docs/reference/shard-hash.md specifies the
 hash, which never changes. This module does no I/O.
 """
 

@@ -1,4 +1,4 @@
-"""Real nodes serve shard groups during an outage as docs/concepts/outages.md states."""
+"""Real nodes serve shard groups during an outage as docs/reference/outputs.md states."""
 
 import asyncio
 import json

@@ -19,7 +19,7 @@ OWN = MemberId("127.0.0.1:1", 1)
 
 def vector_tables():
     """Returns the rows of the two tables of test vectors."""
-    section = (ROOT / "docs/integrate/shards.md").read_text(encoding="utf-8").split("### Test vectors")[1]
+    section = (ROOT / "docs/reference/shard-hash.md").read_text(encoding="utf-8").split("### Test vectors")[1]
     tables = [block.splitlines()[2:] for block in section.split("\n\n") if block.startswith("|")]
     return [[[cell.strip(" `") for cell in row.split("|")[1:-1]] for row in table] for table in tables[:2]]
 
