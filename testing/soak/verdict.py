@@ -74,7 +74,7 @@ def show(measure: str, value: float) -> str:
 
 
 def limits(sample: Sample, node: str) -> dict[str, float]:
-    """Returns the bounds of docs/operate/tuning.md. It has none for a Python member."""
+    """Returns the bounds of docs/reference/sizing.md. It has none for a Python member."""
     members, instances = sample.totals["members"], sample.totals["instance bytes"]
     # Each of the two files may end with one write beyond its limit.
     event_log = 2 * (LOG_FILE_BYTES + MIB)
