@@ -63,6 +63,11 @@ impl ShardGroups {
         self.lost.deadline().is_some() || self.candidacies.values().any(|candidacy| candidacy.held() > 0)
     }
 
+    /// Returns whether a withdrawn candidacy waits for the seeds. It no longer has a topic.
+    pub(crate) fn has_unconfirmed_ends(&self) -> bool {
+        !self.ending.is_empty()
+    }
+
     /// Returns whether a candidacy declines a shard, or the seeds have not confirmed the end of a failed one.
     pub(crate) fn has_failures(&self) -> bool {
         !self.failed.is_empty()

@@ -85,7 +85,7 @@ impl Peer {
     /// Updates which shards this peer holds, sends its record if that is due, and continues a stop.
     pub(super) fn poll_shard_groups(&mut self) {
         self.shard_groups.poll_lease(&mut self.cx, self.seeds.active_until());
-        if !self.topics.is_empty()
+        if (!self.topics.is_empty() || self.shard_groups.has_unconfirmed_ends())
             && let Some(rejection) = self.unsupported(KIND)
         {
             self.shard_groups.handle_unsupported(&mut self.cx, &mut self.topics, &rejection);
