@@ -260,16 +260,24 @@ impl Registry {
     pub fn catalog_for_older_clients(&self, update: &CatalogUpdate) -> CatalogUpdate {
         let members =
             update.members.iter().map(|it| it.member).chain(update.instances.iter().map(|it| it.member));
-        let combine = |member: MemberId| match (self.services_of(member), self.registered_by(member)) {
-            (Some((_, own)), []) => Arc::clone(own),
-            (own, registered) => {
-                let (sequence, advertised) =
-                    own.map(|(_, own)| (own.sequence, own.advertisement.clone())).unwrap_or_default();
-                Arc::new(ServiceUpdate::new(member, sequence, advertised.with_instances(member, registered)))
+        // A mark counts before the choice of an instance, as it does for a client that combines the records itself.
+        let combine = |member: MemberId| {
+            let own = self.services_of(member).map(|(_, own)| self.published_services(own));
+            let registered = self.instances_of(member).map(|(_, it)| self.published_instances(it));
+            match (own, registered.as_ref().map_or(&[][..], |it| &it.instances)) {
+                (Some(own), []) => own,
+                (own, registered) => {
+                    let (sequence, advertised) =
+                        own.map(|own| (own.sequence, own.advertisement.clone())).unwrap_or_default();
+                    Arc::new(ServiceUpdate::new(
+                        member,
+                        sequence,
+                        advertised.with_instances(member, registered),
+                    ))
+                }
             }
         };
-        let published =
-            members.collect::<BTreeSet<_>>().into_iter().map(|it| self.published_services(&combine(it)));
+        let published = members.collect::<BTreeSet<_>>().into_iter().map(combine);
         let mut older = CatalogUpdate::new(update.epoch, published.collect());
         older.remove_reasons();
         older

@@ -89,6 +89,19 @@ fn mark_hides_the_health_of_instances_until_it_is_cleared() {
     assert_eq!(published(&cluster, member), (vec![Health::Healthy, Health::Degraded], 2));
 }
 
+#[test]
+fn older_client_gets_the_same_instance_of_a_marked_member() {
+    let mut cluster = Cluster::at(Version::SIXTH);
+    let member = add_member(&mut cluster, 1);
+    let failed = ServiceInstance::new("web", 80).with_id("a").with_health(Health::Unhealthy);
+    send(&mut cluster, member, 1, Record::Instances(vec![failed, ServiceInstance::new("web", 82)]));
+    toggle(&mut cluster, member);
+    let (whole, mut catalog) = (cluster.registry.whole_catalog().unwrap(), Catalog::default());
+    catalog.merge(&whole, |_| true);
+    let older = cluster.registry.catalog_for_older_clients(&whole);
+    assert_eq!(Some(&older.members[0].advertisement), catalog.of(member));
+}
+
 /// The member sees its instances as unhealthy, so its changes omit one that has really become unhealthy.
 #[test]
 fn changes_of_instances_do_not_apply_across_a_mark() {
