@@ -150,7 +150,10 @@ impl Invariant for ShardsAssigned {
         if !self.has_leases || truth.registry().version() < Version::FIFTH {
             return None;
         }
-        let is_reachable = |it: &&OpenCandidacy| self.wants_shards(it) && !self.cut.contains_key(&it.peer);
+        let is_reachable = |it: &&OpenCandidacy| {
+            let is_retrying = self.refused.contains_key(&(it.group.clone(), it.peer));
+            self.wants_shards(it) && !self.cut.contains_key(&it.peer) && !is_retrying
+        };
         self.candidacies.iter().filter(is_reachable).find_map(|OpenCandidacy { peer, group, .. }| {
             let is_active = |it: &&Holding| it.group == *group && self.has_lease(it.member, now);
             let active: BTreeSet<u32> =

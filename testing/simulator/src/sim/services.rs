@@ -35,7 +35,8 @@ impl Simulation {
             for instance in instances.iter_mut().filter(|it| is_sixth && it.id == "a") {
                 instance.reason = (!bit(6)).then(|| "status 503".to_owned());
                 let spelled = ConsulFields { spelling: Some("Web".to_owned()), ..ConsulFields::default() };
-                instance.consul = bit(7).then(|| spelled.into());
+                // The invariant's model of a quota needs instances of a constant size, and only a secure cluster has quotas.
+                instance.consul = (bit(7) && !self.plan.swarm.is_secure).then(|| spelled.into());
             }
             self.observe(&Observed::InstancesSet { peer: host.address(), instances: &instances });
             self.step_peer(
