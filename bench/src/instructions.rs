@@ -43,7 +43,7 @@ pub(super) struct InstructionsArgs {
     #[arg(long, hide = true, requires = "update")]
     scoped: bool,
     #[arg(long, hide = true, requires = "times")]
-    without_history: bool,
+    cluster_version: Option<u8>,
     #[arg(long, hide = true)]
     times: Option<usize>,
     #[command(flatten)]
@@ -51,30 +51,25 @@ pub(super) struct InstructionsArgs {
 }
 
 pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
-    let version = if args.without_history { Version::FIFTH } else { Version::LATEST };
+    let version = args.cluster_version.map(Version);
     if let (Some(operation), Some(times)) = (args.chore, args.times) {
-        match operation {
-            Operation::Join => join(version, times),
+        match (operation, version) {
+            (Operation::Join, Some(version)) => join(version, times),
             _ => operation.run(times),
         }
         return Ok(());
     }
     if let (Some(update), Some(times)) = (args.update, args.times) {
-        update.run(version, args.scoped, times);
+        update.run(version.unwrap_or(Version::LATEST), args.scoped, times);
         return Ok(());
     }
     let before = args.baseline.as_deref().map(read_baseline).transpose()?;
     let mut results = Results::new("Instructions per operation".to_owned(), args.results);
     let mut problems = Vec::new();
-    // The arguments, the repetitions and the count of each measurement that applies entries.
-    let mut entries = Vec::new();
     for operation in Operation::value_variants() {
         let name = value_name(operation);
         let each = count_each(&["--chore", &name], TIMES)?;
         results.add(&name, format_args!("{name:<9} {each:8.0}"), &[("instructions", each.round())]);
-        if matches!(operation, Operation::Join) {
-            entries.push(("--chore", name.clone(), TIMES, each));
-        }
         match before.as_ref().map(|before| before.get(&name)) {
             Some(Some(before)) if each > before * REGRESSION_RATIO_MAX => {
                 problems.push(format!("{name} takes {each:.0} instructions, up from {before:.0}"));
@@ -98,15 +93,20 @@ pub(super) fn run(args: &InstructionsArgs) -> Result<(), Failure> {
                 "an update of {name} takes {ratio:.2} times as many instructions with a scope"
             ));
         }
-        entries.push(("--update", name, UPDATES, each));
     }
-    for (option, name, times, each) in entries {
-        let without = count_each(&[option, &name, "--without-history"], times)?;
-        let ratio = each / without;
+    let updates = Update::value_variants().iter().map(|update| ("--update", value_name(update), UPDATES));
+    for (option, name, times) in [("--chore", value_name(&Operation::Join), TIMES)].into_iter().chain(updates)
+    {
+        let count =
+            |version: Version| count_each(&[option, &name, "--cluster-version", &version.to_string()], times);
+        let without = count(Version::FIFTH)?;
+        let ratio = count(Version::LATEST)? / without;
         results.add(
             &format!("{name} without history"),
-            format_args!("{name:<9} {without:8.0} without the history, which makes it {ratio:.3} times"),
-            &[("instructions", without.round())],
+            format_args!(
+                "{name:<9} {without:8.0} at version 5, and {ratio:.3} times as many with the history"
+            ),
+            &[("instructions", without.round()), ("ratio", ratio)],
         );
         if ratio > HISTORY_RATIO_MAX {
             problems.push(format!("{name} takes {ratio:.2} times as many instructions with the history"));

@@ -49,7 +49,7 @@ impl Operation {
                 let mut peer = linked_peer();
                 (1..=times as u64).for_each(|number| deliver(&mut peer, rumor(number)));
             }
-            Operation::Join => join(Version::LATEST, times),
+            Operation::Join => join(Version::FIRST, times),
             Operation::Encode => {
                 let view = view(RunId::NONE);
                 (0..times).for_each(|_| drop(encode(&view, Wire::Native, id(0).address)));

@@ -57,7 +57,11 @@ pub fn append_bytes<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     impl bincode::enc::write::Writer for Appender<'_> {
         #[inline]
         fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.0.extend_from_slice(bytes);
+            // Most writes are one byte, for which a copy costs far more than a push.
+            match bytes {
+                [byte] => self.0.push(*byte),
+                _ => self.0.extend_from_slice(bytes),
+            }
             Ok(())
         }
     }

@@ -117,7 +117,6 @@ impl Registry {
         let (moment, body) = (Moment { epoch: Epoch(index), at: entry.at }, &entry.body);
         self.history.starts.get_or_insert(moment);
         let of_cluster = self.cluster_event(body, &before, &outcome.applied);
-        let after: Vec<_> = before.services.iter().map(|it| MemberServices::of(self, it.member)).collect();
         let named = std::mem::replace(&mut self.history.next_actor, valid_actor(body));
         let actor = match &of_cluster {
             Some((_, EventCause::Operator)) => named,
@@ -131,9 +130,13 @@ impl Registry {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
         for_each_member_event(body, outcome, |member, event| recorder.push_member(member, event, body));
-        if after.is_empty() && leaders.is_empty() && shards.is_empty() {
+        // Most joins end here.
+        if before.services.is_empty() && leaders.is_empty() && shards.is_empty() {
             return;
         }
+        let actor = recorder.actor;
+        let after: Vec<_> = before.services.iter().map(|it| MemberServices::of(self, it.member)).collect();
+        let mut recorder = Recorder { history: &mut self.history, moment, request, actor };
         let mut members = BTreeMap::new();
         for_each_member_event(body, outcome, |member, event| _ = members.insert(member, event));
         let cause_of = |member: MemberId, update: UpdateKind| {
