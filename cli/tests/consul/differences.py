@@ -89,6 +89,11 @@ INTENDED = [
         ("GET health/* maintenance", "body*_maintenance*].Notes", ""),
     ),
     *differences(
+        "The output in the catalog is the instance's reason, which never quotes a check.",
+        ("GET health/*", "body*.[* service:web-*].Output", "Health of web: no result yet"),
+        ("GET health/state/*", "body.[two service:down].Output", "Health of down: no result yet"),
+    ),
+    *differences(
         "The catalog has one weight for each instance, which is that of its present health.",
         ("GET health/service/*|GET catalog/*", "body*web-1*Weights.Warning", 5),
     ),

@@ -168,7 +168,7 @@ def parse_registration(entry: wire.Json, member: MemberId, known: Registration) 
     instances = {}
     for item in entry["instances"]:
         instance = known.instances.get(item["id"])
-        if instance is None or to_json(instance) | ({"reason": instance.reason} if instance.reason else {}) != item:
+        if instance is None or {**to_json(instance), "reason": instance.reason} != {"reason": None, **item}:
             instance = parse_instance(item)
         instances[instance.id] = instance
     parsed = Registration(instances, int(entry["sequence"]), member)

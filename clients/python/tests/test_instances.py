@@ -311,6 +311,23 @@ class SeedFaultTest(FaultTest):
         self.assertEqual(seen, [[(former, DATABASE)], [(server.id(), DATABASE)]])
 
 
+class ReasonTest(ClusterTest):
+    peer_options = (
+        *("--service", "web:8001", "--service", "api:8002,id=api-1"),
+        *("--health-check", "web=cmd:exit 3", "--health-check", "api-1=cmd:exit 4"),
+    )
+
+    def test_unhealthy_instances_have_the_reasons_of_their_peer(self):
+        (rust,) = self.watcher.view().with_tags({"name": "rust"})
+        expected = ["command check: exit status 4", "command check: exit status 3"]
+        wait_until(
+            lambda: [it.instance.reason for it in self.watcher.catalog().endpoints_of(rust)] == expected, "the reasons"
+        )
+        member, read = self.join(), self.watcher.catalog().endpoints("api")[0].instance
+        member.register(read, DEADLINE)
+        self.assertEqual([it.instance.reason for it in member.catalog().endpoints_of(member.id())], [None])
+
+
 class RustPeerTest(ClusterTest):
     peer_options = (
         *("--service", "web:8001,id=web-1,tag=canary,meta.version=2.1,weight=9"),
