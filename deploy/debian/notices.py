@@ -75,9 +75,10 @@ def notice_of(directory: Path, licence: str, authors: list[str]) -> str:
     if " AND " not in licence and any("MIT" in file.name for file in files):
         files = [file for file in files if not OTHER_CHOICE.fullmatch(file.name)]
     if not files:
-        if "Apache-2.0" not in licence.split(" OR "):
-            sys.exit(f"{directory.name} has no licence file; add its notice to {Path(__file__).name}")
-        return f"Authors: {', '.join(authors)}\n\n[Apache-2.0]"
+        for name, reference in [("Apache-2.0", "[Apache-2.0]"), ("MIT", "[Expat]")]:
+            if name in licence.split(" OR "):
+                return f"Authors: {', '.join(authors)}\n\n{reference}"
+        sys.exit(f"{directory.name} has no licence file; add its notice to {Path(__file__).name}")
     text = "\n\n".join(file.read_text() for file in files)
     return EXPAT_PATTERN.sub("[Expat]", APACHE_PATTERN.sub("[Apache-2.0]", APACHE_APPENDIX.sub("", text)))
 
