@@ -50,13 +50,14 @@ use crate::watch::watch;
 /// configuration error. Errors are written to stderr, one line each.
 #[derive(Parser, Debug)]
 #[command(name = "coterie", version, after_help = "Example:\n  coterie up")]
+#[command(help_template = crate::help::template(&Command::augment_subcommands(clap::Command::new(""))))]
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// A parsed command. `--help` lists the commands in this order: run, inspect, change, security, tooling.
+/// A parsed command. `--help` lists the commands in this order, under the headings of `help`.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, reason = "the flattened `AnySeed` documents its own options")]
 #[expect(clippy::large_enum_variant, reason = "a process has one command")]
@@ -181,9 +182,9 @@ pub enum Command {
     /// queries every seed, even with --seed, and waits up to one second.
     #[command(after_help = "Example:\n  coterie status --seed 127.0.0.1:5011")]
     Status(StatusArgs),
-    /// Show why a member died, or the history of a service, an election, a shard group or the cluster
+    /// Show why a member died, or why anything else has changed
     ///
-    /// With an option of the history, prints one line per event: its time, its epoch, its cause, and the actor if the seeds
+    /// For a service, an election, a shard group or the cluster, prints one line per event: its time, its epoch, its cause, and the actor if the seeds
     /// know one. The history needs cluster version 6.
     ///
     /// Otherwise prints the timeline of a death: the first suspicion, the votes of the jurors (the peers asked to check the suspect), the

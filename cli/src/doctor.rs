@@ -37,7 +37,7 @@ type CheckResult = Result<String, String>;
 /// Options of `coterie doctor`.
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArgs {
-    /// Only validate the service definitions in this directory, as `peer --services-dir` does; needs no cluster
+    /// Only validate the service definitions in this directory, as `peer --services-dir DIR` does; needs no cluster
     #[arg(long, value_name = "DIR")]
     services_dir: Option<PathBuf>,
     /// Accept script checks in those definitions; the command does not run them

@@ -13,6 +13,7 @@ mod evidence;
 pub mod explain;
 mod group_state;
 mod hand_over;
+mod help;
 pub mod history;
 pub mod keygen;
 pub mod lead;

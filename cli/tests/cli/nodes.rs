@@ -91,6 +91,19 @@ fn help_has_examples_and_version_prints() {
 }
 
 #[test]
+fn help_groups_the_commands_and_short_help_fits_two_screens() {
+    let overview = stdout(&run(&["--help"]));
+    assert!(
+        overview.contains("\nRun nodes:\n  up ") && overview.contains("\nSecure a cluster:\n  keygen "),
+        "{overview}"
+    );
+    assert_eq!(overview.lines().filter(|line| line.ends_with(':')).count(), 9, "{overview}");
+    let [short, long] = ["-h", "--help"].map(|flag| stdout(&run(&["peer", flag])));
+    assert!(short.lines().count() <= 48 && short.contains("--service "), "{short}");
+    assert!(long.contains("--kill-mode") && !short.contains("--kill-mode"));
+}
+
+#[test]
 fn bind_failure_exits_with_1() {
     let ip = unique_ip();
     let taken = TcpListener::bind((ip, 0)).unwrap();

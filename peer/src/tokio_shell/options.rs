@@ -36,8 +36,17 @@ use crate::core::{Config, OverlayKind};
 /// The default of `--messages` for a peer without a command.
 const DEMO_MESSAGES: u64 = 10;
 
+/// The options that `-h` shows. `--help` shows all.
+const COMMON_OPTIONS: [&str; 7] = ["config", "seeds", "http", "tag", "token-file", "service", "health-check"];
+
+fn hide_if_uncommon(option: clap::Arg) -> clap::Arg {
+    let is_uncommon = option.get_long().is_some_and(|name| !COMMON_OPTIONS.contains(&name));
+    option.hide_short_help(is_uncommon)
+}
+
 /// Command-line options of a peer.
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = hide_if_uncommon)]
 pub struct PeerArgs {
     #[command(flatten)]
     node: NodeArgs,
