@@ -6,12 +6,14 @@
 # Every node serves HTTP on its port 8080. Only the port of seed1 is published, on 127.0.0.1.
 
 x-node: &node
-  image: coterie
+  image: coterie:demo
+  pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-x-list: &list ./docker/seeds.csv:/etc/coterie/seeds.csv:ro
+# The option `z` lets the containers use a bind mount under SELinux.
+x-list: &list ./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z
 
 x-seed: &seed
   <<: *node
@@ -26,7 +28,7 @@ x-seed-variables: &seed-variables
 
 x-peer: &peer
   <<: *node
-  volumes: ["./logs:/logs", *list]
+  volumes: ["./logs:/logs:z", *list]
   depends_on:
     seed1: { condition: service_healthy }
     seed2: { condition: service_healthy }
@@ -45,14 +47,17 @@ x-health: &health
 services:
   # Builds the shared image and makes ./logs writable for the nodes, which run as an unprivileged user.
   logs:
-    image: coterie
+    image: coterie:demo
+    pull_policy: never
     build:
       context: .
       args:
-        RUST_IMAGE: ${RUST_IMAGE:-rust:1-slim-bookworm}
+        RUST_IMAGE: ${RUST_IMAGE:-docker.io/library/rust:1-slim-bookworm}
+        # This builds fast and runs slowly. For production, run `docker build` without it.
+        PROFILE: dev
     user: "0:0"
     network_mode: none
-    volumes: ["./logs:/logs"]
+    volumes: ["./logs:/logs:z"]
     command: ["share", "/logs"]
 
   # Each seed listens on all interfaces, so it is reachable at any address that its name resolves to.
@@ -62,7 +67,7 @@ services:
     command: ["seed", "seed1", "5001"]
     environment: { <<: *seed-variables, COTERIE_LISTEN: "0.0.0.0:5001" }
     ports: ["127.0.0.1:${COTERIE_HTTP_PORT:-8080}:8080"]
-    volumes: ["seed1:/data", "./logs:/logs", *list]
+    volumes: ["seed1:/data", "./logs:/logs:z", *list]
     networks: { coterie: { ipv4_address: "${COTERIE_NET:-10.213.77}.11" } }
     healthcheck: { <<: *health, test: ["CMD", "/coterie", "seed", "--check", "127.0.0.1:5001"] }
   seed2:
@@ -70,7 +75,7 @@ services:
     container_name: seed2
     command: ["seed", "seed2", "5002"]
     environment: { <<: *seed-variables, COTERIE_LISTEN: "0.0.0.0:5002" }
-    volumes: ["seed2:/data", "./logs:/logs", *list]
+    volumes: ["seed2:/data", "./logs:/logs:z", *list]
     networks: { coterie: { ipv4_address: "${COTERIE_NET:-10.213.77}.12" } }
     healthcheck: { <<: *health, test: ["CMD", "/coterie", "seed", "--check", "127.0.0.1:5002"] }
   seed3:
@@ -78,7 +83,7 @@ services:
     container_name: seed3
     command: ["seed", "seed3", "5003"]
     environment: { <<: *seed-variables, COTERIE_LISTEN: "0.0.0.0:5003" }
-    volumes: ["seed3:/data", "./logs:/logs", *list]
+    volumes: ["seed3:/data", "./logs:/logs:z", *list]
     networks: { coterie: { ipv4_address: "${COTERIE_NET:-10.213.77}.13" } }
     healthcheck: { <<: *health, test: ["CMD", "/coterie", "seed", "--check", "127.0.0.1:5003"] }
 

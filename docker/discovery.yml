@@ -9,11 +9,12 @@ x-seed: &seed
 
 # Each backend is a peer that runs BusyBox's web server as its child.
 x-web: &web
-  image: coterie
+  image: coterie:demo
+  pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  volumes: ["./logs:/logs", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro", "site:/site:ro"]
+  volumes: ["./logs:/logs:z", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z", "site:/site:ro"]
   networks: [coterie]
   depends_on:
     site: { condition: service_completed_successfully }
@@ -34,7 +35,7 @@ services:
 
   # Copies a static BusyBox into a volume, because the Coterie image has no web server. Also writes each backend's page.
   site:
-    image: ${BUSYBOX_IMAGE:-busybox:1.36-musl}
+    image: ${BUSYBOX_IMAGE:-docker.io/library/busybox:1.36-musl}
     network_mode: none
     volumes: ["site:/site"]
     command:
@@ -61,7 +62,7 @@ services:
     command: peer auto 6203 --tag name=web3 -- /site/busybox httpd -f -p 8000 -h /site/web3
 
   balancer:
-    image: ${HAPROXY_IMAGE:-haproxy:3.0-alpine}
+    image: ${HAPROXY_IMAGE:-docker.io/library/haproxy:3.0-alpine}
     container_name: balancer
     command: ["haproxy", "-W", "-db", "-f", "/etc/haproxy.cfg"]
     read_only: true
@@ -69,7 +70,7 @@ services:
     security_opt: ["no-new-privileges:true"]
     environment:
       COTERIE_NET: ${COTERIE_NET:-10.213.77}
-    volumes: ["./docker/haproxy.cfg:/etc/haproxy.cfg:ro"]
+    volumes: ["./docker/haproxy.cfg:/etc/haproxy.cfg:ro,z"]
     networks: [coterie]
     ports: ["127.0.0.1:${COTERIE_WEB_PORT:-8000}:8000"]
 

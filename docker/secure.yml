@@ -2,6 +2,7 @@
 #   docker compose -f docker-compose.yml -f docker/secure.yml up -d --build
 # The keys, the seed list and the join token share one volume because the demo runs on one machine. In production, give each
 # seed only its own key. HTTP is not encrypted, so each node serves it only on 127.0.0.1 inside its container.
+# closed.yml is a copy of secure.yml under its earlier name.
 
 x-seed: &seed
   depends_on:
@@ -22,14 +23,16 @@ x-peer: &peer
 services:
   # Generates the seed keys and a seed list that contains them. Existing keys are kept.
   keys:
-    image: coterie
+    image: coterie:demo
+    pull_policy: never
     network_mode: none
     depends_on:
       logs: { condition: service_completed_successfully }
-    volumes: ["keys:/data", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro"]
+    volumes: ["keys:/data", "./docker/seeds.csv:/etc/coterie/seeds.csv:ro,z"]
     command: ["keygen", "--config", "/etc/coterie/seeds.csv", "--to", "/data"]
   token:
-    image: coterie
+    image: coterie:demo
+    pull_policy: never
     network_mode: none
     depends_on:
       keys: { condition: service_completed_successfully }

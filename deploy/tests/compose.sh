@@ -4,7 +4,7 @@
 require_docker
 
 DEADLINE_SECONDS=60
-# The project and the image have a name of their own, so that the user's volumes and `coterie` image stay untouched.
+# The project and the image have a name of their own, so that the user's volumes and `coterie:demo` image stay untouched.
 NAME=coteriedemo$$
 export COTERIE_NET=10.213.252 COTERIE_HTTP_PORT=0
 COMPOSE_FILES=(--file docker-compose.yml)
@@ -42,10 +42,13 @@ prepare_demo() {
     fail "the network \"coterie\" exists, so a demo may be running. Stop it with \`docker compose down\`."
   fi
 
+  # A checkout on Windows may lack symbolic links, so this file is a copy.
+  cmp docker/secure.yml docker/closed.yml
+
   directory=$(mktemp -d)
   trap clean_up EXIT
   mkdir "$directory/logs"
   cp -r docker docker-compose.yml "$directory"
-  sed -i "s/image: coterie$/image: $NAME/" "$directory/docker-compose.yml" "$directory"/docker/*.yml
+  sed -i "s/image: coterie:demo$/image: $NAME/" "$directory/docker-compose.yml" "$directory"/docker/*.yml
   deploy/tests/image "$NAME" "$1"
 }

@@ -390,6 +390,9 @@ impl Node {
         if let Some(at) = self.options.consul {
             line = line.show("consul", at);
         }
+        if cfg!(debug_assertions) {
+            line = line.with("build", "unoptimized");
+        }
         self.event_log.log(&line);
     }
 

@@ -236,6 +236,9 @@ impl Node {
         if let Some(at) = self.options.consul {
             line = line.show("consul", at);
         }
+        if cfg!(debug_assertions) {
+            line = line.with("build", "unoptimized");
+        }
         if self.admits_without_token() {
             line = line.with("admit", "open");
         }

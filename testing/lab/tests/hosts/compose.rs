@@ -12,6 +12,9 @@ use super::common::wait_until;
 /// An address range that no lab uses.
 const NET: &str = "10.213.251";
 
+/// The image that the compose file names.
+const IMAGE: &str = "coterie:demo";
+
 /// A Compose project on a copy of the compose file and its mounts, so that the test has its own logs.
 struct Composed {
     _reaper: Reaper,
@@ -114,10 +117,8 @@ fn healthy(project: &str) -> usize {
 }
 
 pub(crate) fn compose_file_starts_and_scales(image: &str) {
-    // The compose file builds the image `coterie` if it is missing, so give the image under test that name.
-    if image != "coterie" {
-        output("docker", &["tag", image, "coterie"]);
-    }
+    // The compose file builds its image if it is missing, so give the image under test that name.
+    output("docker", &["tag", image, IMAGE]);
     for tool in tools() {
         let composed = Composed::new(tool);
         check_nine_healthy_nodes(&composed);
@@ -149,8 +150,7 @@ fn check_secure_cluster(composed: &Composed) {
     let ask = |token: &[&str]| {
         let list =
             ["run", "--rm", "--network", "coterie", "-v", &keys, "-e", "COTERIE_CONFIG=/keys/seeds.csv"];
-        let result =
-            Command::new("docker").args(list).args(token).args(["coterie", "members"]).output().unwrap();
+        let result = Command::new("docker").args(list).args(token).args([IMAGE, "members"]).output().unwrap();
         String::from_utf8_lossy(&[result.stdout, result.stderr].concat()).into_owned()
     };
     assert!(ask(&[]).contains("needs a token"), "{}", ask(&[]));
@@ -172,7 +172,7 @@ fn check_nine_healthy_nodes(composed: &Composed) {
     let facts = output("docker", &["inspect", "--format", facts, "peer1"]);
     assert!(facts == "65532:65532 true no [ALL]" || facts == "65532:65532 true  [ALL]", "{facts}");
     // An observer in another container gets the members.
-    let watched = ["run", "--rm", "--network", "coterie", "coterie", "members", "--seed", "seed2:5002"];
+    let watched = ["run", "--rm", "--network", "coterie", IMAGE, "members", "--seed", "seed2:5002"];
     assert!(output("docker", &watched).starts_with("epoch "), "the observer gets the members");
     // The first seed publishes its HTTP port.
     let published = output("docker", &["port", "seed1", "8080"]);
