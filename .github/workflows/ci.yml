@@ -24,6 +24,23 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/run
 
+  # The tests need Linux, so the other systems run the demo.
+  demo:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup update --no-self-update stable
+      - name: Kill a peer, and wait for the confirmation
+        shell: bash
+        run: |
+          cargo coterie up --for 30s --kill-after 10s | tee demo.txt
+          grep -q '^confirmed everywhere ' demo.txt
+
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

@@ -249,6 +249,10 @@ fn remove_if_present(file: &Path) -> io::Result<()> {
 
 /// Replaces a file atomically.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    // Running nodes read the seed list, and Windows may refuse to replace an open file.
+    if fs::read(path).is_ok_and(|old| old == content) {
+        return Ok(());
+    }
     let new = path.with_extension("new");
     fs::write(&new, content)?;
     fs::rename(new, path)

@@ -131,7 +131,7 @@ impl NodeProcess {
     fn signal(&mut self, signal: NodeSignal) {
         // After the process was reaped, its PID may belong to another process.
         if self.is_alive() {
-            signal::send(self.child.id(), signal);
+            signal::send(&mut self.child, signal);
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Windows has no signals. There a node can be killed, but it cannot be paused or shut down gracefully.
 
+use std::process::Child;
+
 /// A signal for a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeSignal {
@@ -15,44 +17,28 @@ pub(super) enum NodeSignal {
     Terminate,
 }
 
+/// Sends `signal` to the running process `child`.
 #[cfg(unix)]
-mod kernel {
+pub(super) fn send(child: &mut Child, signal: NodeSignal) {
     use rustix::process::{Pid, Signal, kill_process};
 
-    use super::NodeSignal;
-
-    /// Sends `signal` to the running process with this PID.
-    pub(crate) fn send(process: u32, signal: NodeSignal) {
-        let signal = match signal {
-            NodeSignal::Kill => Signal::KILL,
-            NodeSignal::Stop => Signal::STOP,
-            NodeSignal::Continue => Signal::CONT,
-            NodeSignal::Terminate => Signal::TERM,
-        };
-        if let Some(pid) = i32::try_from(process).ok().and_then(Pid::from_raw) {
-            // This fails only if the process has just exited, and then it needs no signal.
-            let _ = kill_process(pid, signal);
-        }
-    }
+    let signal = match signal {
+        NodeSignal::Kill => Signal::KILL,
+        NodeSignal::Stop => Signal::STOP,
+        NodeSignal::Continue => Signal::CONT,
+        NodeSignal::Terminate => Signal::TERM,
+    };
+    // This fails only if the process has just exited, and then it needs no signal.
+    let _ = kill_process(Pid::from_child(child), signal);
 }
 
+/// Kills `child` on `Kill` and `Terminate`, so a terminated peer is declared dead. Ignores other signals.
 #[cfg(not(unix))]
-mod kernel {
-    use std::process::{Command, Stdio};
-
-    use super::NodeSignal;
-
-    /// Kills the process on `Kill` and `Terminate`, so a terminated peer is declared dead. Ignores other signals.
-    pub(crate) fn send(process: u32, signal: NodeSignal) {
-        if let NodeSignal::Kill | NodeSignal::Terminate = signal {
-            let id = process.to_string();
-            let mut kill = Command::new("taskkill");
-            let _ = kill.args(["/F", "/PID", &id]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        }
+pub(super) fn send(child: &mut Child, signal: NodeSignal) {
+    if let NodeSignal::Kill | NodeSignal::Terminate = signal {
+        let _ = child.kill();
     }
 }
-
-pub(super) use kernel::send;
 
 /// Asks the kernel to kill this process when its parent exits for any reason.
 #[cfg(target_os = "linux")]

@@ -381,6 +381,10 @@ impl Up {
                 self.kill(now, index).map_err(|failure| format!("cannot write to stdout: {failure}"))?;
                 Ok(String::new())
             }),
+            Action::Stop(_) | Action::Resume(_) | Action::Leave(_) if cfg!(not(unix)) => {
+                Err("stop, resume and leave need signals, which this system lacks; use kill or restart"
+                    .to_owned())
+            }
             Action::Stop(name) => running(self, &name).map(|index| self.pause(now, index)),
             Action::Resume(name) => running(self, &name).map(|index| self.resume(index)),
             Action::Leave(name) => running(self, &name).map(|index| self.leave(index)),

@@ -1,4 +1,4 @@
-//! The platform functions for Windows. They are compiled but not tested.
+//! The platform functions for Windows. They are tested only under Wine.
 
 use std::fs::File;
 use std::io;
@@ -28,11 +28,23 @@ pub fn survive_file_size_limit() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for Ctrl-C, which replaces SIGTERM for a graceful stop. Never returns if the handler cannot be installed.
+/// Waits for Ctrl-C, Ctrl-Break, a closed console or a shutdown, which replace SIGTERM for a graceful stop. Never returns
+/// if the handlers cannot be installed.
 pub async fn stop_signal(_reopen: fn()) {
-    if let Err(error) = tokio::signal::ctrl_c().await {
-        tracing::warn!("cannot install the Ctrl-C handler: {error}");
-        std::future::pending::<()>().await;
+    use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
+
+    let install = || io::Result::Ok((ctrl_c()?, ctrl_break()?, ctrl_close()?, ctrl_shutdown()?));
+    match install() {
+        Ok((mut interrupt, mut pause, mut close, mut shutdown)) => tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = pause.recv() => {}
+            _ = close.recv() => {}
+            _ = shutdown.recv() => {}
+        },
+        Err(error) => {
+            tracing::warn!("cannot install the handlers of console events: {error}");
+            std::future::pending::<()>().await;
+        }
     }
 }
 
