@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use super::sources::{CRATES, code_of, files_below, read, relative_path, root, scripts, sources_of};
 
 /// The documents outside the manual.
-const OTHER_DOCUMENTS: [&str; 8] = [
+const OTHER_DOCUMENTS: [&str; 9] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "SECURITY.md",
+    "bench/README.md",
     "clients/python/README.md",
     "coterie/README.md",
     "released/README.md",
