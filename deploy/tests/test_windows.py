@@ -16,7 +16,7 @@ def test_up_confirms_a_kill_and_its_seeds_restart_from_disk(tmp_path):
     up = [*WINDOWS, "up", "--dir", "cluster"]
 
     def admissions():
-        lines = sorted((tmp_path / "cluster").glob("**/*seed*.txt"))[0].read_text().splitlines()
+        lines = sorted((tmp_path / "cluster").glob("outputfile_seed_*[0-9].txt"))[0].read_text().splitlines()
         return [int(line.split("incarnation=")[1].split()[0]) for line in lines if " REGISTERED " in line]
 
     printed = run(*up, "--peers", "3", "--kill-after", "5s", "--for", "25s", cwd=tmp_path, timeout=180).stdout
@@ -36,6 +36,7 @@ def test_up_confirms_a_kill_and_its_seeds_restart_from_disk(tmp_path):
         kill(resumed)
     # New seeds would count incarnations from the start again.
     assert min(admissions()[len(first) :]) > max(first)
+    assert not any("panicked" in file.read_text() for file in (tmp_path / "cluster").glob("*.stderr.txt"))
 
 
 @pytest.mark.parametrize("is_secure", [False, True])

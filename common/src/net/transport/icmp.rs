@@ -5,7 +5,7 @@
 //! nodes on one host would wake each other at every suspicion.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -42,13 +42,23 @@ impl Socket {
     }
 }
 
+fn config(kind: ICMP) -> Config {
+    let any: IpAddr = match kind {
+        ICMP::V4 => Ipv4Addr::UNSPECIFIED.into(),
+        ICMP::V6 => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let builder = Config::builder().kind(kind);
+    // On Windows, an unbound socket has no local address, and the library panics when it asks for that.
+    if cfg!(windows) { builder.bind((any, 0).into()) } else { builder }.build()
+}
+
 impl Pinger {
     /// Creates a pinger. If ICMP is unavailable, also returns a warning that the caller should log once.
     pub fn new() -> (Self, Option<String>) {
         let pinger = Pinger { v4: Socket::default(), v6: Socket::default(), sequence: AtomicU16::new(0) };
         // A simulated network has no ICMP.
         let opened =
-            if cfg!(coterie_simulated) { Ok(()) } else { pinger.v4.open(&Config::default()).map(drop) };
+            if cfg!(coterie_simulated) { Ok(()) } else { pinger.v4.open(&config(ICMP::V4)).map(drop) };
         (pinger, opened.err().map(|error| warning(&error)))
     }
 
@@ -58,8 +68,8 @@ impl Pinger {
             return HostEvidence::Unknown;
         }
         let client = match ip {
-            IpAddr::V4(_) => self.v4.open(&Config::default()),
-            IpAddr::V6(_) => self.v6.open(&Config::builder().kind(ICMP::V6).build()),
+            IpAddr::V4(_) => self.v4.open(&config(ICMP::V4)),
+            IpAddr::V6(_) => self.v6.open(&config(ICMP::V6)),
         };
         let Ok(client) = client else { return HostEvidence::Unknown };
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
