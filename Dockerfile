@@ -8,7 +8,7 @@ COPY . .
 RUN find . ! -type d ! -name 'Cargo.*' ! -name '*.rs' -delete \
  && find . -path '*/src/*' -name '*.rs' ! -name lib.rs ! -name main.rs ! -path '*/src/bin/*' -delete \
  && find . -type d -empty -delete \
- && find . -name '*.rs' -exec sh -c 'for file; do echo "#![allow(warnings)] fn main() {}" >"$file"; done' sh {} +
+ && find . -name '*.rs' -exec sh -c 'for file; do echo "#![allow(warnings)] fn main() { }" >"$file"; done' sh {} +
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /build
