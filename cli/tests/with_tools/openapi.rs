@@ -19,8 +19,11 @@ fn responses_match_openapi_document() {
     let cluster = cluster(1, 2);
     let options = tempfile::NamedTempFile::new().unwrap();
     // Shorten the long poll, which could otherwise wait for a minute. A candidate's stream ends with its `ttl`.
-    std::fs::write(options.path(), "[parameters]\n\"query.wait\" = \"10ms\"\n\"query.ttl\" = \"200ms\"\n")
-        .unwrap();
+    let parameters = "[parameters]\n\"query.wait\" = \"10ms\"\n\"query.ttl\" = \"200ms\"\n";
+    // The subjects of the history exclude each other, which a schema of query parameters cannot express.
+    let history = "[[operations]]\ninclude-path = \"/v1/history\"\n\
+                   checks.positive_data_acceptance.expected-statuses = [\"200\", \"400\"]\n";
+    std::fs::write(options.path(), [parameters, history].concat()).unwrap();
     let peer = http_address(&cluster, 1);
     for at in [http_address(&cluster, 0), peer] {
         wait_until("both members", || member_count(at) == 2);
