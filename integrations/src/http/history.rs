@@ -87,12 +87,12 @@ impl HistoryParameters {
         ("service" = Option<String>, Query, description = "Only the instances of this service"),
         ("election" = Option<String>, Query, description = "Only the leaders of this election"),
         ("shard_group" = Option<String>, Query, description = "Only the shards of this group"),
-        ("shard" = Option<u32>, Query, description = "Only this shard of `shard_group`"),
+        ("shard" = Option<u32>, Query, format = "uint32", maximum = 4_294_967_295_usize, description = "Only this shard of `shard_group`"),
         ("member" = Option<String>, Query, description = "Only what concerns the members at this `IP:PORT`"),
         ("cluster" = Option<bool>, Query, description = "If `true`, only the seeds, the cluster's settings and the states of the members"),
         ("since" = Option<String>, Query, description = "The earliest time: RFC 3339, or a duration before now such as `12h`"),
         ("until" = Option<String>, Query, description = "The latest time, in the same form"),
-        ("limit" = Option<u32>, Query, minimum = 1, description = "The maximum number of events, 1,000 by default. The newest ones count"),
+        ("limit" = Option<u32>, Query, format = "uint32", maximum = 4_294_967_295_usize, minimum = 1, description = "The maximum number of events, 1,000 by default. The newest ones count"),
     ),
     responses((status = 200, description = "The events, oldest first", body = HistoryJson), Problem)
 )]
