@@ -16,6 +16,9 @@ use crate::core::membership::Membership;
 /// The time from a change to the summary that reports it. Without changes, neighbours exchange nothing.
 const SUMMARY_DELAY: Duration = Duration::from_secs(1);
 
+/// The percentage by which other members' clocks may overstate an age. It covers two clocks that are each off by 2%.
+const AGE_ERROR_PERCENT: u32 = 5;
+
 /// Returns how long after its last broadcast a departed origin stays in summaries.
 fn departed_time() -> Duration {
     RUMOR_AGE_MAX.get() * 5
@@ -46,6 +49,11 @@ impl Origins {
     /// Returns whether a rumor precedes this peer's join. That of a newer member never does, whatever age a neighbour claims.
     pub(super) fn is_before_join(&self, origin: MemberId, sent_at: SentAt) -> bool {
         self.joined.is_some_and(|(at, incarnation)| sent_at < at && origin.incarnation < incarnation)
+    }
+
+    /// Returns whether a rumor precedes the join even if fast clocks have measured its age. Only then is no notice due.
+    fn is_certainly_before_join(&self, now: Instant, origin: MemberId, sent_at: SentAt) -> bool {
+        self.is_before_join(origin, sent_at.later_by(sent_at.age(now) / 100 * AGE_ERROR_PERCENT))
     }
 
     pub(super) fn get(&self, id: MemberId) -> Option<&Origin> {
@@ -92,7 +100,7 @@ impl Origins {
         if self.get(id).is_some_and(|origin| origin.seen.contains(number)) {
             return false;
         }
-        let is_before_join = self.is_before_join(id, sent_at);
+        let is_before_join = self.is_certainly_before_join(now, id, sent_at);
         let given_up = self.update(now, id, |origin| {
             let given_up = origin.make_space();
             origin.seen.insert(number);
@@ -133,7 +141,7 @@ impl Origins {
     /// Records a neighbour's newest expired rumor. The claim applies only to numbers that are known to exist.
     pub(super) fn record_expired(&mut self, now: Instant, id: MemberId, expired: Expired) {
         let sent_at = SentAt::new(now, expired.age_ms);
-        let is_before_join = self.is_before_join(id, sent_at);
+        let is_before_join = self.is_certainly_before_join(now, id, sent_at);
         let Some(origin) = self.all.get_mut(&id) else { return };
         let number = expired.sequence.min(origin.highest());
         origin.record_time(number, is_before_join);
@@ -283,6 +291,18 @@ mod tests {
         assert_eq!(origins.all.len(), ORIGINS_MAX.get());
         assert!(!origins.insert(NOW, &rumor(1, 1), SentAt::new(NOW, 0)));
         assert_eq!(notices(&mut origins, 1), [(MissCause::Overflow, 5)]);
+    }
+
+    #[test]
+    fn fast_clock_does_not_hide_a_loss_just_after_the_join() {
+        for (age_ms, expected) in [(104_000, vec![(MissCause::Unrepaired, 1)]), (106_000, vec![])] {
+            let (mut origins, id) = (Origins::default(), rumor(1, 1).origin_id());
+            origins.handle_admission(NOW, Incarnation(2));
+            let now = NOW + Duration::from_secs(100);
+            origins.set_head(now, id, Head::new(id, Span { low: 1, high: 1 }, None));
+            origins.record_expired(now, id, Expired { sequence: 1, age_ms });
+            assert_eq!(notices(&mut origins, 110), expected);
+        }
     }
 
     #[test]

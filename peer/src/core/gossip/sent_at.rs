@@ -1,7 +1,7 @@
 //! The send time of a broadcast, on this peer's clock.
 //!
-//! Members pass on ages, so no clocks need to agree. An age omits the time in transit. A broadcast therefore never seems
-//! older than it is.
+//! Members pass on ages, so no clocks need to agree. An age omits the time in transit. A broadcast therefore seems
+//! older than it is only if the clocks run at different rates.
 
 use std::time::Duration;
 
@@ -15,6 +15,10 @@ impl SentAt {
     /// Returns the time `age_ms` before `now`.
     pub(super) fn new(now: Instant, age_ms: u64) -> Self {
         SentAt(((now.as_nanos() / 1_000) as i64).saturating_sub_unsigned(age_ms.saturating_mul(1_000)))
+    }
+
+    pub(super) fn later_by(self, time: Duration) -> Self {
+        SentAt(self.0.saturating_add_unsigned(time.as_micros() as u64))
     }
 
     pub(super) fn age(self, now: Instant) -> Duration {
