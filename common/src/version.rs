@@ -11,8 +11,8 @@
 //! To add a version, append variants and never change a released type. Return the new version from
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
 //!
-//! [`Version::SIXTH`] is not released, so new messages, entries and rules go into it. From that version on, a feature
-//! adds one variant to `SessionMessage`, which wraps an enum of the feature's messages.
+//! The versions up to [`Version::SIXTH`] are frozen. A new feature adds one variant to `SessionMessage`, which wraps an
+//! enum of the feature's messages.
 //!
 //! [`Message::Versions`]: crate::Message::Versions
 //! [`Message::version`]: crate::Message::version
@@ -42,7 +42,8 @@ impl Version {
     /// that ends the campaigns of a member without a lease.
     pub const FIFTH: Version = Version(5);
     /// Gives each leader of an election a higher token than the last, whatever the members send. Adds the repair of
-    /// broadcasts, and changes of single instances.
+    /// broadcasts, changes of single instances, unreachable members, failing candidates, renewed join tokens, Consul's
+    /// names and fields, and the history.
     pub const SIXTH: Version = Version(6);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::SIXTH;

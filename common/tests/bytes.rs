@@ -826,7 +826,6 @@ fn history() -> Vec<Message> {
     ]
 }
 
-/// Version 6 is not released, so its file may still change.
 #[test]
 fn sixth_version_matches_recorded_bytes() {
     let mut lines = String::new();

@@ -302,6 +302,21 @@ mod tests {
         }
     }
 
+    /// A peer wrote this file, which has every field that the second format adds. Every later release must read it.
+    #[test]
+    fn second_format_is_read_and_written_back() {
+        let saved = include_str!("format-2.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        std::fs::write(&path, saved).unwrap();
+        let mut file = RegistrationsFile::open(&path).unwrap();
+        let instances = file.take_instances();
+        for (instances, is_whole) in [(Vec::new(), false), (instances, true)] {
+            file.write(instances, |_| panic!("the file was not edited")).unwrap();
+            assert_eq!(std::fs::read_to_string(&path).unwrap() == saved, is_whole);
+        }
+    }
+
     #[test]
     fn each_edit_is_copied_before_it_is_overwritten() {
         let directory = tempfile::tempdir().unwrap();

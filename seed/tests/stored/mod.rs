@@ -5,6 +5,7 @@
 //! number and its own files.
 
 mod fifth_version;
+mod sixth_version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -158,7 +159,7 @@ fn fifth_version_entries() -> Vec<Entry> {
     ]
 }
 
-/// Returns the kinds of entry that the sixth cluster version adds. It is not released, so their bytes may still change.
+/// Returns the kinds of entry that the sixth cluster version adds.
 fn sixth_version_entries() -> Vec<Entry> {
     let (key, ballot) = (SecretKey::from_bytes([7; 32]), BallotId { term: 2, number: 5 });
     let change = Reachability { member: id(6001), after: Epoch(4), is_reachable: false };
