@@ -7,6 +7,7 @@ use axum::extract::{Query, Request};
 
 use super::access::{Endpoints, Port, has_token, is_cross_origin, is_local};
 use super::candidates::{is_candidate_path, parse_ttl};
+use super::history::HistoryParameters;
 use super::long_poll::{if_none_match, parse_wait};
 use super::members::RequiredTags;
 use super::proxies;
@@ -31,6 +32,8 @@ pub fn http_request(head: &str, body: &[u8]) {
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
     }
     let _ = (is_cross_origin(headers), is_candidate_path(request.uri.path()));
+    let _ =
+        Query::<HistoryParameters>::try_from_uri(&request.uri).map(|parameters| parameters.0.into_query());
     let Ok(Query(query)) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri) else { return };
     let _ = RequiredTags::parse(&query);
     for (_, value) in &query {

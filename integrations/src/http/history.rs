@@ -34,7 +34,7 @@ pub(crate) struct HistoryParameters {
 }
 
 impl HistoryParameters {
-    fn into_query(self) -> Result<HistoryQuery, String> {
+    pub(super) fn into_query(self) -> Result<HistoryQuery, String> {
         if self.shard.is_some() && self.shard_group.is_none() {
             return Err("shard needs shard_group".to_owned());
         }

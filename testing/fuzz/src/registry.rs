@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::history::Actor;
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, Revocation, Revoked, SeedId, SeedRecord,
-    Stages, Subject, Vote,
+    BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, Renewal, Revocation, Revoked, SeedId,
+    SeedRecord, Stages, Subject, Vote,
 };
 use coterie_common::record::{Topic, TopicChanges};
 use coterie_common::shard_group::ShardTable;
 use coterie_common::{
     Address, Catalog, Change, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
-    Timestamp, Version,
+    Timestamp, Token, Version,
 };
-use coterie_seed::core::entry::{Applied, Body, DeathRecord};
+use coterie_seed::core::entry::{Applied, Body, DeathRecord, ReachabilityRecord};
 use coterie_seed::core::{Entry, Registry};
 
 use crate::stream::Stream;
@@ -123,6 +124,30 @@ fn update(stream: &mut Stream<'_>, registry: &Registry) -> Entry {
     Entry::new(Body::Own(OwnRequest::new(&key_of(number), action)))
 }
 
+/// Generates a change of a member's reachability, a renewal of its token, or the actor of the next entry.
+fn sixth_version_entry(stream: &mut Stream<'_>, registry: &Registry) -> Option<Entry> {
+    let number = stream.below(6);
+    let member = registry.at(address(number))?.id;
+    let (cluster, voters) = (registry.cluster()?, registry.voters().into_iter());
+    Some(Entry::new(match stream.below(4) {
+        0 => Body::Actor(Box::new(Actor { address: Some(member.address.to_string()), ..Actor::default() })),
+        1 => {
+            let token =
+                Token::signed(&key_of(0), stream.below(3), Timestamp::from_micros(1), stream.below(3) as u32);
+            let renewal = Box::new(Renewal::new(&key_of(number), member, stream.below(4), token));
+            let votes = voters.map(|seed| (seed, renewal.vote(cluster, &key_of(seed.0)))).collect();
+            Body::Renewal { renewal, votes }
+        }
+        _ => {
+            let (change, ballot) = (registry.marks().next_change(member), BallotId { term: 1, number });
+            let finding = [Finding::Alive, Finding::Refused][stream.below(2) as usize];
+            let votes =
+                voters.map(|seed| Vote::new(seed, ballot, Subject::Reachability(change), finding)).collect();
+            Body::Reachability(vec![ReachabilityRecord { change, ballot, votes }])
+        }
+    }))
+}
+
 /// Applies the services of `changes` to `catalog`, as a peer does, and compares the result with the whole catalog.
 fn check_services(before: &Registry, after: &Registry, changes: &[Change], catalog: &mut Catalog) {
     let view = after.view();
@@ -182,6 +207,7 @@ pub(crate) fn target(bytes: &[u8]) {
             index = add_candidate(&mut registry, &mut stream, index);
         }
         let entry = match kind {
+            11 if registry.version() >= Version::SIXTH => sixth_version_entry(&mut stream, &registry),
             12 | 13 => Some(update(&mut stream, &registry)),
             14 if stream.below(4) == 3 => Some(Entry::new(Body::LargeViews)),
             14 => Some(Entry::new(Body::Upgrade(versions::version(&mut stream)))),
