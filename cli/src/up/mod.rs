@@ -136,7 +136,11 @@ impl Up {
         let verb = if self.resumed { "resuming" } else { "starting" };
         let path = self.cluster.directory.path().display();
         let line = format!("{verb} {seeds} seeds and {peers} peers in {path}");
-        self.print_line(line)
+        self.print_line(line)?;
+        if self.args.secure && self.cluster.nodes.iter().all(|node| node.record.key.is_none()) {
+            self.print_line("warning: this cluster is not secure, because --secure applies only to a new one; add --fresh to replace it".to_owned())?;
+        }
+        Ok(())
     }
 
     async fn run_loop(&mut self) -> Result<(), Failure> {

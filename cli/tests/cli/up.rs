@@ -93,7 +93,9 @@ fn up_prints_death_timeline_and_resumes() {
     let other = run(&["up", "--dir", run_dir.to_str().unwrap(), "--peers", "9"]);
     assert_eq!(other.status.code(), Some(2));
     assert!(stderr(&other).contains("--peers 9: the cluster in ") && stderr(&other).contains(" has 6 "));
-    let printed = run_until(&run_dir, &[], "formed in ");
+    assert!(!printed.contains("not secure"), "{printed}");
+    let printed = run_until(&run_dir, &["--secure"], "formed in ");
+    assert!(printed.contains("warning: this cluster is not secure"), "{printed}");
     assert!(printed.starts_with("resuming 3 seeds and 6 peers"), "{printed}");
     let same = records[0]["address"].as_str().unwrap();
     assert!(printed.contains(same), "the cluster must reuse its address {same}");
