@@ -189,7 +189,7 @@ impl Bench<'_> {
         let seeds: BTreeSet<usize> = self.cluster.indexes_of(Role::Seed).into_iter().collect();
         let killed = wall();
         if let Some(process) = &mut self.cluster.nodes[victim].process {
-            self.fault.inject(process);
+            self.fault.inject(process)?;
         }
         let mut last_peer = Duration::ZERO;
         let mut last_seed = Duration::ZERO;

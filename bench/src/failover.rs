@@ -121,7 +121,7 @@ impl Failover<'_> {
         let clock = Clock::start();
         let began = clock.now();
         if let Some(process) = &mut self.cluster.nodes[leader].process {
-            self.fault.inject(process);
+            self.fault.inject(process)?;
         }
         let registered = register(&mut session, stub.address(), run_id);
         timeout(ANSWER_TIME_MAX, registered).await.map_err(Failure::running)??;

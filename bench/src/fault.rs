@@ -1,5 +1,6 @@
 //! The ways in which a benchmark makes a process fail.
 
+use coterie_common::net::Failure;
 use coterie_local_cluster::NodeProcess;
 use coterie_local_cluster::process::STOP_TIME_MAX;
 
@@ -13,11 +14,13 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) fn inject(self, process: &mut NodeProcess) {
+    pub(crate) fn inject(self, process: &mut NodeProcess) -> Result<(), Failure> {
         match self {
             Fault::Kill => process.kill(),
-            Fault::Pause => process.pause(),
+            Fault::Pause if cfg!(unix) => process.pause(),
+            Fault::Pause => return Err(Failure::running("a pause needs SIGSTOP, which this system lacks")),
         }
+        Ok(())
     }
 
     /// Returns the fault's name in a benchmark's title.

@@ -212,6 +212,18 @@ enum Benchmark {
     Worker(shard_group::worker::WorkerArgs),
 }
 
+impl Benchmark {
+    /// Returns whether the results include CPU time or memory, which would be zero without `/proc`.
+    fn needs_linux(&self) -> bool {
+        match self {
+            #[cfg(feature = "dns")]
+            Benchmark::Fleet(_) => true,
+            Benchmark::Form(_) | Benchmark::Idle(_) | Benchmark::Return(_) | Benchmark::Sessions(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Calls `measure` with the requested directory, or with a temporary one.
 ///
 /// A temporary directory is deleted after a success. After a failure it is kept, so that the logs can be read.
@@ -231,6 +243,9 @@ fn in_directory<T>(
 /// Runs the benchmark that `args` selects.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     process::prepare()?;
+    if cfg!(not(target_os = "linux")) && args.benchmark.needs_linux() {
+        return Err(Failure::running("this benchmark needs Linux, because it reads /proc"));
+    }
     match args.benchmark {
         Benchmark::Detect(args) => detect::run(&args),
         Benchmark::Failover(args) => failover::run(&args),

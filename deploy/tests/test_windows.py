@@ -39,6 +39,29 @@ def test_up_confirms_a_kill_and_its_seeds_restart_from_disk(tmp_path):
     assert not any("panicked" in file.read_text() for file in (tmp_path / "cluster").glob("*.stderr.txt"))
 
 
+def test_nodes_end_when_up_is_killed(tmp_path):
+    def answers():
+        return run(*LINUX, "members", "--config", "cluster/config.csv", check=False, cwd=tmp_path).returncode == 0
+
+    options = ["--dir", "cluster", "--seeds", "1", "--peers", "1", "--for", "120s"]
+    up = spawn([*WINDOWS, "up", *options], tmp_path / "up.out", cwd=tmp_path)
+    try:
+        wait_until("the seed", answers)
+        up.kill()
+        wait_until("the end of the seed", lambda: not answers())
+    finally:
+        kill(up)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"), [("idle", "needs Linux"), ("failover --stop --rounds 1", "which this system lacks")]
+)
+def test_benchmark_names_the_missing_feature(tmp_path, arguments, error):
+    result = run(*WINDOWS, "bench", *arguments.split(), check=False, cwd=tmp_path, timeout=180)
+    assert result.returncode == 1
+    assert error in result.stderr
+
+
 @pytest.mark.parametrize("is_secure", [False, True])
 def test_windows_and_linux_nodes_form_one_cluster(tmp_path, is_secure):
     with ExitStack() as stack:

@@ -81,7 +81,7 @@ impl Contest {
         let began = wall();
         match ending {
             Ending::Fault(fault) => {
-                fault.inject(process);
+                fault.inject(process)?;
                 self.terms.record_fault(began);
             }
             Ending::Resign => process.write_line("resign")?,

@@ -41,7 +41,7 @@ pub(crate) fn failover(
         let leader = etcd.wait_for_leader()?;
         let process = &mut processes[leader];
         let clock = Clock::start();
-        fault.inject(process);
+        fault.inject(process)?;
         times.push(etcd.write((leader + 1) % servers, clock)?.since(Instant::START));
         reap(process);
         *process = etcd.start(leader)?;

@@ -41,7 +41,7 @@ pub(crate) fn detect(
         let victim = rand::random_range(0..agents);
         let process = &mut processes[victim];
         let clock = Clock::start();
-        fault.inject(process);
+        fault.inject(process)?;
         serf.wait_for_event("EventMemberFailed", victim, (0..agents).filter(|agent| *agent != victim))?;
         times.push(clock.now().since(Instant::START));
         reap(process);

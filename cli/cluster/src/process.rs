@@ -20,7 +20,7 @@ pub const STOP_TIME_MAX: Duration = Duration::from_secs(4);
 /// The interval between checks of whether a process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// If `DIES_WITH` is set, asks the kernel to kill this process when its parent exits for any reason.
+/// If `DIES_WITH` is set, ends this process when its parent exits for any reason.
 pub fn die_with_parent() -> Result<(), String> {
     let Some(parent) = coterie_common::net::variables::variable(DIES_WITH) else { return Ok(()) };
     signal::die_with(&parent.to_string_lossy())

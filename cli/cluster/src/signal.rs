@@ -54,8 +54,20 @@ pub(super) fn die_with(parent: &str) -> Result<(), String> {
     }
 }
 
-/// Does nothing, because only Linux has a parent-death signal. Elsewhere a node may outlive a killed `coterie up`.
+/// Ends this process when its parent exits. Only Linux has a parent-death signal, so a thread waits for that.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn die_with(_parent: &str) -> Result<(), String> {
-    Ok(())
+pub(super) fn die_with(parent: &str) -> Result<(), String> {
+    let parent: u32 = parent.parse().map_err(|_| format!("invalid ID of the parent process: {parent:?}"))?;
+    let watch = move || {
+        #[cfg(windows)]
+        coterie_common::net::platform::wait_for_exit(parent);
+        #[cfg(unix)]
+        while std::os::unix::process::parent_id() == parent {
+            const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
+            coterie_common::clock::sleep_thread(POLL_INTERVAL);
+        }
+        std::process::exit(1);
+    };
+    let thread = std::thread::Builder::new().name("parent".to_owned()).spawn(watch);
+    thread.map(drop).map_err(|error| format!("cannot watch the parent process: {error}"))
 }

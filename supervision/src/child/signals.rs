@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::task::Poll;
 
+use coterie_common::net::platform::is_hang_up_ignored;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -86,12 +87,4 @@ pub fn suspend() {
 
 fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
-}
-
-/// Returns whether this process inherited an ignored SIGHUP. Only Linux exposes this.
-fn is_hang_up_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // The mask has one bit per signal, and SIGHUP is the lowest.
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }

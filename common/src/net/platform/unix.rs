@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rustix::io::Errno;
@@ -14,17 +14,17 @@ use tokio::signal::unix::{SignalKind, signal};
 pub fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
-    let _ = setrlimit(Resource::Nofile, limit);
+    // macOS can reject its own hard limit, which is infinite by default. It always accepts `OPEN_MAX`.
+    if setrlimit(Resource::Nofile, limit).is_err() && cfg!(target_os = "macos") {
+        const OPEN_MAX: u64 = 10_240;
+        limit.current = descriptor_limit().map(|current| current.max(OPEN_MAX));
+        let _ = setrlimit(Resource::Nofile, limit);
+    }
 }
 
 /// Creates a file that only its owner may access. Fails if the file exists.
 pub fn private_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
-}
-
-/// Returns whether only the file's owner may access it.
-pub fn is_private(path: &Path) -> io::Result<bool> {
-    Ok(path.metadata()?.mode() & 0o077 == 0)
 }
 
 /// Returns the process's descriptor limit, if it has one.
@@ -74,14 +74,15 @@ fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// Returns whether this process inherited an ignored SIGHUP.
-///
-/// Only Linux exposes this. Other systems assume that it did, because outliving a terminal is harmless.
-fn is_hang_up_ignored() -> bool {
-    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return true };
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // The mask has one bit per signal, and SIGHUP is the lowest.
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+/// Returns whether this process ignores SIGHUP, as under `nohup`. Call it before a handler is installed.
+#[allow(unsafe_code, reason = "sigaction is only available through libc")]
+pub fn is_hang_up_ignored() -> bool {
+    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only writes to `current`.
+    unsafe {
+        let mut current: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut current);
+        current.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 /// Returns an unbuffered duplicate of stdout.

@@ -2,8 +2,15 @@
 
 use std::fs::File;
 use std::io;
-use std::os::windows::io::AsHandle;
+use std::os::windows::io::{AsHandle, AsRawSocket};
 use std::path::Path;
+use std::ptr::null_mut;
+
+use windows_sys::Win32::Foundation::CloseHandle;
+use windows_sys::Win32::Networking::WinSock;
+use windows_sys::Win32::System::Threading::{
+    INFINITE, OpenProcess, PROCESS_SYNCHRONIZE, WaitForSingleObject,
+};
 
 /// Does nothing, because Windows has no descriptor limit to raise.
 pub fn raise_descriptor_limit() {}
@@ -11,11 +18,6 @@ pub fn raise_descriptor_limit() {}
 /// Creates a file that inherits its directory's permissions. Fails if the file exists.
 pub fn private_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).open(path)
-}
-
-/// Returns `true`, because access control is left to the directory.
-pub fn is_private(_: &Path) -> io::Result<bool> {
-    Ok(true)
 }
 
 /// Returns `None`, because Windows has no descriptor limit.
@@ -64,4 +66,44 @@ pub fn is_own_shortage(error: &io::Error) -> bool {
     /// WSAEACCES.
     const OWN: [i32; 7] = [10_024, 10_055, 10_048, 10_049, 10_050, 10_051, 10_013];
     error.raw_os_error().is_some_and(|code| OWN.contains(&code))
+}
+
+/// Makes a refused connection fail at once. By default, Windows retries it for 2 s, which outlasts a probe.
+///
+/// Windows then also repeats no lost SYN, so call this only for a connection within this host.
+#[allow(unsafe_code, reason = "socket2 does not expose this option")]
+pub fn report_refusal_at_once(socket: &socket2::Socket) {
+    let option = WinSock::TCP_INITIAL_RTO_PARAMETERS {
+        Rtt: WinSock::TCP_INITIAL_RTO_DEFAULT_RTT as u16,
+        MaxSynRetransmissions: WinSock::TCP_INITIAL_RTO_NO_SYN_RETRANSMISSIONS as u8,
+    };
+    let mut output_bytes = 0;
+    // If the system rejects the option, probes still time out.
+    // SAFETY: the borrow keeps the socket open. The call is synchronous, so both variables outlive it.
+    let _ = unsafe {
+        WinSock::WSAIoctl(
+            socket.as_raw_socket() as WinSock::SOCKET,
+            WinSock::SIO_TCP_INITIAL_RTO,
+            (&raw const option).cast(),
+            size_of_val(&option) as u32,
+            null_mut(),
+            0,
+            &raw mut output_bytes,
+            null_mut(),
+            None,
+        )
+    };
+}
+
+/// Blocks until a process of the same user has exited.
+#[allow(unsafe_code, reason = "the standard library waits only for child processes")]
+pub fn wait_for_exit(process_id: u32) {
+    // SAFETY: no call takes a pointer, and the handle is used only while it is open.
+    unsafe {
+        let process = OpenProcess(PROCESS_SYNCHRONIZE, 0, process_id);
+        if !process.is_null() {
+            WaitForSingleObject(process, INFINITE);
+            CloseHandle(process);
+        }
+    }
 }

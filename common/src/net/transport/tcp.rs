@@ -88,7 +88,10 @@ mod real {
     use crate::net::platform::{is_own_shortage, limit_segments, set_ack_timeout};
 
     /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
-    const BACKLOG: i32 = 4_096;
+    ///
+    /// Windows refuses connections beyond the backlog, which a probe takes for a crash. It can limit a positive value
+    /// to 200, and reads a negative one as `SOMAXCONN_HINT`.
+    const BACKLOG: i32 = if cfg!(windows) { -4_096 } else { 4_096 };
 
     /// The idle time before the first keepalive probe. Up to 12 probes follow, one second apart.
     ///
@@ -132,6 +135,10 @@ mod real {
         // Linux then lets a node listen on the port that this connection happens to get.
         #[cfg(target_os = "linux")]
         socket.set_reuseaddr(true)?;
+        #[cfg(windows)]
+        if address.ip().is_loopback() {
+            crate::net::platform::report_refusal_at_once(&SockRef::from(&socket));
+        }
         let stream = socket.connect(address).await?;
         // If nothing listens on a local port in the ephemeral range, a socket can get that port and connect to itself.
         if stream.local_addr().is_ok_and(|local| local == address) {
