@@ -1,5 +1,7 @@
 //! The crate's integration tests, in one program so that they link once and run in parallel.
 
+// The tests use signals, /proc, and loopback addresses other than 127.0.0.1.
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod all_features;

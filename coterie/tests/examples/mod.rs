@@ -1,5 +1,7 @@
 //! Runs each example as a process and checks its documented behaviour.
 
+#![cfg(target_os = "linux")]
+
 mod cache;
 mod queue;
 

@@ -4,6 +4,8 @@
 //! network fault is an iptables rule in the node's own network namespace, so it affects only the lab's hosts and leaves
 //! nothing on the machine. However this process ends, a separate process, the [`Reaper`], removes what the lab created.
 
+#![cfg(target_os = "linux")]
+
 mod aftermath;
 pub mod bench;
 pub mod broadcast;
