@@ -1,7 +1,8 @@
 //! Upgrades a running cluster of each release under load, with a snapshot sent in each direction and one rollback.
 //!
 //! The load changes tags. If the release has services and elections, it also changes health and hands a leadership over.
-//! If the release has shard groups and registered instances, every peer owns shards and has an instance.
+//! If the release has shard groups and registered instances, every peer owns shards and has an instance. One more
+//! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
 //!
 //! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877`, `COTERIE_PROGRAM_5F91E979` and
 //! `COTERIE_PROGRAM_FCC609FA`. `.ci/full upgrade` builds them and runs the tests.
@@ -9,6 +10,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod features;
+mod integrations;
 mod raft;
 
 use std::collections::BTreeMap;
@@ -108,6 +110,8 @@ struct Mixed {
     turns: Arc<Mutex<Turns>>,
     /// The owner of each shard of the peers' group at the last check.
     owners: Vec<Value>,
+    /// The peer that serves Consul's API and DNS.
+    agent: Option<usize>,
 }
 
 impl Mixed {
@@ -152,7 +156,11 @@ impl Mixed {
             health,
             turns,
             owners: Vec::new(),
+            agent: None,
         };
+        if has_shards {
+            mixed.add_agent();
+        }
         (0..WRITERS).for_each(|_| mixed.add_writer());
         if has_services {
             mixed.start_turns();
@@ -241,6 +249,9 @@ impl Mixed {
         }
         if self.has_shards {
             self.check_shards_and_instances();
+        }
+        if let Some(agent) = self.agent {
+            self.wait_for_registration(agent, "shop");
         }
         if self.has_leases {
             self.wait_for_leases();
@@ -341,6 +352,9 @@ fn upgrade_from(release: Release, secure: bool) {
     // The old program opens the log and the snapshot that the new one wrote.
     mixed.restart_seed(0, &old);
     mixed.wait_for_agreement();
+    if let Some(agent) = mixed.agent {
+        mixed.check_broadcasts(agent);
+    }
     let old_seed = mixed.cluster.address(0).to_string();
     for (overview, expected) in [("status", "3 of 3 voters"), ("top", "3 of 3 seeds answer")] {
         let show =
@@ -398,6 +412,11 @@ fn upgrade_from(release: Release, secure: bool) {
         assert_eq!(mixed.wait_for_services_and_leader(), leader);
         let lost = mixed.cluster.seen.iter().find(|(_, event)| event.event == "SHARDS_LOST");
         assert!(lost.is_none(), "{lost:?}");
+    }
+
+    if let Some(agent) = mixed.agent {
+        mixed.check_broadcasts(agent);
+        mixed.upgrade_agent(agent);
     }
 
     // Old and new nodes still detect a death together.

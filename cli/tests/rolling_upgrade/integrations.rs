@@ -1,0 +1,107 @@
+//! The checks for Consul's API, DNS, the registrations file and broadcasts, and for what cluster version 6 enables.
+
+use std::net::UdpSocket;
+use std::path::Path;
+
+use coterie_common::net::platform::private_file;
+use serde_json::Value;
+
+use crate::Mixed;
+use crate::common::http::{get, http_address, http_request};
+use crate::common::{ClusterLogs, DEADLINE, wait_until, with_deadline};
+
+const HTTP_TOKEN: &str = "the-secret-of-the-agent";
+
+/// The options of the *agent*: a peer that serves Consul's API and DNS.
+const AGENT_OPTIONS: [&str; 4] =
+    ["--consul=0", "--dns=0", "--http-token=agent.token", "--registrations-file=registrations.json"];
+
+impl Mixed {
+    /// Adds the agent with the old program, and registers a service with it.
+    pub(crate) fn add_agent(&mut self) {
+        let file = self.cluster.path().join("agent.token");
+        private_file(&file).unwrap();
+        std::fs::write(file, HTTP_TOKEN).unwrap();
+        let agent = self.with_agent_options(&self.old.clone(), |mixed| mixed.cluster.add_peer());
+        self.agent = Some(agent);
+        self.register(agent, "shop");
+    }
+
+    fn with_agent_options<T>(&mut self, program: &Path, start: impl FnOnce(&mut Self) -> T) -> T {
+        let layout = &mut self.cluster.cluster.layout;
+        let usual = layout.peer_args.clone();
+        layout.peer_args.extend(AGENT_OPTIONS.map(String::from));
+        layout.program = program.into();
+        let result = start(self);
+        self.cluster.cluster.layout.peer_args = usual;
+        result
+    }
+
+    fn consul(&self, agent: usize, request: &str, body: &str) -> (u16, String) {
+        let head = format!("{request} HTTP/1.1\r\nX-Consul-Token: {HTTP_TOKEN}");
+        let (status, _, body) = http_request(self.cluster.server_address(agent, "consul"), &head, body);
+        (status, body)
+    }
+
+    fn register(&self, agent: usize, name: &str) {
+        let body = format!(r#"{{"Name": "{name}", "Port": 80}}"#);
+        let (status, answer) = self.consul(agent, "PUT /v1/agent/service/register", &body);
+        assert_eq!(status, 200, "{answer}");
+        self.wait_for_registration(agent, name);
+    }
+
+    /// Waits until the catalog has the service as it was spelled, and DNS has its address.
+    pub(crate) fn wait_for_registration(&self, agent: usize, name: &str) {
+        wait_until("the service in Consul's API", || {
+            let (_, body) = self.consul(agent, &format!("GET /v1/health/service/{name}?passing"), "");
+            serde_json::from_str::<Value>(&body).is_ok_and(|entries| entries[0]["Service"]["Service"] == name)
+        });
+        let header = b"\0\x01\0\0\0\x01\0\0\0\0\0\0";
+        let query =
+            [&header[..], &[name.len() as u8], name.as_bytes(), b"\x07service\x07coterie\0\0\x01\0\x01"]
+                .concat();
+        let server = self.cluster.server_address(agent, "dns");
+        let socket = UdpSocket::bind((server.ip(), 0)).unwrap();
+        socket.set_read_timeout(Some(DEADLINE)).unwrap();
+        wait_until("the service in DNS", || {
+            let mut response = [0; 512];
+            socket.send_to(&query, server).unwrap();
+            socket.recv(&mut response).unwrap();
+            let answers = u16::from_be_bytes([response[6], response[7]]);
+            answers == 1
+        });
+    }
+
+    /// Sends a broadcast from a writer to all peers, and one from the agent to that writer.
+    pub(crate) fn check_broadcasts(&mut self, agent: usize) {
+        let (writer, mark) = (self.writers[0].clone(), self.cluster.mark());
+        let (request, reply) = (format!("request-{mark}"), format!("reply-{mark}"));
+        let mut messages = writer.messages();
+        self.runtime.block_on(writer.broadcast(request.clone())).unwrap();
+        let peers = self.cluster.peers();
+        self.cluster.wait_for("the broadcast", mark, &peers, |_, event| {
+            event.event == "GOSSIP" && event.get("content") == request
+        });
+        self.cluster.write_stdin(agent, &reply);
+        self.runtime.block_on(with_deadline("the agent's broadcast", async {
+            while !messages.next().await.unwrap().content.ends_with(reply.as_bytes()) {}
+        }));
+    }
+
+    /// Restarts the agent with the new program. It keeps its registration, and accepts a name of version 6.
+    pub(crate) fn upgrade_agent(&mut self, agent: usize) {
+        assert_eq!(self.cluster.stop(agent), Some(0));
+        let mark = self.cluster.mark();
+        self.with_agent_options(&self.new.clone(), |mixed| mixed.cluster.start(agent));
+        self.cluster.wait_for("the agent to listen", mark, &[agent], |_, event| event.event == "LISTENING");
+        self.wait_for_registration(agent, "shop");
+        self.register(agent, "My_Shop");
+        for seed in self.cluster.seeds() {
+            wait_until("the registration in the history", || {
+                let (_, _, body) = get(http_address(&self.cluster, seed), "/v1/history?service=my_shop");
+                serde_json::from_str::<Value>(&body).unwrap()["events"][0].is_object()
+            });
+        }
+        self.wait_for_agreement();
+    }
+}
