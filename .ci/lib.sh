@@ -28,20 +28,28 @@ install_debian() {
   install_debian_packages "$@"
 }
 
-install_debian_packages() {
-  as_root apt-get update -qq
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null
+# Waits until no other part of .ci/full installs anything. Call it in a subshell, whose end releases the lock.
+lock_installations() {
+  mkdir -p target
+  exec 9>target/installations.lock
+  flock 9
 }
 
+install_debian_packages() (
+  lock_installations
+  as_root apt-get update -qq
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null 9>&-
+)
+
 # install_conda LIST DIRECTORY: installs the programs of the list from conda-forge.
-install_conda() {
+install_conda() (
+  lock_installations
   cmp -s "$1" "$2/installed.txt" && return
   command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs $1"
   rm -rf "$2"
-  mkdir -p target
   micromamba create --quiet --yes --prefix "$PWD/$2" --override-channels --channel conda-forge --file "$1"
   cp "$1" "$2/installed.txt"
-}
+)
 
 install_conda_tools() { install_conda .ci/conda-packages.txt target/tools; }
 

@@ -24,7 +24,7 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/run
 
-  # The tests need Linux, so the other systems run the demo.
+  # The tests of real processes need Linux, so the other systems run the demo and compile the remaining tests.
   demo:
     strategy:
       fail-fast: false
@@ -40,6 +40,7 @@ jobs:
         run: |
           cargo coterie up --for 30s --kill-after 10s | tee demo.txt
           grep -q '^confirmed everywhere ' demo.txt
+      - run: cargo test --locked --workspace --no-run
 
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -56,6 +57,7 @@ jobs:
           PARTS: ${{ inputs.parts }}
           # Full-length fuzzing takes 110 minutes, so it runs only on request.
           COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
+          COTERIE_RELEASES: ca2e877 5f91e979
         run: |
           read -ra parts <<<"$PARTS"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full "${parts[@]}"

@@ -53,7 +53,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("coterie bench idle", "idle_reports_memory_and_traffic"),
     ("coterie bench memory", "memory_times_each_size_and_page_kind"),
     ("coterie bench form", "form_reports_each_phase"),
-    ("coterie bench instructions", "/release/coterie\" bench instructions --baseline"),
+    ("coterie bench instructions", "$STATIC_PROGRAM\" bench instructions --baseline"),
     ("coterie bench register", "registrations_are_counted"),
     ("coterie bench return", "members_are_served_again_after_all_seeds_restart"),
     ("coterie bench sessions", "sessions_reports_the_load_of_each_seed"),
