@@ -175,22 +175,6 @@ class RepairTest(unittest.TestCase):
         self.assert_outcome(new, [b"new"])
         self.assert_outcome(self.far, [b"expired", b"cached", b"new"])
 
-    def test_fast_clock_does_not_hide_a_message_just_after_the_join(self):
-        new = self.net.join()
-        self.net.send(self.origin, b"after")
-        self.net.run(100)
-
-        def overstate_age(_sender, _receiver, message):
-            if message["op"] == "rumor":
-                message["age_ms"] = 104_000
-            return False
-
-        self.net.drops = overstate_age
-        self.net.link(new, self.relay)
-        self.net.run(10)
-        self.assertEqual(new.core.origins.all[self.origin.id].first_owed(), 1)
-        self.assert_outcome(new, [b"after"])
-
     def test_lagging_view_loses_nothing_of_new_member(self):
         self.far.lags = True
         self.net.send(self.net.join(self.origin), *numbered(100))

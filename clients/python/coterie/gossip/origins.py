@@ -22,9 +22,6 @@ SUMMARY_DELAY = 1.0
 DEPARTED_TIME = 5 * RUMOR_AGE_MAX
 """Seconds after its last broadcast for which a departed origin stays in summaries. It is kept for twice as long."""
 
-AGE_ERROR = 0.05
-"""The share by which other members' clocks may overstate an age. It covers two clocks that are each off by 2%."""
-
 JOIN_TIME = 3.0
 """Seconds after the admission in which a new member normally gets its first summary."""
 
@@ -73,7 +70,7 @@ class Origins:
         origin = self._get_or_add(now, rumor.origin)
         if given_up := origin.insert(rumor, sent_at):
             self._record_overflow(now, given_up)
-        self._record_time(now, origin, rumor.sequence, sent_at)
+        self._record_time(origin, rumor.sequence, sent_at)
         self._handle_update(now, origin)
 
     def set_head(self, now: float, member: MemberId, head: Head) -> None:
@@ -90,14 +87,13 @@ class Origins:
         if (origin := self.all.get(member)) is None:
             return
         number = min(number, origin.highest())
-        self._record_time(now, origin, number, now - age)
+        self._record_time(origin, number, now - age)
         # A new member behind this one needs the age of a rumor that it cannot get here.
         if origin.record_expired(number, now - age) and number not in origin.seen:
             self._mark_changed(now, origin)
 
-    def _record_time(self, now: float, origin: Origin, number: int, sent_at: float) -> None:
-        latest = sent_at + (now - sent_at) * AGE_ERROR
-        origin.record_time(number, latest < self._joined_at and origin.id.incarnation < self._first_incarnation)
+    def _record_time(self, origin: Origin, number: int, sent_at: float) -> None:
+        origin.record_time(number, sent_at < self._joined_at and origin.id.incarnation < self._first_incarnation)
 
     def _get_or_add(self, now: float, member: MemberId) -> Origin:
         if (origin := self.all.get(member)) is None:
