@@ -58,6 +58,7 @@ jobs:
           # Full-length fuzzing takes 110 minutes, so it runs only on request.
           COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
           COTERIE_RELEASES: ca2e877 5f91e979
+          COTERIE_PROGRAMS: ""
         run: |
           read -ra parts <<<"$PARTS"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full "${parts[@]}"
