@@ -128,7 +128,9 @@ impl Probes {
 
     /// Drops the expired breaks and findings.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.broken_at.retain(|_, at| now.since(*at) < RECENT_BREAK.get());
+        if !self.broken_at.is_empty() {
+            self.broken_at.retain(|_, at| now.since(*at) < RECENT_BREAK.get());
+        }
         self.table.expire(now);
     }
 

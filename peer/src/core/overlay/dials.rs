@@ -138,8 +138,12 @@ impl Dials {
 
     /// Drops expired blocks. Blocks and returns the addresses whose dials timed out.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Address> {
-        self.blocked.retain(|_, until| *until > now);
         self.replace_at.take_if(|from| *from <= now);
+        // Every step comes here, usually with nothing to do.
+        if self.blocked.is_empty() && self.in_flight.is_empty() {
+            return Vec::new();
+        }
+        self.blocked.retain(|_, until| *until > now);
         let late: Vec<Address> =
             self.in_flight.iter().filter(|(_, until)| **until <= now).map(|(address, _)| *address).collect();
         late.iter().for_each(|address| self.block(now, *address));

@@ -48,6 +48,13 @@ impl Target {
     }
 }
 
+/// A number of links, and how many of them this peer has dialled.
+#[derive(Clone, Copy)]
+struct LinkCounts {
+    links: usize,
+    outbound: usize,
+}
+
 impl Link {
     fn is_silent(&self, cx: &Context) -> bool {
         self.silent_from.is_some_and(|from| cx.now >= from)
@@ -55,8 +62,8 @@ impl Link {
 
     fn is_basic(&self, cx: &Context) -> bool {
         // A peer below version 6 cannot distinguish the two kinds of JSON member.
-        let is_known = cx.config.max_version >= Version::SIXTH && cx.now >= self.up_at + BASIC_AFTER;
-        self.wire == Wire::Json && !self.syncs && is_known
+        let is_known = || cx.config.max_version >= Version::SIXTH && cx.now >= self.up_at + BASIC_AFTER;
+        self.wire == Wire::Json && !self.syncs && is_known()
     }
 
     /// Returns whether this is a JSON link that is too new to be known as basic.
@@ -75,14 +82,18 @@ impl Overlay {
         self.links().filter(|link| link.is_counted(cx)).count()
     }
 
-    fn outbound_links(&self, is_counted: impl Fn(&Link) -> bool) -> usize {
-        self.links().filter(|link| link.direction == Direction::Outbound && is_counted(link)).count()
+    fn count_links(&self, is_counted: impl Fn(&Link) -> bool) -> LinkCounts {
+        let mut counts = LinkCounts { links: 0, outbound: 0 };
+        for link in self.links().filter(|link| is_counted(link)) {
+            counts.links += 1;
+            counts.outbound += usize::from(link.direction == Direction::Outbound);
+        }
+        counts
     }
 
     /// Returns the number of dials to begin, given the links that count.
-    fn missing(&self, cx: &Context, is_counted: impl Fn(&Link) -> bool) -> usize {
-        let links = self.links().filter(|link| is_counted(link)).count();
-        let lost = self.target.outbound.saturating_sub(self.outbound_links(is_counted));
+    fn missing(&self, cx: &Context, LinkCounts { links, outbound }: LinkCounts) -> usize {
+        let lost = self.target.outbound.saturating_sub(outbound);
         let goal = (links + lost).min(cx.config.max_neighbours).max(self.target.wanted);
         goal.saturating_sub(links + self.dials.len())
     }
@@ -94,16 +105,16 @@ impl Overlay {
         members: &Membership,
         is_excluded: impl Fn(MemberId) -> bool,
     ) -> Vec<Address> {
-        let outbound = self.outbound_links(|link| link.is_counted(cx));
+        let counts @ LinkCounts { outbound, .. } = self.count_links(|link| link.is_counted(cx));
         self.target.outbound = self.target.outbound.max(outbound).min(self.target.wanted);
-        let missing = self.missing(cx, |link| link.is_counted(cx));
+        let missing = self.missing(cx, counts);
         if missing == 0 || self.dials.poll_pause(cx.now, &mut cx.rng) {
             if self.dials.is_backing_off(cx.now) {
                 self.abandon_replacements(outbound);
             }
             return Vec::new();
         }
-        let of_any_wire = self.missing(cx, |link| !link.is_silent(cx)).min(missing);
+        let of_any_wire = self.missing(cx, self.count_links(|link| !link.is_silent(cx))).min(missing);
         let mut chosen = self.dial_some(cx, members, of_any_wire, |id, _| !is_excluded(id));
         // Only a native member makes up for a basic link, because another JSON member may be basic too.
         if missing > of_any_wire && cx.now >= self.target.next_native_search {
@@ -172,6 +183,9 @@ impl Overlay {
     /// Closes a silent link if others have taken its place within `max_neighbours`, and returns its neighbour.
     #[must_use]
     pub(crate) fn poll_eviction(&mut self, cx: &mut Context) -> Option<MemberId> {
+        if self.links.len() <= cx.config.max_neighbours {
+            return None;
+        }
         let limited = || self.links().filter(|link| !link.is_basic(cx));
         let id = limited().find(|link| link.is_silent(cx))?.id;
         if limited().count() <= cx.config.max_neighbours {

@@ -565,7 +565,8 @@ impl SeedSessions {
         );
         let overdue = self.slots.poll_overdue(cx.now);
         // Timed-out sessions still count here, so the next step replaces them.
-        let opened = self.slots.open_missing(cx.now, self.quorum());
+        let mut quorum = self.quorum();
+        let opened = self.slots.open_missing(cx.now, quorum);
         for (seed, overdue) in overdue {
             match overdue {
                 Overdue::Timeout if self.slots.get(seed).has_answered() => self.close(cx, seed, "timed out"),
@@ -581,13 +582,15 @@ impl SeedSessions {
                     cx.emit(Effect::SendToSeed { seed, message: Message::Ping { nonce } });
                 }
             }
+            // A closed session may have been the only one with another cluster.
+            quorum = self.quorum();
         }
-        let preferred = self.slots.poll_rebalance(cx.now, self.quorum(), &mut cx.rng);
+        let preferred = self.slots.poll_rebalance(cx.now, quorum, &mut cx.rng);
         for seed in opened.into_iter().chain(preferred) {
             cx.emit(Effect::OpenSession { seed, address: self.name_of(seed).to_owned() });
         }
-        let superfluous = [self.slots.former_to_close(cx.now), self.slots.surplus(self.quorum())].concat();
-        superfluous.into_iter().for_each(|seed| self.close_gracefully(cx, seed));
+        let superfluous = self.slots.former_to_close(cx.now).into_iter().chain(self.slots.surplus(quorum));
+        superfluous.for_each(|seed| self.close_gracefully(cx, seed));
         self.leases.poll(cx, own, self.slots.in_use().count());
     }
 

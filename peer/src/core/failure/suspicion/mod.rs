@@ -170,7 +170,7 @@ impl FailureDetection {
     /// Drops expired probe evidence and returns the suspects to poll.
     pub(crate) fn suspects(&mut self, now: Instant) -> Vec<MemberId> {
         self.probes.expire(now);
-        self.suspicions.keys().copied().collect()
+        if self.suspicions.is_empty() { Vec::new() } else { self.suspicions.keys().copied().collect() }
     }
 
     /// Advances a suspicion: sends vote requests, reports or drops it. Returns the next message for the seeds; call it
