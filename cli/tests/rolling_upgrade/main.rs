@@ -5,7 +5,7 @@
 //! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
 //!
 //! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877`, `COTERIE_PROGRAM_5F91E979` and
-//! `COTERIE_PROGRAM_FCC609FA`. `.ci/full upgrade` builds them and runs the tests.
+//! `COTERIE_PROGRAM_FCC609FA`. `.ci/full upgrade` builds and tests the last release, and those in `COTERIE_RELEASES`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 

@@ -165,6 +165,9 @@ fn kinds_of_events_keep_their_numbers() {
         M::Undrained,
         M::NoLease,
     ]);
+    let revoked = Revoked::MemberOnly(member);
+    let revocation = C::Revocation { seed: "a".to_owned(), revoked, is_in_effect: true };
+    assert_eq!(to_bytes(&revocation)[1..], to_bytes(&("a", revoked, true)));
     assert_numbered(&[I::Added, I::Definition, I::Health, I::Drain, I::Removed]);
     assert_numbered(&[S::Unowned, S::Granted(member), S::Requested(member), S::GroupEnded]);
     assert_numbered(&[
