@@ -4,7 +4,9 @@
 mod program;
 
 #[cfg(target_os = "linux")]
-use program::main;
+fn main() -> std::process::ExitCode {
+    program::run()
+}
 
 #[cfg(not(target_os = "linux"))]
 fn main() -> std::process::ExitCode {

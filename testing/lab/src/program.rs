@@ -42,7 +42,7 @@ enum Command {
     Operator(coterie_cli::command::Command),
 }
 
-pub(crate) fn main() -> ExitCode {
+pub(crate) fn run() -> ExitCode {
     if let Some(code) = coterie_cli::run_helper() {
         return code;
     }
