@@ -291,7 +291,8 @@ impl LineSink {
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::os::fd::OwnedFd;
     use std::os::unix::net::UnixStream;
