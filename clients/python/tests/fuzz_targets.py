@@ -148,9 +148,11 @@ def gossip(data: bytes) -> None:
     """Plays `data` to a gossip core with two neighbours. Fails after a duplicate, an invalid output or endless work.
 
     A line is `p` or `d` and a frame's payload, `b` for a broadcast, `l` for a new link, or `w` for 40 seconds.
+    With `k` as the first line, the cluster is secure, and every proof that is not empty is valid.
     """
     neighbours, now, delivered = {b"p": PEER, b"d": "10.0.0.1:4"}, 0.0, set()
-    member, receiver = core.Gossip(None), core.Gossip(None)
+    verify = (lambda proof, *_: 7 if proof else None) if data.startswith(b"k") else None
+    member, receiver = core.Gossip(verify), core.Gossip(None)
     member.handle_view(now, 5, {OWN: (5, 7), PEER: (4, 7)})
     member.handle_admission(now, coterie.MemberId(OWN, 5), None)
     receiver.handle_link(now, OWN)
@@ -220,7 +222,8 @@ def sync_frames(sender: str) -> bytes:
 
 
 def gossip_inputs() -> list[bytes]:
-    return [b"b\n" + sync_frames("p") + pause + sync_frames("d") + b"b\n" for pause in (b"", b"w\n" * 4 + b"l\n")]
+    inputs = [b"b\n" + sync_frames("p") + pause + sync_frames("d") + b"b\n" for pause in (b"", b"w\n" * 4 + b"l\n")]
+    return [*inputs, *(b"k\n" + it.replace(b'"proof": null', b'"proof": "%s"' % (b"ab" * 96)) for it in inputs)]
 
 
 def frame_inputs() -> list[bytes]:
@@ -258,8 +261,11 @@ def frame_inputs() -> list[bytes]:
     gossip = {**wire.place("origin_", "10.0.0.1:4"), "content": "hello", "incarnation": 6, "seq": 1}
     gossip["id"] = wire.named(gossip)
     signed = frame("p", "GOSSIP", **gossip, proof=closed.Guard({}, None).sign(gossip))
+    sixth_admission = admission().replace(b'"version": 5', b'"version": 6')
+    sixth_admission += frame("s", "COTERIE_CLUSTER_VERSION", version=6)
     return [
         *(admission() + pong + pong + push + update for push in pushes),
+        *(sixth_admission + pong + pong + push + update for push in pushes),
         *(admission() + hello + link for link in links),
         *(mode + admission() + hello + sync_frames("d") + sync_frames("p") + update for mode in (b"", b"k\n")),
         b"k\n" + admission() + hello + signed + update,

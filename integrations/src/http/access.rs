@@ -94,7 +94,7 @@ pub(crate) fn parse_token([file]: &[OptionFile; 1]) -> Result<String, String> {
     parse_secrets(&file.content).map_err(|reason| file.error(reason))
 }
 
-fn parse_secrets(content: &str) -> Result<String, &'static str> {
+pub(super) fn parse_secrets(content: &str) -> Result<String, &'static str> {
     let secrets: Vec<&str> =
         content.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).collect();
     let fits_header =

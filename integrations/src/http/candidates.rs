@@ -80,7 +80,7 @@ pub(crate) enum ReleaseJson {
 
 impl ReleaseJson {
     /// Chooses the variant by the first byte, because serde's error for an untagged enum does not name the cause.
-    fn parse(body: &[u8]) -> serde_json::Result<Self> {
+    pub(super) fn parse(body: &[u8]) -> serde_json::Result<Self> {
         if body.trim_ascii_start().starts_with(b"[") {
             serde_json::from_slice(body).map(ReleaseJson::Many)
         } else {

@@ -5,33 +5,42 @@ use std::net::Ipv4Addr;
 use axum::body::Body;
 use axum::extract::{Query, Request};
 
-use super::access::{Endpoints, Port, has_token, is_cross_origin, is_local};
-use super::candidates::{is_candidate_path, parse_ttl};
+use super::access::{Endpoints, Port, has_token, is_cross_origin, is_local, parse_secrets};
+use super::candidates::{ReleaseJson, parse_ttl, renewed_candidate};
+use super::connections::is_urgent;
 use super::history::HistoryParameters;
 use super::long_poll::{if_none_match, parse_wait};
 use super::members::RequiredTags;
 use super::proxies;
-use crate::candidates::Holding;
+use crate::message_history::MessageHistory;
 
 /// The node's token.
 const TOKEN: &str = "secret";
 
-/// Parses a request. The first line of `head` is the target, and the rest are headers.
+/// Parses a request. The first line of `head` is the target, and the rest are headers. The body also serves as a
+/// token file and as an event ID.
 pub fn http_request(head: &str, body: &[u8]) {
-    let _ = serde_json::from_slice::<Vec<Holding>>(body);
+    let _ = ReleaseJson::parse(body);
     let Some(mut request) = request_of(head) else { return };
     proxies::normalize(&mut request);
     let (request, _) = request.into_parts();
     let headers = &request.headers;
     assert!(!request.uri.path().starts_with("//"), "the access rules would not recognize {}", request.uri);
     assert!(!has_token(&request, TOKEN) || head.contains(TOKEN));
+    let text = String::from_utf8_lossy(body);
+    if let Ok(secrets) = parse_secrets(&text) {
+        assert!(
+            !has_token(&request, &secrets) || secrets.lines().any(|it| !it.is_empty() && head.contains(it))
+        );
+    }
+    assert_eq!(MessageHistory::default().position_of(&text), None, "a new history has issued no ID");
     if let Some(prefix) = proxies::prefix(headers) {
         assert!(!prefix.starts_with("//") && !is_local(&request));
     }
     if let Some(cursor) = if_none_match(headers) {
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
     }
-    let _ = (is_cross_origin(headers), is_candidate_path(request.uri.path()));
+    let _ = (is_cross_origin(headers), is_urgent(request.uri.path()), renewed_candidate(request.uri.path()));
     let _ =
         Query::<HistoryParameters>::try_from_uri(&request.uri).map(|parameters| parameters.0.into_query());
     let Ok(Query(query)) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri) else { return };

@@ -1,14 +1,23 @@
 //! The entry point through which `testing/fuzz` reaches the private parsers of checks. It is not a stable API.
 
-use super::grpc::decode_response;
+use hyper::HeaderMap;
+use hyper::header::HeaderValue;
+
+use super::grpc::{check_status, decode_response};
 use super::http::Answer;
 use super::url::{Url, scheme};
 
-/// Parses `url`, and `response` as a response and as a redirect's location. Panics if an invariant is violated.
+/// Parses `url`, and `response` as a response, a gRPC status and a redirect's location. Panics if an invariant is violated.
 pub fn http_exchange(url: &str, response: &[u8]) {
     let (Ok(text) | Err(text)) = Answer::of_first_line(response).map(|answer| answer.status);
     assert!(!text.contains(char::is_control), "{text:?} would break a line of the event log");
     let _ = decode_response(response);
+    if let Ok(value) = HeaderValue::from_bytes(response) {
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", value.clone());
+        trailers.insert("grpc-message", value);
+        assert!(check_status(&trailers).err().is_none_or(|text| !text.contains(char::is_control)));
+    }
     let Ok(url) = Url::parse(url) else { return };
     let redirect = url.join(&String::from_utf8_lossy(response));
     for url in redirect.into_iter().chain([url]) {

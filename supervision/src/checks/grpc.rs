@@ -69,7 +69,7 @@ async fn call(
     Ok(check_status(&trailers).and_then(|()| decode_response(&message)))
 }
 
-fn check_status(trailers: &HeaderMap) -> Result<(), String> {
+pub(super) fn check_status(trailers: &HeaderMap) -> Result<(), String> {
     let text = |name| trailers.get(name).map(|it| excerpt(&Vec::from_iter(percent_decode(it.as_bytes()))));
     match text("grpc-status").as_deref() {
         Some("0") => Ok(()),

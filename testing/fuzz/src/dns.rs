@@ -30,6 +30,7 @@ fn responder(domain: &str) -> Responder {
         members.push(Arc::new(Member { id, life: RunId(1), wire: Wire::Native, tags, updated: Epoch(1) }));
         let instances = vec![
             ServiceInstance::new("web", 80).with_tag(format!("v1.{number}")),
+            ServiceInstance::new("go.micro.web", 80).with_tag("v1"),
             ServiceInstance::new("six", 0).with_address("::1"),
             ServiceInstance::new("db", 5_432).with_address("db.example"),
             ServiceInstance::new("loop", 1).with_address(format!("loop.service.{domain}")),

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use coterie_common::message::SessionMessage;
 use coterie_common::{
-    Amounts, Pattern, Quota, RejectReason, Rejection, Scope, SecretKey, ServiceInstance, Tags, Timestamp,
-    Token, TokenSummary,
+    Amounts, ConsulFields, Pattern, Quota, RejectReason, Rejection, Scope, SecretKey, ServiceInstance,
+    TaggedAddress, Tags, Timestamp, Token, TokenSummary,
 };
 
 use crate::stream::Stream;
 use crate::{elections, tokens};
 
 /// The pieces of names and patterns. With so few, a name often matches a pattern or nearly does.
-const PIECES: [&str; 12] = ["a", "a", "a", "b", "b", "ab", "*", "-", ".", "A", "\u{e9}", "\n"];
+const PIECES: [&str; 12] = ["a", "a", "_", "b", "b", "ab", "*", "-", ".", "A", "\u{e9}", "\n"];
 
 /// The member's own IP address.
 const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
@@ -95,6 +95,15 @@ fn check_verdict(verdict: &Result<(), Rejection>, is_allowed: bool, subject: &st
     }
 }
 
+/// Returns an instance at the member's own address that also has a tagged address.
+fn tagged_instance(service: &str, address: &str) -> ServiceInstance {
+    let tagged_addresses =
+        [("wan".to_owned(), TaggedAddress { address: address.to_owned(), port: 0 })].into();
+    let mut instance = ServiceInstance::new(service, 80);
+    instance.consul = Some(Arc::new(ConsulFields { tagged_addresses, ..ConsulFields::default() }));
+    instance
+}
+
 pub(crate) fn target(input: &[u8]) {
     let mut stream = Stream::new(input);
     let scope = scope(&mut stream);
@@ -112,6 +121,15 @@ pub(crate) fn target(input: &[u8]) {
         let is_reachable = position == 0 || rules.any(|(_, allowed)| allowed.contains(&position));
         let verdict = scope.check_instance(OWN, &instance);
         check_verdict(&verdict, is_listed(&scope.services) && is_reachable, &name, &scope);
+
+        // Only the host of a tagged URL decides, whatever its path is.
+        let host = ADDRESSES[position];
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        let tagged = tagged_instance(&name, &format!("http://{host}:80/{name}"));
+        assert_eq!(scope.check_instance(OWN, &tagged).is_ok(), verdict.is_ok(), "{tagged:?} in {scope:?}");
+        if scope.check_instance(OWN, &tagged_instance(&name, &name)).is_ok() && scope.addresses.is_empty() {
+            assert!(name.is_empty() || name.contains(ADDRESSES[0]), "{name:?} is not the member's address");
+        }
 
         let own = tags(&mut stream);
         for tags in [scope.with_fixed_tags(&own), own] {

@@ -239,7 +239,7 @@ impl RunningServer {
 }
 
 /// Returns whether `path` is that of a probe, a candidate's request or a TTL report. These need no permit.
-fn is_urgent(path: &str) -> bool {
+pub(super) fn is_urgent(path: &str) -> bool {
     let consul_action = path.strip_prefix("/v1/agent/check/").and_then(|rest| rest.split('/').next());
     matches!(path, "/health" | "/ready")
         || is_candidate_path(path)
