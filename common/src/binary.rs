@@ -87,12 +87,14 @@ pub fn from_large_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
     if bytes.len() <= MESSAGE_BYTES_MAX {
         return from_bytes(bytes);
     }
-    finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG.with_limit::<LARGE_COUNTED_MAX>()))
+    from_trusted_bytes(bytes)
 }
 
-/// Like [`from_bytes`], but without a size limit, for data that this node wrote itself.
+/// Like [`from_bytes`], but with the limit of a backup, for data that a seed wrote.
+///
+/// Such data can be damaged. Without a limit, a false length would abort the process in the allocator.
 pub fn from_trusted_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedError> {
-    finish(bytes, bincode::serde::decode_from_slice(bytes, bincode::config::standard()))
+    finish(bytes, bincode::serde::decode_from_slice(bytes, CONFIG.with_limit::<LARGE_COUNTED_MAX>()))
 }
 
 fn finish<T>(
@@ -103,5 +105,21 @@ fn finish<T>(
         Ok((value, read)) if read == bytes.len() => Ok(value),
         Ok((_, read)) => Err(MalformedError(format!("{} trailing bytes", bytes.len() - read))),
         Err(error) => Err(MalformedError(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn false_length_is_an_error_in_every_decoder() {
+        for length in [LARGE_COUNTED_MAX as u64, 1 << 56, u64::MAX] {
+            let bytes = to_bytes(&length);
+            assert!(from_bytes::<String>(&bytes).is_err());
+            assert!(from_borrowed_bytes::<String>(&bytes).is_err());
+            assert!(from_large_bytes::<String>(&bytes).is_err());
+            assert!(from_trusted_bytes::<String>(&bytes).is_err());
+        }
     }
 }

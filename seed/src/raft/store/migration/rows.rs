@@ -151,7 +151,7 @@ fn translate_entry(index: u64, bytes: &[u8], previous: Option<LogId>) -> Result<
     Ok((id, to_bytes(&LogRow { id, payload })))
 }
 
-/// Decodes a row. The size limit keeps a row of another layout from causing a huge allocation. It counts decoded bytes,
+/// Decodes a row. The lower limit keeps a row of another layout from causing a large allocation. It counts decoded bytes,
 /// so it applies only to rows that cannot reach it.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let is_small = bytes.len() <= FRAME_BYTES_MAX / 16;
