@@ -13,7 +13,6 @@ use crate::registrations::error::RegistrationError::{self, Refused};
 
 impl Registration {
     /// Fails if a file defines the check `id` of this registration.
-    #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
     pub(super) fn check_is_not_declared(&self, id: &str) -> Result<(), RegistrationError> {
         let is_declared = self.check(id).is_some_and(|check| check.definition.is_declared);
         if is_declared { Err(belongs_to_a_file("check", id)) } else { Ok(()) }
