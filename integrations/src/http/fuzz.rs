@@ -18,7 +18,7 @@ use crate::message_history::MessageHistory;
 const TOKEN: &str = "secret";
 
 /// Parses a request. The first line of `head` is the target, and the rest are headers. The body also serves as a
-/// token file and as an event ID.
+/// token file and as the position in an event ID.
 pub fn http_request(head: &str, body: &[u8]) {
     let _ = ReleaseJson::parse(body);
     let Some(mut request) = request_of(head) else { return };
@@ -33,7 +33,9 @@ pub fn http_request(head: &str, body: &[u8]) {
             !has_token(&request, &secrets) || secrets.lines().any(|it| !it.is_empty() && head.contains(it))
         );
     }
-    assert_eq!(MessageHistory::default().position_of(&text), None, "a new history has issued no ID");
+    let history = MessageHistory::default();
+    let event_id = history.event_id(0).replacen('0', &text, 1);
+    assert_eq!(history.position_of(&event_id), (text == "0").then_some(0), "an empty history has one ID");
     if let Some(prefix) = proxies::prefix(headers) {
         assert!(!prefix.starts_with("//") && !is_local(&request));
     }
