@@ -33,7 +33,7 @@ const RUNNERS: &[(&str, &str)] = &[
     ("cargo sim --lying-disks", "lying_disks_violate_invariants"),
     ("cargo sim --scenario", "cargo sim --scenario"),
     ("cargo sim --runs 1 --from 1 --large", "run_with_300_peers_passes"),
-    ("cargo sim", "cargo sim --runs \"${COTERIE_SIM_RUNS:-500}\" --marks"),
+    ("cargo sim", "simulate \"${COTERIE_SIM_RUNS:-500}\""),
     (
         "cargo test --profile optimized -p coterie-lab --features hosts --test hosts",
         "optimized_test --test hosts",
