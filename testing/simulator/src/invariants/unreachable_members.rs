@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::message::SeedId;
-use coterie_common::{Endpoint, Instant, MemberId, ProbeTarget};
+use coterie_common::{Endpoint, Epoch, Instant, MemberId, ProbeTarget};
 use coterie_seed::core::entry::ReachabilityRecord;
 
 use crate::check::invariant::Invariant;
@@ -21,6 +21,9 @@ pub(super) struct UnreachableMembers {
     probed: BTreeMap<(ProbeTarget, bool), BTreeMap<SeedId, Instant>>,
     /// When each member's mark was committed.
     marked: BTreeMap<MemberId, Instant>,
+    /// When each mark was first committed, by the member and its previous change. A recovery from a second survivor commits
+    /// again the entries that the first survivor lacked, and their probes precede that recovery.
+    first_committed: BTreeMap<(MemberId, Epoch), Instant>,
 }
 
 impl UnreachableMembers {
@@ -39,7 +42,7 @@ impl UnreachableMembers {
         let seeds: BTreeSet<SeedId> =
             probes.filter(|(_, at)| Some(**at) >= since).map(|(seed, _)| *seed).collect();
         if !is_reachable {
-            self.marked.insert(id, now);
+            self.marked.insert(id, *self.first_committed.entry((id, record.change.after)).or_insert(now));
         }
         if truth.registry().is_majority(&seeds) {
             return Ok(());

@@ -189,6 +189,17 @@ fn abandoned_peer_cannot_leave() {
     assert!(marks.get("abandoned_peers_restarted") > 0);
 }
 
+/// A member is marked as unreachable, and the mark is cleared. The first recovery loses both entries, and the second commits
+/// them again. The probes from before the recoveries still justify them.
+#[test]
+fn mark_is_committed_again_by_a_second_survivor() {
+    let marks = run_pinned("mark_is_committed_again_by_a_second_survivor").marks;
+    assert_eq!(
+        (marks.get("recoveries_by_second_survivor"), marks.get("recoveries_with_lost_entries")),
+        (1, 2)
+    );
+}
+
 /// The answer to a history check is delayed. Another seed pushes a newer shard table meanwhile, and is then killed. The
 /// older table of the first seed shows no restore, so the owner keeps its shards.
 #[test]
