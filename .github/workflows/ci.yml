@@ -55,7 +55,7 @@ jobs:
       - name: Run .ci/full as root, because some parts create network namespaces
         env:
           PARTS: ${{ inputs.parts }}
-          # Full-length fuzzing takes 110 minutes, so it runs only on request.
+          # Full-length fuzzing takes two hours, so it runs only on request.
           COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
           COTERIE_SIM_RUNS: 2000
           COTERIE_NODE_RUNS: 1000
