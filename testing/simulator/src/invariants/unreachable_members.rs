@@ -21,7 +21,7 @@ pub(super) struct UnreachableMembers {
     probed: BTreeMap<(ProbeTarget, bool), BTreeMap<SeedId, Instant>>,
     /// When each member's mark was committed.
     marked: BTreeMap<MemberId, Instant>,
-    /// When each mark was first committed, by the member and its previous change. A recovery from a second survivor commits
+    /// When each mark was first committed, by the member and the entry's index. A recovery from a second survivor commits
     /// again the entries that the first survivor lacked, and their probes precede that recovery.
     first_committed: BTreeMap<(MemberId, Epoch), Instant>,
 }
@@ -41,8 +41,8 @@ impl UnreachableMembers {
         let probes = self.probed.get(&(target, is_reachable)).into_iter().flatten();
         let seeds: BTreeSet<SeedId> =
             probes.filter(|(_, at)| Some(**at) >= since).map(|(seed, _)| *seed).collect();
-        if !is_reachable {
-            self.marked.insert(id, *self.first_committed.entry((id, record.change.after)).or_insert(now));
+        if let Some(index) = self.marks.marked_at(id).filter(|_| !is_reachable) {
+            self.marked.insert(id, *self.first_committed.entry((id, index)).or_insert(now));
         }
         if truth.registry().is_majority(&seeds) {
             return Ok(());
@@ -68,7 +68,11 @@ impl Invariant for UnreachableMembers {
                     self.probed.entry((target, !is_dead)).or_default().insert(seed, now);
                 }
             }
-            Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => self.marked.clear(),
+            Observed::SeedsRestored { .. } => {
+                self.marked.clear();
+                self.first_committed.clear();
+            }
+            Observed::EntriesLost { .. } => self.marked.clear(),
             Observed::CatalogHeld { peer, epoch, catalog } if !truth.may_be_stale(peer) => {
                 let is_served = |id: &MemberId| catalog.endpoints_of(*id).iter().any(Endpoint::is_available);
                 if let Some(id) = self.marks.marked_in(epoch).find(is_served) {
