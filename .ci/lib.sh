@@ -23,7 +23,8 @@ as_root() {
 
 # install_debian COMMAND PACKAGE...: installs the packages unless the command is already there.
 install_debian() {
-  command -v "$1" >/dev/null && return
+  # Without the lock, the command could belong to a package that is not configured yet.
+  (lock_installations && command -v "$1" >/dev/null) && return
   shift
   install_debian_packages "$@"
 }
