@@ -432,9 +432,11 @@ fn revoked_member_needs_new_token() {
     cluster.start(revoked);
     wait_until("the revoked peer to be rejected", || !cluster.cluster.is_alive(revoked));
     let key = key_of(&cluster, 1);
-    let token = run(&["token", "--key-file", key.to_str().unwrap()]);
-    std::fs::write(cluster.path().join("join.token"), token.stdout).unwrap();
+    // The other peer shares the file, and its renewal takes one use.
+    let token = run(&["token", "--key-file", key.to_str().unwrap(), "--uses", "2"]);
     let mark = cluster.mark();
+    std::fs::write(cluster.path().join("join.token"), token.stdout).unwrap();
+    cluster.wait_for("the other peer's renewal", mark, &[other], |_, event| event.event == "TOKEN_RENEWED");
     cluster.start(revoked);
     cluster.wait_for("the peer to rejoin with a new token", mark, &[revoked], |_, event| {
         event.event == "JOINED"
