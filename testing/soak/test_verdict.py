@@ -85,7 +85,7 @@ class LimitTest(unittest.TestCase):
         for node, measure, limit in (
             ("seed", "memory", 64 * MIB + 480 * KIB + 1_000_000),
             ("seed", "store", 74 * MIB),
-            ("seed", "group series", 1_280),
+            ("seed", "group series", 1_536),
             ("peer", "memory", 44 * MIB + 40 * KIB + 500_000),
             ("peer", "event log", 130 * MIB),
         ):

@@ -6,8 +6,8 @@ from samples import KIB, LOG_FILE_BYTES, MIB, Sample
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
-# Each of a seed's shard groups has five metrics.
-GROUP_SERIES_MAX = 256 * 5
+# Each of a seed's shard groups has six metrics.
+GROUP_SERIES_MAX = 256 * 6
 
 # The share of a workload's operations that may fail. Some do while the seeds change their leader.
 FAILED_SHARE_MAX = 0.1
