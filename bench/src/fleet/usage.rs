@@ -37,10 +37,11 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Returns the busiest seed's CPU time for each of `count` events, in milliseconds, without its use at `rest`.
-    /// The result is NaN if no seed was busier than at rest.
+    /// The result is 0 if no seed was busier than at rest, and NaN if the system reports no CPU time.
     pub(super) fn cpu_ms_each(&self, rest: &Usage, count: f64) -> f64 {
-        let extra = self.cores.iter().zip(&rest.cores).map(|(busy, idle)| busy - idle);
-        extra.filter(|share| *share > 0.0).fold(f64::NAN, f64::max) * self.time.as_secs_f64() * 1e3 / count
+        let measured = self.cores.iter().zip(&rest.cores).filter(|(busy, _)| **busy > 0.0);
+        let extra = measured.map(|(busy, idle)| (busy - idle).max(0.0));
+        extra.fold(f64::NAN, f64::max) * self.time.as_secs_f64() * 1e3 / count
     }
 }
 
@@ -99,4 +100,17 @@ impl Meter {
 
 fn value(status: &SeedStatus, counter: Counter) -> u64 {
     status.metrics.counters.iter().find(|(name, _)| name == counter.name()).map_or(0, |(_, count)| *count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cost_is_a_number_whenever_cpu_time_is_measured() {
+        let usage =
+            |cores: [f64; 2]| Usage { time: Duration::from_secs(2), cores: cores.into(), ..Usage::default() };
+        let cost = |cores| usage(cores).cpu_ms_each(&usage([0.25, 0.5]), 10.0).to_string();
+        assert_eq!([[0.5, 0.25], [0.125, 0.25], [0.0, 0.0]].map(cost), ["50", "0", "NaN"]);
+    }
 }
