@@ -57,6 +57,7 @@ jobs:
           PARTS: ${{ inputs.parts }}
           # Full-length fuzzing takes two hours, so it runs only on request.
           COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
+          COTERIE_FUZZ_PROFILE: optimized
           COTERIE_SIM_RUNS: 2000
           COTERIE_NODE_RUNS: 1000
           COTERIE_RELEASES: ca2e877 5f91e979
