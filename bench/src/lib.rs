@@ -143,7 +143,7 @@ enum Benchmark {
     ///
     /// Runs the peers in this process, on real sockets, with 3 seeds as separate processes. Fails if a live peer is
     /// removed or a stopped peer stays in a view.
-    #[command(after_help = "Example:\n  coterie bench form --peers 2000")]
+    #[command(after_help = "Example:\n  coterie bench form --peers 1000")]
     Form(form::FormArgs),
     /// Hold a connection open until killed; used by the detect and memory benchmarks
     #[command(hide = true)]
