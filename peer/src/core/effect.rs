@@ -62,13 +62,8 @@ pub enum CandidacyRequest {
         /// Its number of shards.
         shards: u32,
     },
-    /// The application has taken a shard that waited for it since its grant.
-    Taken {
-        /// The shard.
-        shard: u32,
-        /// Its token.
-        token: u64,
-    },
+    /// The application has taken these shards, which waited for it since their grants. Each is named with its token.
+    Taken(Vec<(u32, u64)>),
     /// The application has stopped working on these shards, each named with its token. They may be lost already.
     Release(Vec<(u32, u64)>),
     /// The application has found the lease of a shard expired, on a clock that includes suspend. It may still be working.

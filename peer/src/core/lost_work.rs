@@ -4,15 +4,16 @@
 //! Every update omits the lost leaderships or shards, and the seeds hand them on at once. After a loss, the peer therefore
 //! sends no update until the latest deadline that it has published, or until the application has stopped all lost work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::Instant;
 
 /// The lost work of one kind of update. `K` identifies a leadership or a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct LostWork<K> {
-    /// The work that the application has not stopped, each with the value of `latest_lease_end` at its loss.
-    lost: BTreeMap<K, Instant>,
+    /// The work that the application has not stopped, by the value of `latest_lease_end` at its loss. No set is empty.
+    /// Thousands of shards share one deadline, so a step does not visit each.
+    lost: BTreeMap<Instant, BTreeSet<K>>,
     /// The latest end of a lease that the shell has published. The current lease may end sooner.
     latest_lease_end: Instant,
     /// Whether this peer had a lease at the last call of `record_lease`.
@@ -30,7 +31,7 @@ impl<K: Ord> LostWork<K> {
     /// ended. Call it in every step.
     #[must_use]
     pub(crate) fn record_lease(&mut self, now: Instant, until: Option<Instant>) -> bool {
-        self.lost.retain(|_, deadline| now < *deadline);
+        self.lost.retain(|deadline, _| now < *deadline);
         self.latest_lease_end = self.latest_lease_end.max(until.unwrap_or(Instant::START));
         std::mem::replace(&mut self.has_lease, until.is_some()) != self.has_lease
     }
@@ -41,21 +42,50 @@ impl<K: Ord> LostWork<K> {
 
     pub(crate) fn handle_lost(&mut self, now: Instant, work: K) {
         if now < self.latest_lease_end {
-            self.lost.insert(work, self.latest_lease_end);
+            self.lost.entry(self.latest_lease_end).or_default().insert(work);
         }
     }
 
     pub(crate) fn handle_stopped(&mut self, work: &K) {
-        self.lost.remove(work);
+        self.lost.retain(|_, remaining| {
+            remaining.remove(work);
+            !remaining.is_empty()
+        });
     }
 
     /// Returns when the application must have stopped all lost work, or `None` if it has.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.lost.values().copied().max()
+        self.lost.keys().next_back().copied()
     }
 
     /// Returns when an update that is due at `due_at` may be sent.
     pub(crate) fn postpone(&self, due_at: Instant) -> Instant {
         self.deadline().map_or(due_at, |deadline| deadline.max(due_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn deadline_is_the_latest_of_the_work_that_has_not_stopped() {
+        let at = |seconds| Instant::START + Duration::from_secs(seconds);
+        let mut work = LostWork::default();
+        for (shard, until) in [(1, 5), (2, 5), (2, 8), (3, 8)] {
+            let _ = work.record_lease(at(1), Some(at(until)));
+            work.handle_lost(at(1), shard);
+        }
+        work.handle_stopped(&3);
+        assert_eq!(work.deadline(), Some(at(8)));
+        work.handle_stopped(&2);
+        assert_eq!(work.deadline(), Some(at(5)));
+
+        let mut expired = work.clone();
+        let _ = expired.record_lease(at(5), None);
+        work.handle_stopped(&1);
+        assert_eq!((expired.deadline(), work.deadline()), (None, None));
     }
 }

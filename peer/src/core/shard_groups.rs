@@ -118,9 +118,12 @@ impl ShardGroups {
         self.candidacies.get_mut(&id).into_iter().for_each(OwnCandidacy::fail);
     }
 
-    /// Records that the application has taken a shard some time after its grant.
-    pub(crate) fn handle_taken(&mut self, now: Instant, id: CandidacyId, shard: u32, token: u64) {
-        self.candidacies.get_mut(&id).into_iter().for_each(|it| it.handle_taken(now, shard, token));
+    /// Records that the application has taken shards some time after their grants. Each is named with its token.
+    pub(crate) fn handle_taken(&mut self, now: Instant, id: CandidacyId, shards: &[(u32, u64)]) {
+        let Some(candidacy) = self.candidacies.get_mut(&id) else { return };
+        for &(shard, token) in shards {
+            candidacy.handle_taken(now, shard, token);
+        }
     }
 
     /// Gives up shards on which the application has stopped working. Each is named with its token.

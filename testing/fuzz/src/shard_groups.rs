@@ -111,7 +111,7 @@ pub(crate) fn inputs(stream: &mut Stream<'_>, seed: SeedSlot, candidacies: &mut 
         4 => CandidacyRequest::LeaseExpired { shard: stream.below(5) as u32, token: stream.below(16) },
         5 => CandidacyRequest::Withdraw,
         8 => CandidacyRequest::Fail,
-        9 => CandidacyRequest::Taken { shard: stream.below(5) as u32, token: stream.below(16) },
+        9 => CandidacyRequest::Taken(vec![(stream.below(5) as u32, stream.below(16))]),
         _ => return vec![from_seed(message(stream))],
     };
     vec![Input::Candidacy(id, request)]

@@ -124,9 +124,7 @@ impl Peer {
             Input::Unsubscribe(topic) => self.topics.release(&topic),
             Input::Candidacy(id, request) => match request {
                 CandidacyRequest::Join { group, shards } => self.join_shard_group(id, group, shards),
-                CandidacyRequest::Taken { shard, token } => {
-                    self.shard_groups.handle_taken(self.cx.now, id, shard, token);
-                }
+                CandidacyRequest::Taken(shards) => self.shard_groups.handle_taken(self.cx.now, id, &shards),
                 CandidacyRequest::Release(shards) => self.shard_groups.release(&mut self.cx, id, &shards),
                 CandidacyRequest::LeaseExpired { shard, token } => {
                     self.shard_groups.handle_lease_expired(&mut self.cx, id, shard, token);

@@ -1,6 +1,6 @@
 //! One candidacy of this peer: its number at the seeds, and the shards that it holds under that number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::record::{Topic, TopicState};
@@ -71,6 +71,8 @@ struct Submission {
     held_back: BTreeMap<u32, u64>,
     /// The held shards whose release is requested, each with the time of the request.
     requested: BTreeMap<u32, Instant>,
+    /// The same requests, oldest first. Every step reads the oldest, and there can be thousands.
+    requests_by_age: BTreeSet<(Instant, u32)>,
     /// The released shards that the topic still assigns to this number, each with its token.
     released: BTreeMap<u32, u64>,
     /// Whether releases of this candidacy took the last room in the last update, so that others may wait.
@@ -170,8 +172,8 @@ impl OwnCandidacy {
 
     /// Returns a shard that the application has kept for at least `time` since the request to release it.
     pub(super) fn requested_for(&self, now: Instant, time: Duration) -> Option<u32> {
-        let mut requested = self.submitted.as_ref()?.requested.iter();
-        requested.find(|(_, at)| now.since(**at) >= time).map(|(shard, _)| *shard)
+        let &(at, shard) = self.submitted.as_ref()?.requests_by_age.first()?;
+        (now.since(at) >= time).then_some(shard)
     }
 
     pub(super) fn end(&mut self) {
@@ -210,7 +212,8 @@ impl OwnCandidacy {
         let Some(submission) = self.submitted.as_mut().filter(|_| is_held) else { return false };
         let Some(Held { attempt, .. }) = submission.held.remove(&shard) else { return false };
         submission.released.insert(shard, token);
-        if submission.requested.remove(&shard).is_some() {
+        if let Some(requested_at) = submission.requested.remove(&shard) {
+            submission.requests_by_age.remove(&(requested_at, shard));
             self.pauses.handle_uncounted_end(&shard, attempt, cx.now);
         } else if let Some(pause) = self.pauses.count_end(shard, attempt, cx.now)
             && cx.now >= self.next_log_at
@@ -305,9 +308,10 @@ impl OwnCandidacy {
     }
 
     fn request_release(&mut self, cx: &mut Context, mut shards: Vec<u32>) {
-        let Some(Submission { requested, .. }) = &mut self.submitted else { return };
+        let Some(Submission { requested, requests_by_age, .. }) = &mut self.submitted else { return };
         shards.retain(|shard| !requested.contains_key(shard));
         requested.extend(shards.iter().map(|shard| (*shard, cx.now)));
+        requests_by_age.extend(shards.iter().map(|shard| (cx.now, *shard)));
         if !shards.is_empty() {
             cx.log(self.line("SHARDS_RELEASING", shards.len()));
             cx.emit(Effect::Candidacy(self.id, CandidacyEvent::ReleaseRequested(shards)));

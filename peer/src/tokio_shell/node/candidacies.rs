@@ -135,7 +135,7 @@ impl CandidacyHandle {
         while let Some((index, (shard, granted_at))) = offers.shards.pop_first() {
             if shard.state() == ShardState::Owned {
                 if time_including_suspend() >= granted_at + REPORTED_WAIT {
-                    let taken = CandidacyRequest::Taken { shard: index, token: shard.token };
+                    let taken = CandidacyRequest::Taken(vec![(index, shard.token)]);
                     let _ = self.requests.send((self.id, taken));
                 }
                 return Poll::Ready(Some(shard));
@@ -180,7 +180,7 @@ impl Drop for CandidacyHandle {
 pub(super) struct CandidacyTable {
     started: mpsc::UnboundedReceiver<(CandidacyId, Published)>,
     requests: (Requests, mpsc::UnboundedReceiver<(CandidacyId, CandidacyRequest)>),
-    /// A request that was read while releases were being merged, or that waits until the dropped candidacies have ended.
+    /// A request that was read while others were being merged, or that waits until the dropped candidacies have ended.
     next_request: Option<(CandidacyId, CandidacyRequest)>,
     dropped: Dropped<CandidacyId>,
     candidacies: BTreeMap<CandidacyId, Published>,
@@ -206,7 +206,7 @@ impl CandidacyTable {
         )
     }
 
-    /// Waits for the next request of a handle. Releases that follow each other become one input.
+    /// Waits for the next request of a handle.
     pub(super) async fn next(&mut self) -> Option<Input> {
         loop {
             let (id, request) = match self.next_request.take() {
@@ -250,23 +250,34 @@ impl CandidacyTable {
             self.dropped.push(id);
             return None;
         }
-        if let CandidacyRequest::Release(shards) = &mut request {
-            while self.next_request.is_none() {
-                match self.requests.1.try_recv() {
-                    Ok((other, CandidacyRequest::Release(more))) if other == id => shards.extend(more),
-                    Ok(other) => self.next_request = Some(other),
-                    Err(_) => break,
-                }
-            }
-            if let Some(Published { shards: held, .. }) = self.candidacies.get_mut(&id) {
-                for (shard, token) in shards.iter() {
-                    if held.get(shard).is_some_and(|(current, _)| current == token) {
-                        held.remove(shard);
-                    }
+        self.merge_queued(id, &mut request);
+        if let CandidacyRequest::Release(shards) = &request
+            && let Some(Published { shards: held, .. }) = self.candidacies.get_mut(&id)
+        {
+            for (shard, token) in shards {
+                if held.get(shard).is_some_and(|(current, _)| current == token) {
+                    held.remove(shard);
                 }
             }
         }
         Some(Input::Candidacy(id, request))
+    }
+
+    /// Adds the shards of the following requests of the same kind. A step for each of thousands would delay the pings.
+    fn merge_queued(&mut self, id: CandidacyId, request: &mut CandidacyRequest) {
+        use CandidacyRequest::{Release, Taken};
+
+        while matches!(request, Release(_) | Taken(_))
+            && self.next_request.is_none()
+            && let Ok((other, next)) = self.requests.1.try_recv()
+        {
+            match (&mut *request, next) {
+                (Release(shards), Release(more)) | (Taken(shards), Taken(more)) if other == id => {
+                    shards.extend(more);
+                }
+                (_, next) => self.next_request = Some((other, next)),
+            }
+        }
     }
 
     /// Publishes a change of a candidacy, and forgets the candidacy if the change is final.
@@ -315,5 +326,25 @@ impl CandidacyTable {
         };
         published.state.send_replace(last);
         self.candidacies.remove(&id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use CandidacyRequest::{Release, Taken};
+
+    #[test]
+    fn consecutive_requests_of_one_kind_and_candidacy_become_one_input() {
+        let (mut table, handle) = CandidacyTable::new(ActiveUntil::default());
+        let shards: Vec<(u32, u64)> = (0..1_000).map(|shard| (shard, 7)).collect();
+        let mut expected = Vec::new();
+        for (id, kind) in [1, 2, 2, 1].map(CandidacyId).into_iter().zip([Taken, Taken, Release, Release]) {
+            for shard in &shards {
+                handle.requests.send((id, kind(vec![*shard]))).unwrap();
+            }
+            expected.push(Input::Candidacy(id, kind(shards.clone())));
+        }
+        assert_eq!(table.take_queued(), expected);
     }
 }

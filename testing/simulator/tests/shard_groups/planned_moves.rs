@@ -91,6 +91,18 @@ fn hanging_release_delays_one_shard_and_causes_a_warning() {
     );
 }
 
+#[test]
+fn late_release_clears_its_warning() {
+    let slow = Worker { release_delay: RELEASE_WARNING_AFTER + 10_000 * MS, ..WORKER };
+    let until = AT + slow.release_delay.as_millis() as u64 + 8_000;
+    let plan = with_third(slow, fenced([(AT, Fault::JoinGroup(3, WORKER)), (until, Fault::Heal)]));
+    let warnings = Timeline::of(&plan).warnings;
+    let of_releases = warnings.iter().filter(|(.., text)| text.starts_with("a release of a shard hangs"));
+    let cleared: Vec<_> =
+        of_releases.map(|(_, peer, text)| (*peer, text.contains("cleared after"))).collect();
+    assert_eq!(cleared, [(2, false), (2, true)], "{warnings:?}");
+}
+
 /// The only candidate gets each shard back under a new token.
 #[test]
 fn repeated_release_does_not_end_a_later_ownership() {
