@@ -132,9 +132,10 @@ impl Simulation {
     /// copies lose together. It also requires a bootstrapped cluster, which can then replace the seed.
     pub(super) fn restore_directory(&mut self, index: usize) {
         let committed = self.raft.committed();
-        if self.is_before_bootstrap()
-            || !self.can_do_without(index, |seed| seed.replica.written() >= committed)
-        {
+        // A deposed leader's log can be long enough and hold other entries.
+        let has_all =
+            |seed: &SeedHost| seed.replica.written().min(self.raft.committed_in(&seed.replica)) >= committed;
+        if self.is_before_bootstrap() || !self.can_do_without(index, has_all) {
             return;
         }
         let Some(copy) = self.seeds[index].take_copy() else { return };

@@ -200,6 +200,16 @@ fn mark_is_committed_again_by_a_second_survivor() {
     );
 }
 
+/// An isolated former leader has a long log that lacks a committed entry. Only the other two seeds have that entry, so
+/// the simulator must put neither back on an older copy of its directory.
+#[test]
+fn uncommitted_entries_do_not_permit_an_older_copy() {
+    assert_eq!(
+        run_pinned("uncommitted_entries_do_not_permit_an_older_copy").marks.get("directories_restored"),
+        0
+    );
+}
+
 /// The answer to a history check is delayed. Another seed pushes a newer shard table meanwhile, and is then killed. The
 /// older table of the first seed shows no restore, so the owner keeps its shards.
 #[test]
