@@ -23,7 +23,7 @@ EXTENSION_VERSION = 4
 READS_SERVICES_VERSION = 5
 """The first version at which a member can decline urgent pushes of withdrawals."""
 
-RELEASE = "python-0.3.0"
+RELEASE = "python-0.4.0"
 
 MESSAGE_BYTES_MAX = 64 << 20
 """The size of all parts of one message. It is twice what a seed queues for a connection."""

@@ -33,7 +33,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.3.0
+          image: registry.example.com/coterie:0.4.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
@@ -107,7 +107,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.3.0
+          image: registry.example.com/coterie:0.4.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
