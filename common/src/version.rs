@@ -12,8 +12,9 @@
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
 //!
 //! The versions up to [`Version::SIXTH`] are frozen. A new feature adds one variant to `SessionMessage`, which wraps an
-//! enum of the feature's messages.
+//! enum of the feature's messages. Each new struct ends with [`Extensions`], so that it can gain optional fields.
 //!
+//! [`Extensions`]: crate::extensions::Extensions
 //! [`Message::Versions`]: crate::Message::Versions
 //! [`Message::version`]: crate::Message::version
 
@@ -45,8 +46,10 @@ impl Version {
     /// broadcasts, changes of single instances, unreachable members, failing candidates, renewed join tokens, Consul's
     /// names and fields, and the history.
     pub const SIXTH: Version = Version(6);
+    /// Adds the messages for slow links, and the comparison of the seeds' state. It is not frozen yet.
+    pub const SEVENTH: Version = Version(7);
     /// The highest version that this program supports.
-    pub const LATEST: Version = Version::SIXTH;
+    pub const LATEST: Version = Version::SEVENTH;
 }
 
 impl Default for Version {
