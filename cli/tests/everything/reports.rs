@@ -184,7 +184,7 @@ pub(super) fn explain_text(fixture: &mut Fixture, name: &str) {
     assert!(voters.count() >= 2, "{text}");
     let alive = fixture.member("web").address;
     fixture.assert_fails(&format!("{name} {alive}"), "has no record of that death");
-    let upgrade = "*: the cluster version rose to 6; cause: an operator's request".to_owned();
+    let upgrade = format!("*: the cluster version rose to {}; cause: an operator's request", Version::LATEST);
     wait_for_some_lines(fixture, &format!("{name} --cluster"), [upgrade]);
 }
 

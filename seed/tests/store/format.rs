@@ -167,6 +167,7 @@ async fn format_follows_snapshot_that_replaces_upgrade_entry() {
         (Version::FOURTH, 8),
         (Version::FIFTH, 9),
         (Version::SIXTH, 10),
+        (Version::SEVENTH, 11),
     ] {
         let (disk, mut store) = bootstrapped(Version::FIRST).await;
         append(&mut store, 2, upgrade()).await;

@@ -465,16 +465,16 @@ fn other_store_format_is_rejected_untouched() {
     set_format(directory.path(), Some(&to_bytes(&1_u32)));
     assert_eq!(
         open_error().as_deref(),
-        Some("the store has format 1, but this program supports formats 5-10; run the release that wrote it")
+        Some("the store has format 1, but this program supports formats 5-11; run the release that wrote it")
     );
     set_format(directory.path(), Some(&to_bytes(&4_u32)));
     assert!(open_error().is_some_and(|error| error.starts_with("the store has format 4,")));
-    set_format(directory.path(), Some(&to_bytes(&11_u32)));
+    set_format(directory.path(), Some(&to_bytes(&12_u32)));
     assert_eq!(
         open_error().as_deref(),
         Some(
-            "the store is at cluster version 7 (format 11), but this program supports versions 1-6; run a release \
-             that supports version 7"
+            "the store is at cluster version 8 (format 12), but this program supports versions 1-7; run a release \
+             that supports version 8"
         )
     );
     set_format(directory.path(), None);
