@@ -278,7 +278,9 @@ async fn count_views(
             }
             ConnectionEvent::Message { message: Message::Close(reason), .. } => reason.to_string(),
             ConnectionEvent::Ended(reason) => reason.unwrap_or_else(|| "no reason given".to_owned()),
-            ConnectionEvent::Message { .. } | ConnectionEvent::Drained => continue,
+            ConnectionEvent::Message { .. } | ConnectionEvent::Progress(_) | ConnectionEvent::Drained => {
+                continue;
+            }
         };
         return drop(counted.send_replace(Err(reason)));
     }

@@ -110,7 +110,7 @@ async fn answer_probes(socket: TcpListener, identity_at: impl Fn(SocketAddr) -> 
                         let _ = outbox.send_message(&pong, wire, address);
                     }
                 }
-                ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}
+                ConnectionEvent::Message { .. } | ConnectionEvent::Progress(_) | ConnectionEvent::Drained => {}
                 ConnectionEvent::Ended(_) => {
                     outboxes.remove(&key);
                 }

@@ -70,6 +70,7 @@ async fn follow(
     let first_view_deadline = clock.now() + ANSWER_TIME_MAX;
     loop {
         let end = end.map(|end| if shown.has_view { end } else { end.max(first_view_deadline) });
+        let end = end.filter(|_| shown.has_view || !session.is_transferring());
         let ping_at = clock.now() + PING_EVERY;
         let until = end.map_or(ping_at, |end| end.min(ping_at));
         match timeout_at(clock.timer(until), session.next()).await {
@@ -87,6 +88,8 @@ async fn follow(
                     }
                 }
             }
+            // Each status would wait behind the transfer.
+            Err(_) if session.is_transferring() && (!shown.has_view || until == ping_at) => session.ping()?,
             Err(_) if end.is_some_and(|end| clock.now() >= end) => {
                 return if shown.has_view {
                     Ok(())

@@ -55,6 +55,7 @@ pub mod shards;
 mod short_line;
 pub mod timeouts;
 pub mod token;
+pub mod transfer;
 pub mod version;
 pub mod view;
 pub mod warnings;

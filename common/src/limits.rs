@@ -145,10 +145,18 @@ const _: () = assert!(2 * GOSSIP_REQUESTS_MAX < OUTBOX_FRAMES_MAX / 100);
 /// The maximum number of inbound frames queued for the core, over all connections. TCP applies backpressure beyond it.
 pub const INBOX_FRAMES_MAX: usize = 1_024;
 
-/// The maximum time from the first to the last byte of a frame. 1 MiB takes 8 s at 1 Mbit/s.
+/// The minimum average rate of a message that is under way, in bytes per second and connection.
+pub const TRANSFER_RATE_MIN: u32 = 1 << 10;
+
+/// How far a message that has begun to arrive may fall behind [`TRANSFER_RATE_MIN`]. Each KiB that has arrived adds a
+/// second, up to [`WRITE_TIME_MAX`].
 pub const FRAME_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum time that one write to a connection may block.
+/// How long a session or a request waits after the last progress of a transfer. Retransmissions on a congested link cause
+/// pauses of seconds, and Linux closes the connection after this time.
+pub const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// How far the delivery of queued data may fall behind [`TRANSFER_RATE_MIN`].
 pub const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum number of concurrent TLS handshakes. Each costs 0.5 ms of CPU. A further one evicts an old one.

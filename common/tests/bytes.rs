@@ -16,14 +16,15 @@ use coterie_common::history::{
     UpdateKind,
 };
 use coterie_common::message::{
-    Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, Credentials, DeathProposal,
-    DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures, Head, History,
-    Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage, LogPosition,
-    MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction, OwnRequest,
-    ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay, Renewal,
-    RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
+    Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, ContentDigest, Credentials,
+    DeathProposal, DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures,
+    Head, History, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage,
+    LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction,
+    OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay,
+    Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
     SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, ViewDigest, Vote, VoteReply,
+    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, TransferMessage, ViewDigest,
+    Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -838,6 +839,28 @@ fn sixth_version_matches_recorded_bytes() {
     assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
 }
 
+/// Returns each transfer message with the bytes that follow its outer variants.
+fn transfer_messages() -> [(Message, &'static str); 6] {
+    let digest = || ContentDigest { epoch: Epoch(9), hash: 7, extensions: Default::default() };
+    [
+        (TransferMessage::Hold, "00"),
+        (TransferMessage::Offer, "01"),
+        (TransferMessage::Fetch(Some(Epoch(8))), "020108"),
+        (TransferMessage::Resumed(Incarnation(3), digest()), "0303090700"),
+        (TransferMessage::DigestRequest, "04"),
+        (TransferMessage::Digest(digest()), "05090700"),
+    ]
+    .map(|(message, bytes)| (Message::Session(SessionMessage::Transfer(message)), bytes))
+}
+
+#[test]
+fn transfer_messages_keep_their_bytes() {
+    for (message, bytes) in transfer_messages() {
+        assert_eq!(message.version(), Version::SEVENTH);
+        assert_eq!(hex(&codec::encode(&message, Wire::Native, at(1))[4..]), format!("05044e{bytes}"));
+    }
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
@@ -878,7 +901,8 @@ fn every_message_kind_is_covered() {
             .chain(third_version())
             .chain(fourth_version())
             .chain(fifth_version())
-            .chain(sixth_version());
+            .chain(sixth_version())
+            .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();
         kinds.iter().filter(|kind| kind.starts_with(prefix)).count()

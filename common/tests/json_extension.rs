@@ -8,7 +8,8 @@ use coterie_common::frame::Frames;
 use coterie_common::limits::{GROUP_SHARDS_MAX, MEMBERS_MAX, TAG_BYTES_MAX};
 use coterie_common::log_event::hex;
 use coterie_common::message::{
-    Cause, CloseReason, ClusterId, Lease, OwnRequest, Roster, SeedId, SessionMessage,
+    Cause, CloseReason, ClusterId, ContentDigest, Lease, OwnRequest, Roster, SeedId, SessionMessage,
+    TransferMessage,
 };
 use coterie_common::record::{RecordAnswer, RecordKind, Topic, TopicChanges, TopicUpdate};
 use coterie_common::shard_group::{CandidateId, Grant, ShardChanges};
@@ -256,6 +257,33 @@ fn only_an_extended_session_gets_the_new_frames() {
         assert!(PAGE.contains(&format!("| `{name}` |")), "{name} is not documented");
         assert_eq!(frames(&message), [expected]);
         assert!(encode(&message, Wire::Json, id(1, 0).address).is_empty(), "{message:?}");
+    }
+}
+
+#[test]
+fn transfer_messages_have_their_documented_forms() {
+    let message = |it| Message::Session(SessionMessage::Transfer(it));
+    for (frame, expected) in [
+        (json!({"type": "COTERIE_HOLD_VIEW"}), TransferMessage::Hold),
+        (json!({"type": "COTERIE_FETCH"}), TransferMessage::Fetch(None)),
+        (json!({"type": "COTERIE_FETCH", "epoch": 4}), TransferMessage::Fetch(Some(Epoch(4)))),
+        (json!({"type": "COTERIE_DIGEST_REQUEST"}), TransferMessage::DigestRequest),
+    ] {
+        assert_eq!(request(&frame), message(expected));
+    }
+    let digest = || ContentDigest { epoch: Epoch(9), hash: 255, extensions: Default::default() };
+    for (sent, expected) in [
+        (TransferMessage::Offer, json!({"type": "COTERIE_OFFER"})),
+        (
+            TransferMessage::Resumed(Incarnation(8), digest()),
+            json!({"type": "COTERIE_RESUMED", "incarnation": 8, "epoch": 9, "digest": "00000000000000ff"}),
+        ),
+        (
+            TransferMessage::Digest(digest()),
+            json!({"type": "COTERIE_DIGEST", "epoch": 9, "digest": "00000000000000ff"}),
+        ),
+    ] {
+        assert_eq!(frames(&message(sent)), [expected]);
     }
 }
 

@@ -23,9 +23,6 @@ use crate::evidence::Evidence;
 use crate::feed::{Feed, FeedItem};
 use crate::messages::{Messages, Queued};
 
-/// How long one seed may take to accept a connection and answer a request.
-const SEED_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// How long [`LocalMember::set_tags`] waits for the seeds. It matches their own limit for a request.
 const SET_TAGS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -322,9 +319,8 @@ impl LocalMember {
         let task = self.runtime.spawn(async move {
             let mut seeds = Failover::new(&auth, handle.seeds().await.ok_or(Error::Ended)?);
             while let Some(session) = seeds.next_session().await {
-                let timed_out = session.failure(&format!("timed out after {SEED_QUERY_TIMEOUT:?}"));
-                let answer = tokio::time::timeout(SEED_QUERY_TIMEOUT, query(session)).await;
-                if let Some(answer) = seeds.check(answer.unwrap_or(Err(timed_out))) {
+                // The session limits each request, and extends the limit while the answer is arriving.
+                if let Some(answer) = seeds.check(query(session).await) {
                     return Ok(answer);
                 }
             }

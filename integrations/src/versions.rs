@@ -110,29 +110,30 @@ pub struct VersionSurvey {
 }
 
 impl VersionSurvey {
-    /// Queries all seeds that `first` lists, concurrently. A seed that takes longer than `time_limit` counts as failed.
+    /// Queries all seeds that `first` lists, concurrently. A seed counts as failed if its connection or its status
+    /// takes longer than `time_limit`.
     pub async fn take(
         auth: &Authenticator,
         first: &SeedStatus,
         scope: SurveyScope,
         time_limit: Duration,
     ) -> Self {
-        let queries = first.seeds.iter().map(|(seed, _)| query_seed(auth, seed, first.cluster, scope));
-        let queries: Vec<_> = queries.map(|query| timeout(time_limit, query)).collect();
+        let queries =
+            first.seeds.iter().map(|(seed, _)| query_seed(auth, seed, first.cluster, scope, time_limit));
+        let queries: Vec<_> = queries.collect();
         let mut survey = VersionSurvey { cluster_version: None, seeds: Vec::new(), members: BTreeMap::new() };
         for ((seed, _), answer) in first.seeds.iter().zip(join_all(queries).await) {
             let build = match answer {
-                Ok(Ok((build, cluster_version, reports))) => {
+                Ok((build, cluster_version, reports)) => {
                     survey.cluster_version = survey.cluster_version.max(Some(cluster_version));
                     let builds = reports.iter().map(|r| (r.member, NodeBuild::of(r.build.as_ref())));
                     survey.members.extend(builds);
                     Ok(build)
                 }
-                Ok(Err(failure)) => {
+                Err(failure) => {
                     let text = failure.to_string();
                     Err(text.strip_prefix(&format!("{seed}: ")).unwrap_or(&text).to_owned())
                 }
-                Err(_) => Err(format!("no answer within {}", humantime::format_duration(time_limit))),
             };
             survey.seeds.push((seed.clone(), build));
         }
@@ -154,9 +155,11 @@ async fn query_seed(
     seed: &str,
     cluster: Option<ClusterId>,
     scope: SurveyScope,
+    time_limit: Duration,
 ) -> Result<(NodeBuild, Version, Vec<MemberReport>), Failure> {
-    let mut session = Observer::open(auth, seed).await?;
-    if session.status().await?.cluster != cluster {
+    let late = |_| Failure::running(format!("no answer within {}", humantime::format_duration(time_limit)));
+    let mut session = timeout(time_limit, Observer::open(auth, seed)).await.map_err(late)??;
+    if timeout(time_limit, session.status()).await.map_err(late)??.cluster != cluster {
         return Err(session.failure("not in this cluster"));
     }
     let reports = match scope {

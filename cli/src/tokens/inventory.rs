@@ -9,7 +9,7 @@ use std::time::Duration;
 use coterie_common::clock::wall;
 use coterie_common::election::check_name;
 use coterie_common::message::SeedStatus;
-use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
+use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{TokenId, TokenSummary, Version};
 use coterie_seed::tokio_shell::token_use::request_tokens;
@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use super::listed::{ListedToken, Signer};
 use crate::seed_client::{AnySeed, no_seed, staleness_warning};
 
-/// The time that a seed gets to connect and answer, if the list is the command's result.
-pub(crate) const FULL_WAIT: Duration = ANSWER_TIME_MAX.saturating_mul(2);
+/// The wait if the list is the command's result. Only the session's own timeouts apply, which allow for a slow link.
+pub(crate) const FULL_WAIT: Duration = Duration::MAX;
 
 /// The time that a seed gets if the list only adds advice to another command.
 pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(3);

@@ -10,5 +10,6 @@ mod quorum;
 pub(crate) mod secure;
 mod seed_changes;
 mod seeds;
+mod slow_link;
 mod token_renewals;
 mod tokens;

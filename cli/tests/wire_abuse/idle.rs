@@ -55,7 +55,7 @@ fn incomplete_frames_time_out_without_blocking() {
     assert!(!cluster.stderr().contains("panicked"), "{}", cluster.stderr());
 }
 
-/// `FRAME_TIME_MAX` limits the time from the first to the last byte of a frame, not the time between two bytes.
+/// A frame must keep `TRANSFER_RATE_MIN`, so a byte now and then does not keep the connection open.
 #[test]
 fn slowly_sent_frame_times_out() {
     let cluster = native_cluster(1, 1);

@@ -38,6 +38,7 @@ mod seeds;
 mod session;
 mod soft_state;
 mod sync;
+mod transfer;
 
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +73,7 @@ pub use session::{
 };
 pub use soft_state::{ProbeCapacity, SoftState};
 pub use sync::{Expired, Head, OriginSummary, Span, SyncMessage};
+pub use transfer::{ContentDigest, TransferMessage};
 
 use crate::limits::{LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::{Address, Build, Epoch, Incarnation, MemberId, RunId, Timestamp, Version};

@@ -324,6 +324,10 @@ pub enum SessionMessage {
     History(super::history::HistoryMessage),
     /// Observer: requests `Seeds` with every current seed, including those that do not vote yet.
     SeedsRequest,
+
+    // ---- version 7 ----
+    /// Both ends: offers or requests an admission, or compares views without sending them.
+    Transfer(super::TransferMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -336,6 +340,19 @@ pub struct Outages {
 }
 
 impl SessionMessage {
+    /// Returns whether this is a part of an answer, and another part follows.
+    pub fn is_continued(&self) -> bool {
+        match self {
+            SessionMessage::Overlay(part) => !part.is_empty(),
+            SessionMessage::Progress(part) => !part.is_empty(),
+            SessionMessage::Past(part) => !part.is_empty(),
+            SessionMessage::Reports(part) => !part.is_empty(),
+            SessionMessage::Tokens(part) => !part.is_empty(),
+            SessionMessage::Backup(Ok(part)) => !part.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Returns the first version that has this message.
     pub fn version(&self) -> Version {
         match self {
@@ -417,6 +434,7 @@ impl SessionMessage {
             SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
                 Version::SIXTH
             }
+            SessionMessage::Transfer(_) => Version::SEVENTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

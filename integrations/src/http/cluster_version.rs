@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::{Version, View};
 use tokio::time::timeout;
 
@@ -19,9 +20,14 @@ pub(crate) async fn version_below(shared: &HttpState, view: &View, needed: Versi
     if confirmed.is_some_and(|(cluster, version)| Some(cluster) == view.cluster() && version >= needed) {
         return None;
     }
-    let (status, session) =
-        timeout(VERSION_TIME_MAX, shared.seeds().any_status_with_session()).await.ok()?.ok()?;
-    let version = session.cluster_version();
-    shared.cluster_version.send_replace(Some((status.cluster?, version)));
+    // The query outlasts this request. Otherwise every request would wait in vain for distant seeds.
+    let shared = shared.clone();
+    let query = tokio::spawn(async move {
+        let (status, session) =
+            timeout(ANSWER_TIME_MAX, shared.seeds().any_status_with_session()).await.ok()?.ok()?;
+        shared.cluster_version.send_replace(Some((status.cluster?, session.cluster_version())));
+        Some(session.cluster_version())
+    });
+    let version = timeout(VERSION_TIME_MAX, query).await.ok()?.ok()??;
     (version < needed).then_some(version)
 }

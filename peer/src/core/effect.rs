@@ -7,6 +7,7 @@ use bytes::Bytes;
 use coterie_common::history::Claims;
 use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::record::Topic;
+use coterie_common::transfer::Progress;
 use coterie_common::{
     Address, Advertisement, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders,
     MemberId, Message, ProbeOrder, Rejection, Tags, Token, Wire,
@@ -241,6 +242,20 @@ pub enum Input {
     SessionUp {
         /// The seed.
         seed: SeedSlot,
+    },
+    /// A long message is under way on a session.
+    SessionProgress {
+        /// The seed.
+        seed: SeedSlot,
+        /// The direction and state of the transfer.
+        progress: Progress,
+    },
+    /// A long message is under way on another connection.
+    LinkProgress {
+        /// The connection.
+        connection: ConnectionId,
+        /// The direction and state of the transfer.
+        progress: Progress,
     },
     /// A session failed to open or has ended. In both cases the core redials after a backoff.
     SessionDown {

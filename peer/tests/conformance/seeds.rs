@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::message::{
-    CloseReason, Joiner, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics, SeedStatus,
-    SessionMessage,
+    CloseReason, ContentDigest, Joiner, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics,
+    SeedStatus, SessionMessage, TransferMessage,
 };
 use coterie_common::record::{Record, RecordAnswer};
 use coterie_common::rejoin::REJOIN_WARNING;
@@ -31,6 +31,8 @@ struct Session {
     member: Option<MemberId>,
     sent_epoch: Option<Epoch>,
     has_topic: bool,
+    holds_view: bool,
+    offered: Option<MemberId>,
 }
 
 /// All logs and seeds of one case.
@@ -125,7 +127,17 @@ impl Seeds {
     pub(super) fn open(&mut self, slot: SeedSlot, name: &str) {
         let seed = name.parse::<Address>().unwrap().port() - SEED_PORTS;
         if self.running.contains_key(&seed) {
-            self.sessions.insert(slot, Session { seed, member: None, sent_epoch: None, has_topic: false });
+            self.sessions.insert(
+                slot,
+                Session {
+                    seed,
+                    member: None,
+                    sent_epoch: None,
+                    has_topic: false,
+                    holds_view: false,
+                    offered: None,
+                },
+            );
             self.inputs.push_back(Input::SessionUp { seed: slot });
         } else {
             self.inputs.push_back(Input::SessionDown { seed: slot, reason: "is not running".to_owned() });
@@ -238,6 +250,15 @@ impl Seeds {
                 self.push(slot);
                 self.sessions.get_mut(&slot).unwrap().has_topic = !self.seed(slot).start.has("topics-once");
             }
+            SessionMessage::Transfer(TransferMessage::Hold) => {
+                self.sessions.get_mut(&slot).unwrap().holds_view = true
+            }
+            SessionMessage::Transfer(TransferMessage::Fetch(epoch)) => {
+                self.admit(slot, self.sessions[&slot].offered.unwrap(), epoch)
+            }
+            SessionMessage::Transfer(TransferMessage::DigestRequest) => {
+                self.send(slot, [SessionMessage::Transfer(TransferMessage::Digest(digest(&log)))])
+            }
             _ if !self.seed(slot).has_quorum => {}
             SessionMessage::Register(joiner) => self.handle_register(slot, &joiner),
             SessionMessage::Confirm(member) => self.handle_read(slot, member),
@@ -269,12 +290,31 @@ impl Seeds {
             log.join(port, joiner.run_id);
             self.push_all();
         }
+        let member = self.log(slot).members[&port].id;
+        if self.sessions[&slot].holds_view {
+            self.sessions.get_mut(&slot).unwrap().offered = Some(member);
+            self.send(slot, [SessionMessage::Transfer(TransferMessage::Offer)]);
+        } else {
+            self.admit(slot, member, None);
+        }
+    }
+
+    fn admit(&mut self, slot: SeedSlot, member: MemberId, since: Option<Epoch>) {
         let log = self.log(slot).clone();
-        let member = log.members[&port].id;
-        let admitted =
-            Registration::Admitted { incarnation: member.incarnation, roster: log.roster().into() };
         self.send(slot, self.seed(slot).start.has("rejoining").then(rejoin_notice));
-        self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::Registered(admitted)]);
+        if let Some(since) = since {
+            if since < log.epoch {
+                self.send(slot, log.changes_since(since));
+            }
+            self.send(
+                slot,
+                [SessionMessage::Transfer(TransferMessage::Resumed(member.incarnation, digest(&log)))],
+            );
+        } else {
+            let admitted =
+                Registration::Admitted { incarnation: member.incarnation, roster: log.roster().into() };
+            self.send(slot, [log.catalog_since(Epoch(0)), SessionMessage::Registered(admitted)]);
+        }
         self.subscribe(slot, Some(member), log.epoch);
         self.push(slot);
     }
@@ -322,6 +362,11 @@ impl Seeds {
             OwnAction::Leave(_) | OwnAction::Update(_) => panic!("no step makes the peer send {action:?}"),
         }
     }
+}
+
+fn digest(log: &Log) -> ContentDigest {
+    let SessionMessage::Catalog(whole) = log.catalog_since(Epoch(0)) else { panic!("expected a catalog") };
+    ContentDigest::of_whole(&log.roster().view(), &whole)
 }
 
 /// Returns the status of a seed whose members are rejoining. The peer reads only the warning.

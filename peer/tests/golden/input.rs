@@ -1,5 +1,7 @@
 //! Parses script commands into the messages that neighbours and seeds send to the peer.
 
+use coterie_common::{Change, Event};
+
 use super::*;
 
 impl Player {
@@ -107,6 +109,15 @@ impl Player {
             epoch: Epoch(epoch),
             members: words.list("members").into_iter().map(|m| own(member(m))).collect(),
         };
+        // The digest equals the peer's own, unless the command has `differs` or an epoch.
+        let digest = || {
+            let own = ContentDigest::of(self.core.view(), self.core.catalog().unwrap());
+            ContentDigest {
+                epoch: words.number("epoch").map_or(own.epoch, Epoch),
+                hash: own.hash ^ u64::from(words.has("differs")),
+                ..own
+            }
+        };
         Message::Session(match words.at(0) {
             "ping" => return Message::Ping { nonce: number(words.at(1)) },
             "close" => return Message::Close(close_reason(words.at(1))),
@@ -134,6 +145,16 @@ impl Player {
                     incarnation,
                     roster: roster(epoch).into(),
                 })
+            }
+            "offer" => SessionMessage::Transfer(TransferMessage::Offer),
+            "resumed" => {
+                SessionMessage::Transfer(TransferMessage::Resumed(Incarnation(number(words.at(1))), digest()))
+            }
+            "content-digest" => SessionMessage::Transfer(TransferMessage::Digest(digest())),
+            "own-join" => {
+                let (epoch, previous) = (Epoch(number(words.at(1))), self.core.view().epoch);
+                let event = Event::Joined(own(member(&format!("{}#{epoch}", self.me))).0);
+                SessionMessage::Changes { previous, epoch, changes: vec![Change { epoch, event }] }
             }
             "register-rejected" => {
                 SessionMessage::Registered(Registration::Rejected(parse_rejection(words.from(1))))

@@ -41,8 +41,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::message::{
-    CloseReason, ClusterId, Lease, LinkMessage, Registration, Relay, Roster, Rumor, RumorId, SeedId,
-    SessionMessage,
+    CloseReason, ClusterId, ContentDigest, Lease, LinkMessage, Registration, Relay, Roster, Rumor, RumorId,
+    SeedId, SessionMessage, TransferMessage,
 };
 use coterie_common::{Address, Epoch, Incarnation, Instant, Member, Message, RunId, Timeouts, Wire};
 use coterie_peer::core::{
@@ -353,6 +353,7 @@ impl Player {
                 self.unready_seeds.insert(seed.0);
                 None
             }
+            "progress" => Some(Input::SessionProgress { seed, progress: progress(words) }),
             "up" => Some(Input::SessionUp { seed }),
             "down" => Some(Input::SessionDown { seed, reason: "is gone".to_owned() }),
             _ => Some(Input::Session { seed, message: self.parse_session_message(words) }),
@@ -402,6 +403,7 @@ impl script::Player for Player {
                 match words.at(0) {
                     "ended" => Input::ConnectionEnded { connection },
                     "queue-overflow" => Input::SendQueueOverflowed { connection },
+                    "progress" => Input::LinkProgress { connection, progress: progress(words) },
                     "queue-drained" => Input::SendQueueDrained { connection },
                     _ => Input::Frame { connection, wire, message: self.parse_link_frame(words) },
                 }

@@ -8,7 +8,7 @@ use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 use super::Player;
 use super::shards::show_record;
 use super::words::{
-    show_change, show_leaders, show_own_request, show_report, show_time, show_wire, strip_host,
+    show_change, show_leaders, show_own_request, show_report, show_time, show_transfer, show_wire, strip_host,
 };
 
 fn show_campaign_state(state: &CampaignState) -> String {
@@ -178,6 +178,7 @@ impl Player {
                 format!("open {member} run_id={} epoch={epoch}", self.show_run_id(*run_id))
             }
             SessionMessage::ViewDigest(digest) => format!("view-digest {}", digest.epoch),
+            SessionMessage::Transfer(message) => show_transfer(message),
             SessionMessage::Confirm(member) => format!("confirm {member}"),
             SessionMessage::ListRequest { .. } => "list-request".to_owned(),
             SessionMessage::ChangesSince(epoch) => format!("changes-since {epoch}"),

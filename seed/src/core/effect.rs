@@ -92,6 +92,8 @@ pub enum Input {
     },
     /// A session has written its queued messages. Sent once per `Effect::Push`, and never for `Effect::Send`.
     SessionDrained(SessionId),
+    /// A long message is under way on a connection. The core ignores this unless the connection is a session.
+    SessionProgress(SessionId, coterie_common::transfer::Progress),
     /// A session has ended. The core may already have closed and forgotten it.
     SessionClosed(SessionId),
     /// The outbound connection to another seed completed its handshake, so this seed can send to it. Messages may

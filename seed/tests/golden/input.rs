@@ -2,6 +2,8 @@
 
 use coterie_common::message::{Reachability, ReachabilityProposal, Relay};
 
+use coterie_common::message::TransferMessage;
+
 use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;
 use coterie_seed::core::entry::ReachabilityRecord;
@@ -45,6 +47,7 @@ impl Player {
         let (wire, words) = if is_json { (Wire::Json, words.from(1)) } else { (Wire::Native, words.from(0)) };
         let rest = words.from(1);
         let message = match words.at(0) {
+            "transfer" => return Input::SessionProgress(id, progress(rest)),
             "drained" => return Input::SessionDrained(id),
             "closed" => {
                 self.live_sessions.remove(&id);
@@ -61,6 +64,9 @@ impl Player {
                 return Input::Session { session: id, wire, message: Message::Versions(build(rest.at(0))) };
             }
             "upgrade" => SessionMessage::Upgrade(version(rest.at(0))),
+            "hold" => SessionMessage::Transfer(TransferMessage::Hold),
+            "fetch" => SessionMessage::Transfer(TransferMessage::Fetch(rest.number("epoch").map(Epoch))),
+            "digest-request" => SessionMessage::Transfer(TransferMessage::DigestRequest),
             "large-views" => SessionMessage::EnableLargeViews,
             "cluster" => SessionMessage::Cluster(cluster(rest.at(0))),
             "register" => {

@@ -11,11 +11,12 @@ use coterie_seed::core::entry::{Body, DeathRecord, ReachabilityRecord};
 use super::show_ids;
 use super::words::{
     show_catalog_update, show_change, show_cluster, show_ended, show_leaders, show_own_request, show_report,
-    show_roster,
+    show_roster, show_transfer,
 };
 
 pub(super) fn show_message(message: &Message) -> String {
     match message {
+        Message::Ping { nonce } => format!("ping {nonce}"),
         Message::Pong { nonce, ready, .. } => format!("pong {nonce} ready={ready}"),
         Message::Versions(build) => format!("versions {}", build.versions),
         Message::Session(message) => show_session(message),
@@ -36,6 +37,7 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::Registered(Registration::Rejected(rejection)) => {
             format!("register-rejected {}", show_rejection(rejection))
         }
+        SessionMessage::Transfer(message) => show_transfer(message),
         SessionMessage::List(roster) => format!("list {}", show_roster(roster)),
         SessionMessage::Changes { previous, epoch, changes } => {
             let changes: Vec<String> = changes.iter().map(|c| format!(" {}", show_change(c))).collect();

@@ -7,7 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{BallotId, MeshMessage, Registration, Rumor, SeedId, SessionMessage};
+use coterie_common::message::{
+    BallotId, MeshMessage, Registration, Rumor, SeedId, SessionMessage, TransferMessage,
+};
 use coterie_common::{Address, EventLine, Instant, MemberId, Message, ProbeOrder};
 use coterie_peer::core as peer;
 use coterie_seed::core as seed;
@@ -304,10 +306,10 @@ impl Seen {
                 let address = self.seeds.get(&me).and_then(|seed| seed.sessions.get(to)).copied();
                 match (message, address) {
                     (
-                        Message::Session(SessionMessage::Registered(Registration::Admitted {
-                            incarnation,
-                            ..
-                        })),
+                        Message::Session(
+                            SessionMessage::Registered(Registration::Admitted { incarnation, .. })
+                            | SessionMessage::Transfer(TransferMessage::Resumed(incarnation, _)),
+                        ),
                         Some(address),
                     ) => {
                         let member = MemberId { address, incarnation: *incarnation };

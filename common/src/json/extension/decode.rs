@@ -11,7 +11,7 @@ use crate::json::fields::{address, invalid_value};
 use crate::log_event::unhex;
 use crate::message::{
     Cause, CloseReason, ClusterId, Credentials, DeathReport, Joiner, OwnAction, OwnRequest, SessionMessage,
-    TagUpdate,
+    TagUpdate, TransferMessage,
 };
 use crate::record::{Record, RecordUpdate, Topic};
 use crate::{
@@ -28,6 +28,12 @@ enum Request {
     Cluster { cluster: Option<String> },
     #[serde(rename = "COTERIE_REGISTER")]
     Register { ip: String, port: u16, life: u64, tags: Option<Tags>, token: Option<String> },
+    #[serde(rename = "COTERIE_HOLD_VIEW")]
+    HoldView {},
+    #[serde(rename = "COTERIE_FETCH")]
+    Fetch { epoch: Option<Epoch> },
+    #[serde(rename = "COTERIE_DIGEST_REQUEST")]
+    Digest {},
     #[serde(rename = "COTERIE_OPEN")]
     Open {
         #[serde(flatten)]
@@ -130,6 +136,9 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             // Treat a malformed token as missing. The seeds then reply that a token is required.
             token: token.and_then(|token| token.parse().ok()).map(Box::new),
         }),
+        Request::HoldView {} => SessionMessage::Transfer(TransferMessage::Hold),
+        Request::Fetch { epoch } => SessionMessage::Transfer(TransferMessage::Fetch(epoch)),
+        Request::Digest {} => SessionMessage::Transfer(TransferMessage::DigestRequest),
         Request::Open { id, life, epoch } => {
             SessionMessage::Open { member: id.parse()?, run_id: RunId(life), epoch }
         }

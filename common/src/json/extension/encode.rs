@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{List, split};
 use super::{Id, JsonService};
-use crate::message::{CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage};
+use crate::message::{CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage, TransferMessage};
 use crate::record::{RecordAnswer, TopicChanges, TopicUpdate};
 use crate::shard_group::ShardChanges;
 use crate::{
@@ -99,6 +99,14 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
         SessionMessage::PingEvery(time) => json!({"type": "COTERIE_PING_EVERY", "ms": millis(*time)}),
         SessionMessage::Status(status) if status.is_in_rejoin_period() => {
             json!({"type": "COTERIE_REJOINING"})
+        }
+        SessionMessage::Transfer(TransferMessage::Offer) => json!({"type": "COTERIE_OFFER"}),
+        SessionMessage::Transfer(TransferMessage::Resumed(incarnation, digest)) => json!({
+            "type": "COTERIE_RESUMED", "incarnation": incarnation, "epoch": digest.epoch,
+            "digest": format!("{:016x}", digest.hash),
+        }),
+        SessionMessage::Transfer(TransferMessage::Digest(digest)) => {
+            json!({"type": "COTERIE_DIGEST", "epoch": digest.epoch, "digest": format!("{:016x}", digest.hash)})
         }
         SessionMessage::Leads(leads) => json!({"type": "COTERIE_LEADS", "leads": leads}),
         SessionMessage::Confirmed { member, epoch, is_member } => {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::clock::Clock;
+use crate::limits::TRANSFER_PAUSE_MAX;
 use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::message::{Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage};
 use crate::net::Failure;
@@ -12,9 +14,9 @@ use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::shard_group::GroupSummary;
-use crate::{Address, Build, Message, Token, Version, Wire};
+use crate::{Address, Build, Instant, Message, Token, Version, Wire};
 
-/// The timeout for connecting to a seed, and for each answer.
+/// The timeout for connecting to a seed, and for the start of each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The interval at which a waiting client pings the seed.
@@ -29,6 +31,9 @@ pub struct Observer {
     me: Address,
     /// The number of pings since the seed last sent anything.
     unanswered: u32,
+    clock: Clock,
+    /// Until when the last progress of a transfer postpones the timeouts.
+    transfer_until: Instant,
     /// The seed's statement about its program, once it has arrived.
     build: Option<Build>,
     /// The cluster version that the seed last announced.
@@ -60,6 +65,8 @@ impl Observer {
             inbox,
             me,
             unanswered: 0,
+            clock: Clock::start(),
+            transfer_until: Instant::START,
             build: None,
             cluster_version,
             outages: Outages::default(),
@@ -169,12 +176,26 @@ impl Observer {
                         self.failures = *failures;
                         continue;
                     }
-                    Message::Session(message) => return Ok(Some(message)),
+                    Message::Session(message) => {
+                        if message.is_continued() {
+                            self.record_progress();
+                        }
+                        return Ok(Some(message));
+                    }
+                    // A seed pings only while a long request arrives.
+                    Message::Ping { .. } => {
+                        self.record_progress();
+                        continue;
+                    }
                     Message::Pong { .. } => return Ok(None),
                     Message::Close(CloseReason::Rejected(reason)) => reason,
                     Message::Close(reason) => reason.to_string(),
                     _ => continue,
                 },
+                ConnectionEvent::Progress(_) => {
+                    self.record_progress();
+                    continue;
+                }
                 ConnectionEvent::Drained => continue,
                 ConnectionEvent::Ended(reason) => match self.token_version {
                     Some(version) => format!(
@@ -188,11 +209,20 @@ impl Observer {
         }
     }
 
+    fn record_progress(&mut self) {
+        self.transfer_until = self.clock.now() + TRANSFER_PAUSE_MAX;
+    }
+
+    /// Returns whether a long request or answer has recently made progress. No timeout should end the session then.
+    pub fn is_transferring(&self) -> bool {
+        self.clock.now() < self.transfer_until
+    }
+
     /// Pings the seed; call this every [`PING_EVERY`]. Fails if the seed has been silent for `ANSWER_TIME_MAX`.
     ///
     /// The seed does not require pings, because it times out only the sessions of members.
     pub fn ping(&mut self) -> Result<(), Failure> {
-        if PING_EVERY * self.unanswered >= ANSWER_TIME_MAX {
+        if PING_EVERY * self.unanswered >= ANSWER_TIME_MAX && !self.is_transferring() {
             return Err(self.no_answer());
         }
         self.unanswered += 1;
@@ -280,24 +310,28 @@ impl Observer {
     }
 
     /// Waits up to `time_limit` for `wanted` to extract a value from a message, and pings the seed meanwhile.
+    /// A transfer that progresses extends the wait.
     pub async fn wait_for<T>(
         &mut self,
         time_limit: Duration,
         mut wanted: impl FnMut(SessionMessage) -> Option<T>,
     ) -> Result<T, Failure> {
-        let found = async {
-            loop {
-                match timeout(PING_EVERY, self.next()).await {
-                    Ok(message) => {
-                        if let Some(found) = wanted(message?) {
-                            return Ok(found);
-                        }
-                    }
-                    Err(_) => self.ping()?,
-                }
+        let deadline = self.clock.now() + time_limit;
+        loop {
+            let left = deadline.max(self.transfer_until).since(self.clock.now());
+            if left.is_zero() {
+                return Err(self.no_answer());
             }
-        };
-        timeout(time_limit, found).await.unwrap_or_else(|_| Err(self.no_answer()))
+            match timeout(left.min(PING_EVERY), self.next()).await {
+                Ok(message) => {
+                    if let Some(found) = wanted(message?) {
+                        self.transfer_until = Instant::START;
+                        return Ok(found);
+                    }
+                }
+                Err(_) => self.ping()?,
+            }
+        }
     }
 
     /// Returns an error that names the seed.

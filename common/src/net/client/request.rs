@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::clock::Clock;
 use crate::message::CloseReason;
 use crate::net::probe;
 use crate::net::{Authenticator, Failure, Identity};
 use crate::seed_list::{parse_port, split_host_port};
-use crate::{Address, Message};
+use crate::{Address, Instant, Message};
 
-/// The timeout for connecting to a node and receiving its answer. It fits within a one-second health check.
+/// The timeout for each step of a request: the connection, the TLS handshake and the answer. If a near node hangs, the
+/// request fails within a one-second health check.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Sends `request` to `expected` at `node`, a `host:port`. Returns the first value that `wanted` extracts from a reply.
@@ -23,8 +25,12 @@ pub async fn request_node<T>(
 ) -> Result<T, Failure> {
     let (_, port) = split_host_port(node).map_err(Failure::usage)?;
     parse_port(port).map_err(Failure::usage)?;
+    let failure = |problem| Failure::running(format!("{node}: {problem}"));
+    let clock = Clock::start();
+    let mut stream = auth.dial_named(node, expected, REQUEST_TIMEOUT).await.map_err(failure)?;
+    // A distant node gets more time, because it may have to ask another node.
+    let time_limit = REQUEST_TIMEOUT + clock.now().since(Instant::START);
     let answer = async {
-        let mut stream = auth.dial_named(node, expected, REQUEST_TIMEOUT).await?;
         let me = Address::from(stream.local_addr().map_err(|e| e.to_string())?);
         stream.send_message(request, expected.wire(), me).await.map_err(|e| e.to_string())?;
         let answer_or_close = |message| match message {
@@ -34,6 +40,6 @@ pub async fn request_node<T>(
         };
         probe::read_answer(&mut stream, answer_or_close).await.map_err(|e| e.to_string())??
     };
-    let answer = timeout(REQUEST_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no answer".to_owned()));
-    answer.map_err(|problem| Failure::running(format!("{node}: {problem}")))
+    let answer = timeout(time_limit, answer).await.unwrap_or_else(|_| Err("no answer".to_owned()));
+    answer.map_err(failure)
 }

@@ -1,7 +1,7 @@
-//! A Linux socket option that `socket2` and `rustix` do not expose.
-#![allow(unsafe_code, reason = "setsockopt is only available through libc")]
+//! The Linux socket calls that `socket2` and `rustix` do not expose.
+#![allow(unsafe_code, reason = "these calls are only available through libc")]
 
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 
 use socket2::Socket;
 
@@ -25,4 +25,12 @@ pub(super) fn cap_retransmission_timeout(socket: &Socket) {
             size_of_val(&millis) as libc::socklen_t,
         )
     };
+}
+
+/// Returns the length of a TCP socket's send queue, or 0 if the call fails.
+pub(super) fn unacknowledged_bytes(socket: RawFd) -> u64 {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request only writes one `c_int` to the pointer, and `bytes` outlives the call.
+    let _ = unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut bytes) };
+    u64::try_from(bytes).unwrap_or(0)
 }

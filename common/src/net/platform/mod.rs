@@ -72,6 +72,34 @@ pub fn set_ack_timeout(socket: &SockRef<'_>, after: Duration) {
     let _ = (socket, after);
 }
 
+/// A socket's send queue in the kernel. It is meaningful only while that socket is open.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SendQueue {
+    #[cfg(target_os = "linux")]
+    descriptor: Option<std::os::fd::RawFd>,
+}
+
+impl SendQueue {
+    /// Returns the queue of `socket`.
+    pub fn of(socket: &SockRef<'_>) -> Self {
+        #[cfg(not(target_os = "linux"))]
+        let _ = socket;
+        SendQueue {
+            #[cfg(target_os = "linux")]
+            descriptor: Some(std::os::fd::AsRawFd::as_raw_fd(&**socket)),
+        }
+    }
+
+    /// Returns the written bytes that the remote host has not acknowledged. Systems other than Linux report 0.
+    pub fn bytes(self) -> u64 {
+        #[cfg(target_os = "linux")]
+        if let Some(descriptor) = self.descriptor {
+            return linux::unacknowledged_bytes(descriptor);
+        }
+        0
+    }
+}
+
 /// Lowers the CPU priority of this thread and of the processes that it starts. Only Linux has per-thread priorities.
 pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]

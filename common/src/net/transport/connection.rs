@@ -4,6 +4,7 @@
 //! the inbox is full, the reader stops, so TCP applies backpressure. The writer sends the queued frames in one call,
 //! which combines small frames into one packet.
 
+mod arrival;
 mod gossip_queue;
 mod warnings;
 
@@ -17,6 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Sleep, sleep, timeout};
 
+use self::arrival::{Arrival, Read};
 use self::gossip_queue::GossipQueue;
 pub use self::gossip_queue::QueuedGossip;
 pub use self::warnings::ConnectionWarnings;
@@ -26,7 +28,7 @@ use super::stream::{Detached, ReadHalf, Stream};
 use crate::codec::{self, Decoded};
 use crate::fragment::Reassembler;
 use crate::frame::Frames;
-use crate::limits::{FIRST_FRAME_TIME_MAX, FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::limits::{FIRST_FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::message::{LogHello, LogMessage};
 use crate::{Address, Message, PublicKey, Wire};
 
@@ -100,7 +102,8 @@ impl<K> Inbox<K> {
                 ConnectionEvent::Message { message: Message::Close(_), .. } | ConnectionEvent::Ended(_) => {
                     gossip.handled().await;
                 }
-                ConnectionEvent::Message { .. } | ConnectionEvent::Drained => {}
+                ConnectionEvent::Message { .. } | ConnectionEvent::Progress(_) | ConnectionEvent::Drained => {
+                }
             }
         }
         // A large message needs a short queue, so it waits for many free places and then takes one.
@@ -178,13 +181,15 @@ where
     let closing = Arc::new(Notify::new());
     let (outbox, lanes) = Outbox::new(remote, is_from_this_host, Arc::clone(&closing));
     let remote_key = stream.remote();
-    let (read, writer) = stream.into_split();
+    let queue = stream.send_queue();
+    let (read, writer, meter) = stream.into_split();
+    let arrival = Arrival::new(Arc::clone(&meter));
     let is_new = buffered.is_none();
     let frames = buffered.unwrap_or_default();
-    let reader = Reader { key, read, is_new, frames, auth, remote_key, inbox, message_bytes_max };
+    let reader = Reader { key, read, arrival, is_new, frames, auth, remote_key, inbox, message_bytes_max };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
-        write(key, writer, lanes, drained).await;
+        write(key, writer, (meter, queue), lanes, drained).await;
         closing.notify_one();
     });
     outbox
@@ -194,6 +199,7 @@ where
 struct Reader<K> {
     key: K,
     read: ReadHalf,
+    arrival: Arrival,
     frames: Frames,
     /// Whether no message has arrived yet.
     is_new: bool,
@@ -228,15 +234,12 @@ impl<K: Copy> Reader<K> {
     /// Reads until the connection ends, or until a `LogHello` requests a handover. An error is a protocol violation.
     async fn read_frames(&mut self) -> Result<Option<LogHello>, String> {
         let mut reassembler = Reassembler::new(self.message_bytes_max);
-        // One timer limits the wait for the first byte, and then for the end of each message that has begun.
-        let mut timeout_reason = NO_MESSAGE;
+        // This timer limits the wait for the start of the first message. `arrival` limits the rest.
         let mut limit = self.is_new.then(|| Box::pin(sleep(FIRST_FRAME_TIME_MAX)));
-        let mut was_inside = false;
         // A seed chooses the queue by the message that follows `Versions`, so that frame waits here.
         let mut versions = None;
         loop {
             // Decode buffered frames first, because a resumed connection may already have some.
-            let mut took_one = false;
             while let Some(payload) = self.frames.next_frame().map_err(|e| e.to_string())? {
                 let Some(payload) = reassembler.push(payload).map_err(|e| e.to_string())? else { continue };
                 let Decoded { wire, message } = codec::decode(&payload).map_err(|e| e.to_string())?;
@@ -249,7 +252,11 @@ impl<K: Copy> Reader<K> {
                     versions = message;
                     continue;
                 }
-                took_one = true;
+                limit = None;
+                // A ping between two fragments does not excuse the fragmented message.
+                if !reassembler.is_inside_message() {
+                    self.arrival.restart();
+                }
                 if std::mem::take(&mut self.is_new)
                     && let Some(seed_queues) = &self.inbox.seed_queues
                     && matches!(message, Some(Message::Mesh(_) | Message::Log(_)))
@@ -269,20 +276,21 @@ impl<K: Copy> Reader<K> {
                 }
             }
             let is_inside = self.frames.is_inside_frame() || reassembler.is_inside_message();
-            if is_inside && (took_one || !was_inside) {
-                timeout_reason = "did not finish sending a message in time";
-                limit = Some(Box::pin(sleep(FRAME_TIME_MAX)));
-            } else if took_one && !is_inside {
-                limit = None;
-            }
-            was_inside = is_inside;
+            // A held `Versions` frame counts as the start of the first message.
+            let is_inside = is_inside || (self.is_new && limit.is_none());
+            limit.take_if(|_| is_inside);
             self.frames.buffer().reserve(READ_BYTES);
-            let count = tokio::select! {
-                count = self.read.read_buf(self.frames.buffer()) => count,
-                () = expire(&mut limit) => return Err(timeout_reason.to_owned()),
+            let read = tokio::select! {
+                read = self.arrival.read(&mut self.read, self.frames.buffer(), is_inside) => read,
+                () = expire(&mut limit) => return Err(NO_MESSAGE.to_owned()),
             };
-            if count.unwrap_or(0) == 0 {
-                return Ok(None);
+            match read {
+                Read::More => {}
+                Read::Progress(progress) => {
+                    let _ = self.inbox.usual.try_send((self.key, ConnectionEvent::Progress(progress)));
+                }
+                Read::TooSlow => return Err("did not finish sending a message in time".to_owned()),
+                Read::Ended => return Ok(None),
             }
         }
     }
@@ -307,7 +315,8 @@ mod tests {
     use super::*;
     use crate::Wire;
     use crate::limits::{
-        BACKUP_BYTES_MAX, INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX,
+        BACKUP_BYTES_MAX, FRAME_TIME_MAX, INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX,
+        WRITE_TIME_MAX,
     };
     use crate::message::{CloseReason, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
     use bytes::Bytes;
@@ -322,6 +331,18 @@ mod tests {
         let dialled = TcpStream::connect(listener.local_addr().unwrap());
         let (dialled, accepted) = tokio::join!(dialled, listener.accept());
         (dialled.unwrap(), accepted.unwrap().0)
+    }
+
+    /// Returns the next event that is not a report of progress.
+    async fn next_event<K>(
+        events: &mut mpsc::Receiver<(K, ConnectionEvent)>,
+    ) -> Option<(K, ConnectionEvent)> {
+        loop {
+            match events.recv().await {
+                Some((_, ConnectionEvent::Progress(_))) => {}
+                other => return other,
+            }
+        }
     }
 
     #[tokio::test]
@@ -343,12 +364,12 @@ mod tests {
             let sender = spawn((), &auth, remote, inbox);
             let message = Message::Session(SessionMessage::Backup(Ok(vec![0; bytes].into())));
             sender.send(codec::encode(&message, Wire::Native, ME.parse().unwrap()), false).unwrap();
-            match events.recv().await.unwrap().1 {
+            match next_event(&mut events).await.unwrap().1 {
                 ConnectionEvent::Message { .. } => assert!(is_accepted),
                 ConnectionEvent::Ended(reason) => {
                     assert!(!is_accepted && reason.unwrap().contains(&bytes.to_string()));
                 }
-                ConnectionEvent::Drained => panic!("nothing was marked"),
+                other => panic!("unexpected {other:?}"),
             }
         }
     }
@@ -378,7 +399,7 @@ mod tests {
         }
         for expected in 0..count {
             let Some(((), ConnectionEvent::Message { message: Message::Ping { nonce }, .. })) =
-                events.recv().await
+                next_event(&mut events).await
             else {
                 panic!("ping {expected} is missing");
             };
@@ -396,7 +417,7 @@ mod tests {
                 async || timeout(LINGER, inbox.send((), ConnectionEvent::Drained, bytes)).await == Ok(true);
             while is_queued().await {}
             assert_eq!(events.len(), expected);
-            events.recv().await.unwrap();
+            next_event(&mut events).await.unwrap();
             assert!(is_queued().await);
         }
     }
@@ -412,11 +433,11 @@ mod tests {
             .write_all(&[frame(recent), ping(1), frame(Message::Close(CloseReason::Full))].concat())
             .await
             .unwrap();
-        let first = events.recv().await.unwrap().1;
+        let first = next_event(&mut events).await.unwrap().1;
         assert!(matches!(first, ConnectionEvent::Message { message: Message::Ping { .. }, .. }), "{first:?}");
         assert!(events.is_empty(), "the close must wait for the gossip");
         assert!(gossip.recv().await.unwrap().message.is_gossip());
-        let last = events.recv().await.unwrap().1;
+        let last = next_event(&mut events).await.unwrap().1;
         assert!(matches!(last, ConnectionEvent::Message { message: Message::Close(_), .. }), "{last:?}");
     }
 
@@ -465,7 +486,7 @@ mod tests {
         );
         let (inbox, mut events) = mpsc::channel(1);
         let outbox = resume((), handover, inbox).unwrap();
-        let Some(((), ConnectionEvent::Message { message, .. })) = events.recv().await else {
+        let Some(((), ConnectionEvent::Message { message, .. })) = next_event(&mut events).await else {
             panic!("the buffered message was lost")
         };
         assert_eq!(message, Message::Ping { nonce: 5 });
@@ -509,11 +530,11 @@ mod tests {
         // After one write, neither task waits for its socket.
         for outbox in [&long, &short] {
             send(outbox, 1);
-            events.recv().await.unwrap();
+            next_event(&mut events).await.unwrap();
         }
         send(&long, 2 * WRITE_BYTES);
         send(&short, 1);
-        assert!(matches!(events.recv().await, Some(("short", ConnectionEvent::Drained))));
+        assert!(matches!(next_event(&mut events).await, Some(("short", ConnectionEvent::Drained))));
     }
 
     #[tokio::test]
@@ -540,8 +561,8 @@ mod tests {
         let (inbox, mut events) = mpsc::channel(1);
         let _outbox = spawn((), &Authenticator::default(), own, inbox);
         let early = FIRST_FRAME_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
-        let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
+        assert!(timeout(early, next_event(&mut events)).await.is_err(), "closed before the timeout");
+        let Some(((), ConnectionEvent::Ended(Some(reason)))) = next_event(&mut events).await else {
             panic!("expected the connection to end")
         };
         assert_eq!(reason, "sent no message in time");
@@ -555,11 +576,74 @@ mod tests {
         let _outbox = spawn((), &Authenticator::default(), own, inbox);
         remote.write_all(&[0, 0, 0, 2, 0xfe, 1]).await.unwrap();
         let early = FRAME_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
-        let Some(((), ConnectionEvent::Ended(Some(reason)))) = events.recv().await else {
+        assert!(timeout(early, next_event(&mut events)).await.is_err(), "closed before the timeout");
+        let Some(((), ConnectionEvent::Ended(Some(reason)))) = next_event(&mut events).await else {
             panic!("expected the connection to end")
         };
         assert_eq!(reason, "did not finish sending a message in time");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn message_above_the_minimum_rate_may_take_a_minute() {
+        let (mut remote, own) = pair().await;
+        remote.set_nodelay(true).unwrap();
+        let (inbox, mut events) = mpsc::channel(INBOX_FRAMES_MAX);
+        let _outbox = spawn((), &Authenticator::default(), own, inbox);
+        let message = Message::Close(CloseReason::Protocol("x".repeat(72_000)));
+        for part in codec::encode(&message, Wire::Native, ME.parse().unwrap()).chunks(1_200) {
+            remote.write_all(part).await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if it.is_inbound));
+        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. }))));
+    }
+
+    #[cfg(feature = "tls")]
+    #[tokio::test]
+    async fn incomplete_tls_record_is_progress() {
+        use crate::net::Identity;
+
+        let auth = Authenticator::secure(&crate::SecretKey::from_bytes([1; 32]).into(), []).unwrap();
+        let ((remote, near), (far, own)) = (pair().await, pair().await);
+        let ((from_remote, mut to_remote), (mut from_own, mut to_own)) =
+            (near.into_split(), far.into_split());
+        // The relay passes the handshake and about half of the first record.
+        let mut from_remote = from_remote.take(8_000);
+        let relay = async {
+            tokio::join!(
+                tokio::io::copy(&mut from_remote, &mut to_own),
+                tokio::io::copy(&mut from_own, &mut to_remote)
+            )
+        };
+        let first_event = async {
+            let (remote, own) = tokio::join!(
+                auth.secure_outbound(remote, Identity::Any(Wire::Native)),
+                auth.secure_inbound(own)
+            );
+            let (inbox, mut events) = mpsc::channel(1);
+            let _receiver = spawn((), &auth, own.unwrap(), inbox);
+            let sender = spawn((), &auth, remote.unwrap(), mpsc::channel(1).0);
+            sender.send(vec![0; 16_000].into(), false).unwrap();
+            events.recv().await.unwrap().1
+        };
+        tokio::select! {
+            event = first_event => assert!(matches!(event, ConnectionEvent::Progress(it) if it.is_inbound), "{event:?}"),
+            ended = relay => panic!("the relay ended: {ended:?}"),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn writer_reports_the_progress_of_a_slow_reader() {
+        let (mut remote, own) = pair().await;
+        let (inbox, mut events) = mpsc::channel(1);
+        let outbox = spawn((), &Authenticator::default(), own, inbox);
+        outbox.send(vec![0; OUTBOX_BYTES_MAX].into(), false).unwrap();
+        while events.is_empty() {
+            remote.read_exact(&mut vec![0; 16 << 10]).await.unwrap();
+            sleep(Duration::from_millis(50)).await;
+        }
+        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound));
     }
 
     #[tokio::test(start_paused = true)]
@@ -568,11 +652,11 @@ mod tests {
         let (inbox, mut events) = mpsc::channel(4);
         let outbox = spawn((), &Authenticator::default(), own, inbox);
         remote.write_all(&ping(1)).await.unwrap();
-        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Message { .. }))));
+        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Message { .. }))));
         // This exceeds both socket buffers, and the remote end does not read.
         assert_eq!(outbox.send(Bytes::from(vec![0; OUTBOX_BYTES_MAX - 1]), false), Ok(()));
         let early = WRITE_TIME_MAX - Duration::from_millis(10);
-        assert!(timeout(early, events.recv()).await.is_err(), "closed before the timeout");
-        assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Ended(None)))));
+        assert!(timeout(early, next_event(&mut events)).await.is_err(), "closed before the timeout");
+        assert!(matches!(next_event(&mut events).await, Some(((), ConnectionEvent::Ended(None)))));
     }
 }

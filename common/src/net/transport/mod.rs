@@ -10,6 +10,7 @@ pub mod fuzz;
 pub mod icmp;
 pub mod limiter;
 pub mod listener;
+mod meter;
 pub(super) mod outbox;
 #[cfg(feature = "tls")]
 mod plain;

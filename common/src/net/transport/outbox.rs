@@ -4,17 +4,23 @@
 //! gossip could delay a ping long enough to cause a false suspicion.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
+use super::meter::Meter;
 use super::stream::WriteHalf;
 use crate::fragment::{Fragment, split};
 use crate::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
+use crate::net::platform::SendQueue;
+use crate::transfer::{Lag, PROGRESS_INTERVAL, Progress};
 use crate::{Address, Message, Wire, codec};
 
 /// The batch size of one write, and the backlog at which urgent frames overtake others.
@@ -22,6 +28,9 @@ pub(super) const WRITE_BYTES: usize = 64 << 10;
 
 /// The largest write buffer that an idle connection keeps. It is small because a node has thousands of connections.
 const KEPT_BYTES: usize = 4 << 10;
+
+/// The size from which the writer follows data through the kernel's queue. A long link always has a few pings in flight.
+const FOLLOWED_BYTES: u64 = 4 << 10;
 
 /// An event on a connection.
 #[derive(Debug)]
@@ -34,6 +43,8 @@ pub enum ConnectionEvent {
         /// The message.
         message: Message,
     },
+    /// A long message is under way. The event is dropped if the inbox is full.
+    Progress(Progress),
     /// Everything sent before [`Outbox::mark`] has been written.
     Drained,
     /// The connection ended. The text describes the remote end's protocol violation, if there was one.
@@ -264,17 +275,64 @@ impl Lanes {
     }
 }
 
-/// Writes queued frames until the outbox is closed or aborted, or a write fails or times out.
+/// Writes queued frames until the outbox is closed or aborted, a write fails, or the delivery is too slow.
 pub(super) async fn write<K: Copy>(
     key: K,
     write: WriteHalf,
+    (meter, queue): (Arc<Meter>, SendQueue),
     lanes: Lanes,
     inbox: mpsc::Sender<(K, ConnectionEvent)>,
 ) {
     let abort = Arc::clone(&lanes.abort);
+    let delivery = Delivery { meter, queue, unwritten: Arc::clone(&lanes.unwritten), begun: Notify::new() };
+    let inbox = &inbox;
+    let report = move |progress| drop(inbox.try_send((key, ConnectionEvent::Progress(progress))));
     tokio::select! {
-        () = write_all(key, write, lanes, inbox) => {}
+        () = write_all(key, write, lanes, inbox, &delivery.begun) => {}
+        () = delivery.follow(report) => {}
         () = abort.notified() => {}
+    }
+}
+
+/// Measures what the remote host has acknowledged. A write returns as soon as the kernel has buffered the data, which on
+/// a slow link is many seconds earlier.
+struct Delivery {
+    meter: Arc<Meter>,
+    queue: SendQueue,
+    unwritten: Arc<Unwritten>,
+    /// Notified when a write is large or blocks. Other writes cost no timer and no system call.
+    begun: Notify,
+}
+
+impl Delivery {
+    /// Reports the progress of each transfer. Returns when one is too slow.
+    async fn follow(&self, mut report: impl FnMut(Progress)) {
+        loop {
+            self.begun.notified().await;
+            let mut lag = Lag::new(WRITE_TIME_MAX);
+            // The first interval proves nothing, because even the host of a hung process fills its receive buffer.
+            let mut before = None;
+            while let Some(delivered) = self.next_sample().await {
+                let bytes = before.replace(delivered).map_or(0, |before| delivered.saturating_sub(before));
+                if !lag.record_interval(bytes) {
+                    return;
+                }
+                if bytes > 0 {
+                    report(lag.progress(false));
+                }
+            }
+        }
+    }
+
+    /// Waits for one interval. Returns the bytes delivered so far, or `None` if the transfer is over.
+    async fn next_sample(&self) -> Option<u64> {
+        let end = self.meter.written() + self.unwritten.bytes.load(Ordering::Relaxed) as u64;
+        sleep(PROGRESS_INTERVAL).await;
+        let (written, queued) = (self.meter.written(), self.queue.bytes());
+        let delivered = written.saturating_sub(queued);
+        let has_backlog = queued >= FOLLOWED_BYTES || self.unwritten.bytes.load(Ordering::Relaxed) > 0;
+        // On a fast link, the backlog consists of later messages.
+        (has_backlog && delivered < end).then_some(delivered)
     }
 }
 
@@ -282,7 +340,8 @@ async fn write_all<K: Copy>(
     key: K,
     mut write: WriteHalf,
     mut lanes: Lanes,
-    inbox: mpsc::Sender<(K, ConnectionEvent)>,
+    inbox: &mpsc::Sender<(K, ConnectionEvent)>,
+    begun: &Notify,
 ) {
     let mut gathered = BytesMut::new();
     while let Some(first) = lanes.next().await {
@@ -307,9 +366,7 @@ async fn write_all<K: Copy>(
             }
             next = if end.is_some() || gathered.len() >= WRITE_BYTES { None } else { lanes.next_waiting() };
         }
-        // Flush, because TLS may buffer the data.
-        let written = async { write.write_all(&gathered).await.and(write.flush().await) };
-        if !matches!(timeout(WRITE_TIME_MAX, written).await, Ok(Ok(()))) {
+        if write_batch(&mut write, &gathered, begun).await.is_err() {
             return;
         }
         lanes.unwritten.remove(frames, gathered.len());
@@ -332,4 +389,17 @@ async fn write_all<K: Copy>(
         }
     }
     let _ = write.shutdown().await;
+}
+
+async fn write_batch(write: &mut WriteHalf, bytes: &[u8], begun: &Notify) -> io::Result<()> {
+    // Flush, because TLS may buffer the data.
+    let mut written = pin!(async { write.write_all(bytes).await.and(write.flush().await) });
+    poll_fn(|cx| {
+        let result = written.as_mut().poll(cx);
+        if result.is_pending() || bytes.len() as u64 >= FOLLOWED_BYTES {
+            begun.notify_one();
+        }
+        result
+    })
+    .await
 }

@@ -3,12 +3,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use super::meter::{Meter, Metered};
 use super::tcp::{self, TcpStream};
+use crate::net::platform::SendQueue;
 use crate::{Address, Message, PublicKey, Wire, codec};
 
 #[cfg(feature = "tls")]
@@ -17,22 +20,22 @@ type TlsStream = tokio_rustls::TlsStream<DetachableTcp>;
 /// The TCP stream under TLS. It is `None` while the connection moves between runtimes.
 #[cfg(feature = "tls")]
 #[derive(Debug)]
-pub(super) struct DetachableTcp(Option<TcpStream>);
+pub(super) struct DetachableTcp(Option<Metered<TcpStream>>);
 
 #[cfg(feature = "tls")]
 impl From<TcpStream> for DetachableTcp {
     fn from(stream: TcpStream) -> Self {
-        DetachableTcp(Some(stream))
+        DetachableTcp(Some(Metered { socket: stream, meter: Arc::default() }))
     }
 }
 
 #[cfg(feature = "tls")]
 impl DetachableTcp {
     fn get(&self) -> io::Result<&TcpStream> {
-        self.0.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
+        self.0.as_ref().map(|it| &it.socket).ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
-    fn pinned(self: Pin<&mut Self>) -> io::Result<Pin<&mut TcpStream>> {
+    fn pinned(self: Pin<&mut Self>) -> io::Result<Pin<&mut Metered<TcpStream>>> {
         self.get_mut().0.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 }
@@ -81,7 +84,7 @@ enum Transport {
 /// The read half of a stream.
 #[derive(Debug)]
 pub(super) enum ReadHalf {
-    Plain(tcp::OwnedReadHalf),
+    Plain(Metered<tcp::OwnedReadHalf>),
     #[cfg(feature = "tls")]
     Secured(tokio::io::ReadHalf<TlsStream>),
 }
@@ -89,7 +92,7 @@ pub(super) enum ReadHalf {
 /// The write half of a stream.
 #[derive(Debug)]
 pub(super) enum WriteHalf {
-    Plain(tcp::OwnedWriteHalf),
+    Plain(Metered<tcp::OwnedWriteHalf>),
     #[cfg(feature = "tls")]
     Secured(tokio::io::WriteHalf<TlsStream>),
 }
@@ -151,16 +154,25 @@ impl Stream {
         }
     }
 
-    pub(super) fn into_split(self) -> (ReadHalf, WriteHalf) {
+    /// Returns the kernel's send queue. Use it only while this stream or one of its halves exists.
+    pub(super) fn send_queue(&self) -> SendQueue {
+        self.tcp().map(tcp::send_queue).unwrap_or_default()
+    }
+
+    pub(super) fn into_split(self) -> (ReadHalf, WriteHalf, Arc<Meter>) {
         match self.transport {
             Transport::Plain(stream) => {
                 let (read, write) = stream.into_split();
-                (ReadHalf::Plain(read), WriteHalf::Plain(write))
+                let meter = Arc::default();
+                let read = Metered { socket: read, meter: Arc::clone(&meter) };
+                let write = Metered { socket: write, meter: Arc::clone(&meter) };
+                (ReadHalf::Plain(read), WriteHalf::Plain(write), meter)
             }
             #[cfg(feature = "tls")]
             Transport::Secured(stream) => {
+                let meter = stream.get_ref().0.0.as_ref().map(|it| Arc::clone(&it.meter)).unwrap_or_default();
                 let (read, write) = tokio::io::split(*stream);
-                (ReadHalf::Secured(read), WriteHalf::Secured(write))
+                (ReadHalf::Secured(read), WriteHalf::Secured(write), meter)
             }
         }
     }
@@ -171,12 +183,12 @@ impl ReadHalf {
     pub(super) fn reunite(self, write: WriteHalf) -> Option<Detached> {
         match (self, write) {
             (ReadHalf::Plain(read), WriteHalf::Plain(write)) => {
-                tcp::detach(read.reunite(write).ok()?).ok().map(Detached::Plain)
+                tcp::detach(read.socket.reunite(write.socket).ok()?).ok().map(Detached::Plain)
             }
             #[cfg(feature = "tls")]
             (ReadHalf::Secured(read), WriteHalf::Secured(write)) => {
                 let mut stream = Box::new(read.unsplit(write));
-                let detached_tcp = tcp::detach(stream.get_mut().0.0.take()?).ok()?;
+                let detached_tcp = tcp::detach(stream.get_mut().0.0.take()?.socket).ok()?;
                 Some(Detached::Secured(stream, detached_tcp))
             }
             #[cfg(feature = "tls")]

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use crate::Instant;
 use crate::clock::Clock;
+use crate::net::platform::SendQueue;
 
 #[cfg(not(coterie_simulated))]
 pub use real::{Bound, Detached, adopt, attach, bind, connect, detach, is_local, notice_vanishing};
@@ -74,6 +75,19 @@ pub fn local_dial_address(listener: SocketAddr) -> SocketAddr {
         ip => ip,
     };
     SocketAddr::new(ip, listener.port())
+}
+
+/// Returns the kernel's send queue of `stream`. That of a simulated connection is always empty.
+pub(super) fn send_queue(stream: &TcpStream) -> SendQueue {
+    #[cfg(not(coterie_simulated))]
+    {
+        SendQueue::of(&stream.into())
+    }
+    #[cfg(coterie_simulated)]
+    {
+        let _ = stream;
+        SendQueue::default()
+    }
 }
 
 #[cfg(not(coterie_simulated))]

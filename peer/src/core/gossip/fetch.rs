@@ -11,11 +11,16 @@ use coterie_common::limits::{GOSSIP_REQUESTS_MAX, ORIGINS_MAX};
 use coterie_common::message::Span;
 use coterie_common::{Instant, MemberId};
 
+use super::origin::REPAIR_TIME;
 use super::origins::Origins;
 use super::sequences::RANGES_MAX;
 
 /// The time after which another neighbour is asked too. A full answer takes that long at 17 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The number of copies that may arrive at a time. The second helps if the first neighbour's link is the slow one. If both
+/// are slow, this peer's link probably is, and more copies would only delay them.
+const COPIES_MAX: usize = 2;
 
 /// After an answer, other neighbours are preferred for this multiple of its duration.
 const SLOW_ANSWER_FACTOR: u32 = 8;
@@ -39,6 +44,8 @@ struct Supplier {
     requests: BTreeMap<MemberId, Instant>,
     /// The neighbour with the earliest turn is asked first. A slow answer postpones the turn.
     turn: Option<Instant>,
+    /// Until when a long message from this neighbour counts as arriving.
+    sends_until: Instant,
     /// The origin of the last request. Origins take turns too.
     last_origin: Option<MemberId>,
 }
@@ -111,6 +118,25 @@ impl Fetcher {
         }
     }
 
+    pub(super) fn handle_progress(&mut self, now: Instant, neighbour: MemberId) {
+        if let Some(supplier) = self.suppliers.get_mut(&neighbour) {
+            supplier.sends_until = now + REPAIR_TIME;
+        }
+    }
+
+    /// Returns the origins whose rumors may be arriving, once for each neighbour that sends them.
+    fn arriving(&self, now: Instant) -> impl Iterator<Item = MemberId> {
+        let sending = self.suppliers.iter().filter(move |(_, supplier)| now < supplier.sends_until);
+        sending
+            .flat_map(|(id, supplier)| supplier.requests.keys().filter(move |it| *it != id).chain([id]))
+            .copied()
+    }
+
+    /// Returns whether a long message is arriving from `origin`, or from a neighbour that was asked for its rumors.
+    pub(super) fn is_arriving(&self, now: Instant, origin: MemberId) -> bool {
+        self.arriving(now).any(|it| it == origin)
+    }
+
     /// Returns whether some neighbour may still supply this number.
     pub(super) fn is_offered(&self, origin: MemberId, number: u64) -> bool {
         let mut offers = self.suppliers.values().filter_map(|supplier| supplier.offers.get(&origin));
@@ -128,6 +154,10 @@ impl Fetcher {
             .map(|(origin, at)| (*origin, *at + REQUEST_TIMEOUT))
             .filter(|(_, until)| now < *until)
             .collect();
+        let mut copies: BTreeMap<MemberId, usize> = BTreeMap::new();
+        self.arriving(now).for_each(|origin| *copies.entry(origin).or_default() += 1);
+        copies.retain(|_, count| *count >= COPIES_MAX);
+        busy.extend(copies.into_keys().map(|origin| (origin, now + REQUEST_TIMEOUT)));
         let neighbours: Vec<MemberId> = self.suppliers.keys().copied().collect();
         let mut suppliers: Vec<_> = self.suppliers.iter_mut().collect();
         suppliers.sort_by_key(|(_, supplier)| supplier.turn);
@@ -181,5 +211,35 @@ impl Offer {
     fn wait_for_origin(&mut self, now: Instant, lowest: u64) -> (Instant, u64) {
         self.direct_wait.take_if(|(_, high)| *high < lowest);
         *self.direct_wait.get_or_insert((now + REQUEST_TIMEOUT, self.span.high))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Incarnation};
+
+    use super::*;
+
+    #[test]
+    fn third_neighbour_is_asked_only_after_a_transfer_has_stalled() {
+        let id = |port| MemberId {
+            address: Address::new([127, 0, 0, 1].into(), port),
+            incarnation: Incarnation(1),
+        };
+        let (mut fetcher, origins, origin) = (Fetcher::default(), Origins::default(), id(9));
+        for neighbour in [1, 2, 3].map(id) {
+            fetcher.restart(Instant::START, neighbour);
+            fetcher.handle_offer(Instant::START, neighbour, origin, Some(Span { low: 1, high: 1 }));
+        }
+        let mut asked = Vec::new();
+        for second in 0..100 {
+            let now = Instant::START + Duration::from_secs(second);
+            asked.extend(fetcher.poll(now, &origins).iter().map(|it| (second, it.neighbour)));
+            if second < 60 {
+                asked.iter().for_each(|(_, neighbour)| fetcher.handle_progress(now, *neighbour));
+            }
+            assert_eq!(fetcher.is_arriving(now, origin), second < 64);
+        }
+        assert_eq!(asked, [(0, id(1)), (2, id(2)), (64, id(3))]);
     }
 }

@@ -312,6 +312,11 @@ impl Gossip {
 
     // ---- due work ----
 
+    /// Records that a long message from `neighbour` is arriving.
+    pub(crate) fn handle_progress(&mut self, now: Instant, neighbour: MemberId) {
+        self.fetcher.handle_progress(now, neighbour);
+    }
+
     /// Does the due work of a member. Call it at the end of each step, when the links are final.
     pub(crate) fn poll(&mut self, cx: &mut Context, members: &Membership, overlay: &Overlay) {
         if members.id().is_none() {
@@ -319,9 +324,11 @@ impl Gossip {
         }
         self.rumors.origins.enforce_limit(cx.now, |id| members.view().get(id).is_some());
         self.poll_sync(cx, members, overlay);
-        while let Some(missed) =
-            self.rumors.origins.poll_missed(cx.now, |origin, number| self.fetcher.is_offered(origin, number))
-        {
+        while let Some(missed) = self.rumors.origins.poll_missed(
+            cx.now,
+            |origin, number| self.fetcher.is_offered(origin, number),
+            |origin| self.fetcher.is_arriving(cx.now, origin),
+        ) {
             report_missed(cx, missed);
         }
         if self.swept_at.is_none_or(|at| cx.now.since(at) >= SWEEP_INTERVAL) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::RUMOR_AGE_MAX;
+use coterie_common::limits::{CONTENT_BYTES_MAX, RUMOR_AGE_MAX, TRANSFER_RATE_MIN};
 use coterie_common::message::{Expired, Head, OriginSummary, RumorId, Span};
 use coterie_common::{Instant, MemberId};
 
@@ -17,8 +17,11 @@ use super::sequences::SequenceSet;
 /// How long a gap may stay without progress before it is reported. It covers a few summaries and a request that times out.
 pub(super) const REPAIR_TIME: Duration = Duration::from_secs(5);
 
-/// How long a gap may stay at most, so that false offers cannot postpone the notice.
+/// How long a gap may stay without a transfer, so that false offers cannot postpone the notice.
 const REPAIR_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long a transfer can postpone the notice: the time of the largest broadcast at the minimum rate.
+const TRANSFER_TIME_MAX: Duration = Duration::from_secs(CONTENT_BYTES_MAX as u64 / TRANSFER_RATE_MIN as u64);
 
 /// The state of one origin.
 #[derive(Clone, Debug, Default)]
@@ -159,6 +162,11 @@ impl Origin {
             .next()
             .map(|gap| RepairWait { since: now, span: Span { low: gap.low, ..span } });
         self.wait.is_some()
+    }
+
+    /// Returns whether a transfer may still postpone the check of the wait.
+    pub(super) fn may_await_transfer(&self, now: Instant) -> bool {
+        self.wait.is_some_and(|wait| now.since(wait.since) < TRANSFER_TIME_MAX)
     }
 
     /// Checks the wait, [`REPAIR_TIME`] after its start or its last check. Returns the number of missed messages, or `None`

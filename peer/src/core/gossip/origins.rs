@@ -202,11 +202,14 @@ impl Origins {
         &mut self,
         now: Instant,
         is_offered: impl Fn(MemberId, u64) -> bool,
+        is_arriving: impl Fn(MemberId) -> bool,
     ) -> Option<Missed> {
         while let Some(&(_, id)) = self.checks.front().filter(|(at, _)| now >= *at) {
             self.checks.pop_front();
             let Some(origin) = self.all.get_mut(&id) else { continue };
-            let missed = origin.check_wait(now, |number| is_offered(id, number));
+            let is_postponed = origin.may_await_transfer(now) && is_arriving(id);
+            let missed =
+                if is_postponed { None } else { origin.check_wait(now, |number| is_offered(id, number)) };
             if missed.is_none() || origin.start_wait(now) {
                 self.checks.push_back((now + REPAIR_TIME, id));
             }
@@ -277,7 +280,7 @@ mod tests {
     }
 
     fn notices(origins: &mut Origins, seconds: u64) -> Vec<(MissCause, u64)> {
-        let next = || origins.poll_missed(NOW + Duration::from_secs(seconds), |_, _| false);
+        let next = || origins.poll_missed(NOW + Duration::from_secs(seconds), |_, _| false, |_| false);
         std::iter::from_fn(next).map(|missed| (missed.cause, missed.count)).collect()
     }
 

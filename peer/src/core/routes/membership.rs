@@ -1,9 +1,15 @@
 //! Joining the cluster, identifying this member to seeds, and leaving.
 
+use std::sync::Arc;
+
 use coterie_common::history::Claims;
-use coterie_common::message::{CloseReason, Credentials, OwnAction, Registration, SessionMessage};
+use coterie_common::message::{
+    CloseReason, ContentDigest, Credentials, OwnAction, Registration, SessionMessage, TransferMessage,
+};
 use coterie_common::record::seeds_too_old;
-use coterie_common::{CatalogUpdate, Message, RejectReason, Rejection, Token};
+use coterie_common::{
+    CatalogUpdate, Epoch, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token, Version,
+};
 
 use crate::core::Peer;
 use crate::core::effect::{Effect, SeedSlot};
@@ -31,23 +37,67 @@ impl Peer {
                 self.seeds.close(&mut self.cx, seed, "sent an admission for a different member");
             }
             Registration::Admitted { incarnation, roster } => {
-                let cluster = self.seeds.cluster_of(seed);
-                let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
                 self.check_admission(seed, incarnation, &roster, services);
-                self.membership.handle_admission(self.cx.now, cluster, incarnation);
-                self.token.handle_admission(&mut self.cx);
-                self.adopt_scope(scope);
-                self.topics.resubscribe();
-                let is_verified = self.is_replaced_by_admission(roster.epoch);
-                self.seeds.handle_admission(self.cx.now, seed, is_verified);
-                self.seeds.record_quorum(&self.cx, cluster, seed);
-                // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
-                self.overlay.sample_wanted(&mut self.cx);
+                self.become_member(seed, incarnation, roster.epoch, scope);
                 self.apply_whole_view(seed, roster.into_inner(), &[], services);
                 self.gossip.handle_admission(&mut self.cx, &self.membership);
             }
             Registration::Rejected(rejection) => self.handle_rejection(seed, &rejection),
         }
+    }
+
+    /// Fetches the admission from the first seed that offers it.
+    pub(super) fn handle_offer(&mut self, seed: SeedSlot) {
+        if self.seeds.handle_offer(seed) && self.membership.is_joining() {
+            let view = self.membership.view();
+            self.seeds.fetch_admission(&mut self.cx, seed, (!view.is_empty()).then_some(view.epoch));
+        }
+    }
+
+    /// Handles an admission without a view. If this peer's view differs from the seed's, it fetches the whole one, which
+    /// also shows whether the seeds were rolled back.
+    pub(super) fn handle_resumed(
+        &mut self,
+        seed: SeedSlot,
+        incarnation: Incarnation,
+        digest: &ContentDigest,
+    ) {
+        let scope = self.scope.take_announced(seed);
+        if !self.seeds.handle_registration_answer(seed, true) || !self.membership.is_joining() {
+            return;
+        }
+        let view = self.membership.view();
+        let own = view.get(MemberId { address: self.cx.me, incarnation });
+        // If another seed has pushed later changes, the history check compares the views.
+        if own.is_some_and(|own| own.life == self.membership.run_id())
+            && (view.epoch > digest.epoch || digest.matches(view, self.services.catalog()))
+        {
+            self.become_member(seed, incarnation, digest.epoch, scope);
+            self.gossip.handle_admission(&mut self.cx, &self.membership);
+        } else {
+            self.seeds.fetch_admission(&mut self.cx, seed, None);
+        }
+    }
+
+    /// Records an admission by `seed`, whose view is at `epoch`.
+    fn become_member(
+        &mut self,
+        seed: SeedSlot,
+        incarnation: Incarnation,
+        epoch: Epoch,
+        scope: Option<Arc<Scope>>,
+    ) {
+        let cluster = self.seeds.cluster_of(seed);
+        let Some(cluster) = cluster else { panic!("the admitting seed has not named its cluster") };
+        self.membership.handle_admission(self.cx.now, cluster, incarnation);
+        self.token.handle_admission(&mut self.cx);
+        self.adopt_scope(scope);
+        self.topics.resubscribe();
+        let is_verified = self.is_replaced_by_admission(epoch);
+        self.seeds.handle_admission(self.cx.now, seed, is_verified);
+        self.seeds.record_quorum(&self.cx, cluster, seed);
+        // Each incarnation samples a new link target. Dialling starts after `JOINED` is logged.
+        self.overlay.sample_wanted(&mut self.cx);
     }
 
     /// Exits if the rejection is final, and otherwise schedules a retry. A former member exits only after final
@@ -201,6 +251,13 @@ impl Peer {
             let missed = SessionMessage::ChangesSince(view.epoch);
             self.send_pass(seed);
             self.seeds.send(&mut self.cx, seed, Message::Session(missed));
+        }
+        if self.seeds.version_of(seed) >= Version::SEVENTH {
+            self.seeds.send(
+                &mut self.cx,
+                seed,
+                Message::Session(SessionMessage::Transfer(TransferMessage::Hold)),
+            );
         }
         let register = SessionMessage::Register(self.membership.joiner(self.token.for_registration()));
         self.seeds.send(&mut self.cx, seed, Message::Session(register));

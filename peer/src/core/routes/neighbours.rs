@@ -3,6 +3,7 @@
 //! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
 use coterie_common::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
+use coterie_common::transfer::{PROGRESS_NONCE, Progress};
 use coterie_common::{Address, Epoch, MemberId, Message, Version, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 
@@ -79,6 +80,19 @@ impl Peer {
                     Ok(_) => {}
                     Err(reason) => self.reject_connection(connection, &CloseReason::Rejected(reason)),
                 }
+            }
+        }
+    }
+
+    /// Counts the progress of a long message as a sign of life, because pings and pongs wait behind that message.
+    pub(super) fn handle_link_progress(&mut self, connection: ConnectionId, progress: Progress) {
+        let Some(&Link { id, wire, .. }) = self.overlay.link_on(connection) else { return };
+        self.failure.restart_detector(self.cx.now, id);
+        self.overlay.handle_link_frame(id.address);
+        if progress.is_inbound {
+            self.gossip.handle_progress(self.cx.now, id);
+            if wire == Wire::Native {
+                self.cx.send(connection, self.membership.pong(PROGRESS_NONCE, self.is_ready()));
             }
         }
     }
@@ -243,7 +257,8 @@ impl Peer {
                 }
             }
         }
-        if self.overlay.poll_changes_request(self.cx.now) {
+        // A download may already carry the changes, and each request would add a copy.
+        if self.overlay.poll_changes_request(self.cx.now) && !self.seeds.is_downloading(self.cx.now) {
             self.request_changes();
         }
         for (id, cause) in self.failure.poll_silent_links(&mut self.cx, &self.overlay) {

@@ -18,6 +18,10 @@ impl Peer {
         action: OwnAction,
         claims: Claims,
     ) {
+        // An earlier copy may still be on its way. The caller repeats the attempt.
+        if attempt > 0 && seeds.iter().any(|seed| self.seeds.is_uploading(self.cx.now, *seed)) {
+            return;
+        }
         let claims = if self.accept_notes(seeds) { claims } else { Claims::default() };
         let request = SessionMessage::Own(OwnRequest::with_claims(self.membership.key(), action, claims));
         for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {

@@ -3,7 +3,8 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{CloseReason, CompactChange, Relay, SessionMessage};
+use coterie_common::message::{CloseReason, CompactChange, Relay, SessionMessage, TransferMessage};
+use coterie_common::transfer::PROGRESS_NONCE;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
 use crate::core::Counter;
@@ -29,6 +30,7 @@ impl Peer {
             self.failure.report_again(&mut self.cx);
         }
         match message {
+            Message::Ping { nonce: PROGRESS_NONCE } => self.seeds.handle_progress(self.cx.now, seed, false),
             Message::Ping { nonce } => {
                 let pong = self.membership.pong(nonce, self.is_ready());
                 self.seeds.send(&mut self.cx, seed, pong);
@@ -108,6 +110,19 @@ impl Peer {
             }
             SessionMessage::Confirmed { member, epoch, is_member } => {
                 self.handle_confirmed(seed, member, epoch, is_member);
+            }
+            SessionMessage::Transfer(TransferMessage::Offer) => self.handle_offer(seed),
+            SessionMessage::Transfer(TransferMessage::Resumed(incarnation, digest)) => {
+                self.handle_resumed(seed, incarnation, &digest)
+            }
+            SessionMessage::Transfer(TransferMessage::Digest(digest)) => {
+                self.seeds.handle_digest(
+                    &mut self.cx,
+                    seed,
+                    self.membership.view(),
+                    self.services.catalog(),
+                    &digest,
+                );
             }
             SessionMessage::List(roster) => self.handle_list(seed, &roster),
             SessionMessage::Rejected { dead, rejection } => {
@@ -220,6 +235,9 @@ impl Peer {
             | SessionMessage::ShardGroups(_)
             | SessionMessage::History(_)
             | SessionMessage::SeedsRequest
+            | SessionMessage::Transfer(
+                TransferMessage::Hold | TransferMessage::Fetch(_) | TransferMessage::DigestRequest,
+            )
             | SessionMessage::TokensRequest
             | SessionMessage::Tokens(_)
             | SessionMessage::EnableLargeViews

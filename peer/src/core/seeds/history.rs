@@ -8,6 +8,8 @@
 //! peer                              seed
 //!   | Confirm(own id) --------------> |   a linearizable read
 //!   | <--- Leaders, Topic, Confirmed  |   a part is older than it was before the read: a rollback
+//!   | DigestRequest ----------------> |   from version 7
+//!   | <-------------- Changes, Digest |   matches the view and the catalog: no list is needed
 //!   | ListRequest ------------------> |
 //!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: a rollback
 //! ```
@@ -25,10 +27,10 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{ContentDigest, SessionMessage, TransferMessage};
 use coterie_common::record::Topic;
 use coterie_common::rollback::{contradicts, went_back};
-use coterie_common::{Address, Epoch, Instant, MemberId, Message, View};
+use coterie_common::{Address, Catalog, Epoch, Instant, MemberId, Message, Version, View};
 use rand::RngExt;
 
 use super::SeedSessions;
@@ -46,6 +48,9 @@ const LISTED_PER_SECOND: Knob<u32> = Knob::new("LISTED_PER_SECOND", 1_000_000);
 
 /// The pause after a step that failed or was inconclusive.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The number of digests of another epoch after which the peer requests the list, which it can compare at any epoch.
+const DIGESTS_MAX: u32 = 3;
 
 /// A part of the seeds' state that has its own epoch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +87,8 @@ pub(super) struct HistoryCheck {
     step: Step,
     /// The known epochs when the latest read was sent.
     before_read: PartEpochs,
+    /// The number of digests that this check may still request in place of the list.
+    digests_left: u32,
     /// No check starts before this time.
     not_before: Instant,
     /// When this peer was last admitted.
@@ -137,6 +144,17 @@ impl HistoryCheck {
             && seed == ended
         {
             self.retry(now);
+        }
+    }
+
+    /// Waits at least until `time` for an answer from `from`.
+    pub(super) fn postpone(&mut self, from: SeedSlot, time: Instant) {
+        if let Step::Reading { seed, until }
+        | Step::Comparing { seed, until, .. }
+        | Step::Listing { seed, until } = &mut self.step
+            && *seed == from
+        {
+            *until = time.max(*until);
         }
     }
 
@@ -241,6 +259,18 @@ impl SeedSessions {
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
                 self.history.step = Step::Reading { seed, until };
                 self.history.before_read = known();
+                self.history.digests_left = DIGESTS_MAX;
+            }
+            (Step::ListDue { seed, .. }, _)
+                if self.history.digests_left > 0 && self.version_of(seed) >= Version::SEVENTH =>
+            {
+                self.history.digests_left -= 1;
+                self.send(
+                    cx,
+                    seed,
+                    Message::Session(SessionMessage::Transfer(TransferMessage::DigestRequest)),
+                );
+                self.history.step = Step::Listing { seed, until };
             }
             (Step::ListDue { seed, .. }, _) => {
                 // The seed omits the requester from the list. No member has this address, so the list is complete.
@@ -315,6 +345,30 @@ impl SeedSessions {
         Ok(())
     }
 
+    /// Compares the seed's digest with this peer's. A difference proves no rollback, because an older seed may have pushed
+    /// the catalog with fewer fields. The list then decides.
+    pub(crate) fn handle_digest(
+        &mut self,
+        cx: &mut Context,
+        from: SeedSlot,
+        view: &View,
+        catalog: &Catalog,
+        digest: &ContentDigest,
+    ) {
+        if !matches!(self.history.step, Step::Listing { seed, .. } if seed == from) {
+            return;
+        }
+        if digest.matches(view, catalog) {
+            self.slots.get_mut(from).is_verified = true;
+        } else if digest.epoch == view.epoch {
+            self.history.digests_left = 0;
+            self.history.step = Step::ListDue { seed: from, at: cx.now };
+        } else {
+            let at = cx.now + RETRY_AFTER + list_delay(cx, view.len());
+            self.history.step = Step::ListDue { seed: from, at };
+        }
+    }
+
     /// Compares the seed's list with the view. The seed sends pending changes first, so the epochs usually match.
     #[must_use]
     pub(crate) fn handle_list(
@@ -343,7 +397,7 @@ impl SeedSessions {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Incarnation, LocalHealth, Version};
+    use coterie_common::{Incarnation, LocalHealth};
 
     use super::*;
     use crate::core::config::Config;

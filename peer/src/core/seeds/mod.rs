@@ -16,6 +16,7 @@ mod reasons;
 mod registration;
 mod session;
 mod slots;
+mod transfers;
 mod versions;
 
 use std::time::Duration;
@@ -185,6 +186,10 @@ impl SeedSessions {
     /// Handles a session that broke or failed to open. Any registration on it ends.
     pub(crate) fn handle_lost(&mut self, cx: &mut Context, seed: SeedSlot, reason: String) {
         self.reasons.record(seed, reason);
+        if self.is_registering_at(seed) && self.slots.get(seed).has_unfinished_transfer() {
+            // The next seed would send the same bytes over the same link.
+            self.back_off_registration(cx);
+        }
         let lease = self.slots.lease();
         self.slots.get_mut(seed).handle_lost(cx.now, cx.rng.random(), lease);
         self.end_session(cx.now, seed);
@@ -214,6 +219,9 @@ impl SeedSessions {
     pub(crate) fn reasons(&self, now: Instant) -> String {
         let names_several = self.clusters.are_several(self.identified());
         let waits_for = |seed: SeedSlot| {
+            if self.slots.get(seed).is_up() && self.slots.get(seed).has_unfinished_transfer() {
+                return Some("is still transferring data over a slow link".to_owned());
+            }
             if self.registration.in_flight_at() == Some(seed) {
                 return Some("has not answered the registration yet".to_owned());
             }

@@ -9,8 +9,8 @@ use coterie_common::{Backoff, Instant};
 
 use crate::core::effect::SeedSlot;
 
-/// The initial and maximum backoff after a rejection (a guess). After a timeout the peer retries immediately, with
-/// another seed if possible.
+/// The initial and maximum backoff after a rejection or a broken download (a guess). After a timeout the peer retries
+/// immediately, with another seed if possible.
 const REGISTER_BACKOFF: Knob<(Duration, Duration)> =
     Knob::new("REGISTER_BACKOFF", (Duration::from_millis(250), Duration::from_secs(5)));
 
@@ -28,13 +28,15 @@ const FIRST_ATTEMPT_TIMEOUT: Knob<Duration> = Knob::new("FIRST_ATTEMPT_TIMEOUT",
 pub(super) struct RegistrationAttempt {
     /// The seed and the deadline of the attempt in flight.
     in_flight: Option<(SeedSlot, Instant)>,
+    /// Whether the attempt in flight fetches an offered admission.
+    is_fetch: bool,
     /// The seeds that timed out but may still answer. A late admission from one of them counts.
     timed_out: BTreeSet<SeedSlot>,
     /// The earliest time of the next attempt.
     not_before: Instant,
     /// The end of the delay after the last removal.
     rejoin_at: Instant,
-    /// The retry backoff. It grows only with rejections, because a timeout is already a delay.
+    /// The retry backoff. It does not grow with a timeout, which is already a delay.
     backoff: Backoff,
     /// The seeds that have sent a final rejection since the last admission.
     final_rejections: BTreeSet<SeedSlot>,
@@ -45,6 +47,7 @@ impl RegistrationAttempt {
     pub(super) fn new() -> Self {
         RegistrationAttempt {
             in_flight: None,
+            is_fetch: false,
             timed_out: BTreeSet::new(),
             not_before: Instant::START,
             rejoin_at: Instant::START,
@@ -95,6 +98,32 @@ impl RegistrationAttempt {
             REGISTRATION_TIME_MAX.get() + ANSWER_MARGIN.get()
         };
         self.in_flight = Some((seed, now + timeout));
+        self.is_fetch = false;
+    }
+
+    /// Records an offer, and returns whether it answers an attempt while no fetch is in flight.
+    pub(super) fn handle_offer(&mut self, seed: SeedSlot) -> bool {
+        if self.is_fetch && self.in_flight.is_some() {
+            self.timed_out.remove(&seed);
+            return false;
+        }
+        self.handle_answer(seed, true)
+    }
+
+    /// Replaces the attempt in flight with a fetch from `seed`.
+    pub(super) fn begin_fetch(&mut self, now: Instant, seed: SeedSlot) {
+        let until = now + REGISTRATION_TIME_MAX.get() + ANSWER_MARGIN.get();
+        self.timed_out.extend(self.in_flight.replace((seed, until)).map(|(other, _)| other));
+        self.is_fetch = true;
+    }
+
+    /// Starts no further attempt before `until`, if the transfer with `seed` may carry an answer.
+    pub(super) fn postpone(&mut self, seed: SeedSlot, until: Instant) {
+        if let Some((at, deadline)) = &mut self.in_flight
+            && (*at == seed || self.timed_out.contains(&seed))
+        {
+            *deadline = until.max(*deadline);
+        }
     }
 
     /// Records a seed's answer, and returns whether it counts. After a timeout only an admission counts, because a

@@ -56,6 +56,10 @@ pub(super) struct Slot {
     pub(super) needs_lease: bool,
     /// The leaders that the seed last announced on this session.
     pub(super) leaders: Arc<Leaders>,
+    /// Until when the last progress of a transfer postpones the timeout. The next frame resets it.
+    pub(super) transfer_until: Instant,
+    /// Until when a long message counts as being on its way to the seed.
+    pub(super) upload_until: Instant,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -97,6 +101,8 @@ impl Slot {
             cluster_version: Version::FIRST,
             needs_lease: false,
             leaders: Arc::default(),
+            transfer_until: Instant::START,
+            upload_until: Instant::START,
             not_before: Instant::START,
             backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
             is_in_use: true,
@@ -123,6 +129,11 @@ impl Slot {
     /// Returns whether a frame has arrived on the current or last session.
     pub(super) fn has_answered(&self) -> bool {
         self.has_answered
+    }
+
+    /// Returns whether a transfer has made progress since the last frame.
+    pub(super) fn has_unfinished_transfer(&self) -> bool {
+        self.transfer_until > Instant::START
     }
 
     /// Returns whether no session is open or opening.
@@ -163,6 +174,8 @@ impl Slot {
         self.leaders = Arc::default();
         self.is_leader = false;
         self.has_answered = false;
+        self.transfer_until = Instant::START;
+        self.upload_until = Instant::START;
         self.sent_health_score = LocalHealth::HEALTHY;
         self.digests = DigestProgress::default();
         self.is_ready = false;
@@ -215,6 +228,7 @@ impl Slot {
             self.backoff.reset();
             self.is_unanswered = false;
             self.has_answered = true;
+            self.transfer_until = Instant::START;
         }
     }
 }

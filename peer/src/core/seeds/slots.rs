@@ -372,10 +372,10 @@ impl SeedSlots {
         let mut overdue = Vec::new();
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
-            let timeout = self.session_timeout(slot);
+            let (timeout, transfer_until) = (self.session_timeout(slot), slot.transfer_until);
             let ping_interval = self.effective_ping_interval(slot);
             if let SessionState::Up { last_frame_at, pinged, .. } = &mut self.slots[index].state {
-                if now >= *last_frame_at + timeout {
+                if now >= transfer_until.max(*last_frame_at + timeout) {
                     overdue.push((SeedSlot(index), Overdue::Timeout));
                 } else if pinged.is_none_or(|at| now >= at + ping_interval) {
                     *pinged = Some(now);
@@ -395,7 +395,10 @@ impl SeedSlots {
             SessionState::Down | SessionState::Opening => Instant::NEVER,
             SessionState::Up { last_frame_at, pinged, .. } => {
                 let ping = pinged.map_or(Instant::START, |at| at + self.effective_ping_interval(slot));
-                (last_frame_at + self.session_timeout(slot)).min(ping).min(slot.cluster_id_deadline(now))
+                slot.transfer_until
+                    .max(last_frame_at + self.session_timeout(slot))
+                    .min(ping)
+                    .min(slot.cluster_id_deadline(now))
             }
         };
         let moves =

@@ -193,6 +193,9 @@ impl Node {
                 self.limiter.mark_active(id.0);
                 self.step(Input::Frame { connection: id, wire, message });
             }
+            ConnectionEvent::Progress(progress) => {
+                self.step(Input::LinkProgress { connection: id, progress })
+            }
             // More frames may have been queued since the event was requested.
             ConnectionEvent::Drained if connection.outbox.has_backlog(BROADCAST_BACKLOG_MAX) => {
                 connection.outbox.mark();
@@ -222,6 +225,7 @@ impl Node {
                 }
                 self.step(Input::Session { seed, message });
             }
+            ConnectionEvent::Progress(progress) => self.step(Input::SessionProgress { seed, progress }),
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
                 self.sessions.remove(&seed);

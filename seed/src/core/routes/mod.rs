@@ -49,6 +49,9 @@ impl Seed {
             Input::SessionDrained(session) => {
                 self.sessions.handle_drained(&mut self.cx, &self.registry, &self.presence, session);
             }
+            Input::SessionProgress(session, progress) => {
+                self.sessions.handle_progress(&mut self.cx, session, progress)
+            }
             Input::SessionClosed(session) => self.sessions.forget(session),
             Input::SeedUp { seed, directory_id, address, key_changes } => {
                 self.handle_seed_up(seed, directory_id, address, key_changes);

@@ -10,7 +10,7 @@ use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
     Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
-    SessionMessage,
+    SessionMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -85,8 +85,12 @@ impl Seed {
                 | SessionMessage::History(HistoryMessage::Request(_))
                 | SessionMessage::BackupRequest { .. }
         );
-        let is_delta_request =
-            matches!(message, SessionMessage::Open { .. } | SessionMessage::ChangesSince(_));
+        let is_delta_request = matches!(
+            message,
+            SessionMessage::Open { .. }
+                | SessionMessage::ChangesSince(_)
+                | SessionMessage::Transfer(TransferMessage::Fetch(_) | TransferMessage::DigestRequest)
+        );
         if (is_full_request || is_delta_request) && !self.sessions.allow_view(self.cx.now, id) {
             return Some(format!(
                 "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
@@ -181,6 +185,7 @@ impl Seed {
             SessionMessage::History(HistoryMessage::Request(query)) => {
                 self.handle_history_request(id, &query);
             }
+            SessionMessage::Transfer(message) => self.handle_transfer_message(id, &message),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
@@ -262,6 +267,23 @@ impl Seed {
             Err(rejection) => {
                 self.answer(PendingRequest::new(forwarded, caller), Answer::Rejected(rejection));
             }
+        }
+    }
+
+    fn handle_transfer_message(&mut self, id: SessionId, message: &TransferMessage) {
+        match message {
+            TransferMessage::Hold => self.sessions.hold_view(id),
+            TransferMessage::Fetch(epoch) => match self.sessions.handle_fetch(id, *epoch) {
+                Some(member) => self.answer_admitted(id, member),
+                None => self.cx.count(Counter::FramesOutOfPlace),
+            },
+            TransferMessage::DigestRequest if self.sessions.member_on(id).is_some() => {
+                self.sessions.send_digest(&mut self.cx, &self.registry, &self.presence, id);
+            }
+            TransferMessage::DigestRequest
+            | TransferMessage::Offer
+            | TransferMessage::Resumed(..)
+            | TransferMessage::Digest(_) => self.cx.count(Counter::FramesOutOfPlace),
         }
     }
 
@@ -356,7 +378,10 @@ impl Seed {
                 self.sessions.send(&mut self.cx, session, rejected);
             }
             (ForwardedRequest::Register(joiner), Answer::Admitted { incarnation, .. }) => {
-                self.answer_admitted(session, MemberId { address: joiner.address, incarnation });
+                let member = MemberId { address: joiner.address, incarnation };
+                if !self.sessions.offer_admission(&mut self.cx, session, member) {
+                    self.answer_admitted(session, member);
+                }
             }
             (ForwardedRequest::Report { report, .. }, Answer::Rejected(rejection)) => {
                 let dead = report.dead;

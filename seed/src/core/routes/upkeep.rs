@@ -51,6 +51,7 @@ impl Seed {
             }),
         );
         self.poll_capacity();
+        self.sessions.poll_slow_links(&mut self.cx);
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);

@@ -1,13 +1,13 @@
 //! Answers successful registrations.
 //!
-//! Each answer carries the whole view and catalog. In a large cluster, encoding them takes milliseconds, so answers that
-//! follow each other closely wait and share one encoding.
+//! An answer carries the whole view and catalog, or their digest. In a large cluster, both take milliseconds, so answers
+//! that follow each other closely wait and share one encoding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::{Registration, SessionMessage};
-use coterie_common::{Instant, MemberId};
+use coterie_common::message::{Registration, SessionMessage, TransferMessage};
+use coterie_common::{Epoch, Instant, MemberId};
 
 use super::Sessions;
 use crate::core::coalesce::Coalescer;
@@ -31,6 +31,28 @@ pub(super) struct Admissions {
 }
 
 impl Sessions {
+    /// Makes the admissions of a session wait until the peer fetches them.
+    pub(crate) fn hold_view(&mut self, id: SessionId) {
+        self.session(id).holds_view = true;
+    }
+
+    /// Offers the admission of `member` if the session has requested that, and returns whether it did.
+    #[must_use]
+    pub(crate) fn offer_admission(&mut self, cx: &mut Context, id: SessionId, member: MemberId) -> bool {
+        let Some(session) = self.all.get_mut(&id).filter(|session| session.holds_view) else { return false };
+        session.offered = Some(member);
+        self.send(cx, id, SessionMessage::Transfer(TransferMessage::Offer));
+        true
+    }
+
+    /// Records the epoch of the peer's view. Returns the member whose admission was offered, if any.
+    #[must_use]
+    pub(crate) fn handle_fetch(&mut self, id: SessionId, epoch: Option<Epoch>) -> Option<MemberId> {
+        let session = self.session(id);
+        session.resumes_from = session.offered.and(epoch);
+        session.offered
+    }
+
     /// Queues the answer that admits `member`. Returns the earlier answer of this session that it displaces, if any.
     #[must_use]
     pub(crate) fn queue_admission(&mut self, id: SessionId, member: MemberId) -> Option<MemberId> {
@@ -52,7 +74,7 @@ impl Sessions {
         coalescer.try_send(now, WAIT.0, WAIT.1, size).then(|| std::mem::take(waiting))
     }
 
-    /// Sends each session its new incarnation, the catalog and the roster.
+    /// Sends each session its new incarnation, with either the catalog and the roster, or the changes that it lacks.
     pub(crate) fn send_admissions(
         &mut self,
         cx: &mut Context,
@@ -61,10 +83,18 @@ impl Sessions {
         admitted: &BTreeMap<SessionId, MemberId>,
     ) {
         let sessions: Vec<SessionId> = admitted.keys().copied().collect();
+        let mut without_view = Vec::new();
+        for &id in &sessions {
+            let session = self.session(id);
+            match session.resumes_from {
+                Some(epoch) => session.sent_epoch = session.sent_epoch.max(Some(epoch.min(registry.epoch()))),
+                None => without_view.push(id),
+            }
+        }
         // The removal of the previous member at an address must arrive before the admission. `routes::log` does not
         // guarantee that order within a batch of entries, so push the pending changes first.
         self.push_to(cx, registry, presence, &sessions);
-        self.send_whole_catalog(cx, registry, &sessions);
+        self.send_whole_catalog(cx, registry, &without_view);
         for (&id, &member) in admitted {
             let session = self.session(id);
             assert!(
@@ -72,11 +102,18 @@ impl Sessions {
                 "an admission must not overtake the removal of the previous member"
             );
             let is_peer_list = session.is_basic();
-            let roster = self.rosters.get(cx, registry, presence, is_peer_list);
+            let answer = if session.resumes_from.is_some() {
+                SessionMessage::Transfer(TransferMessage::Resumed(
+                    member.incarnation,
+                    self.digest_for(registry, id),
+                ))
+            } else {
+                let roster = self.rosters.get(cx, registry, presence, is_peer_list);
+                SessionMessage::Registered(Registration::Admitted { incarnation: member.incarnation, roster })
+            };
             self.bind(id, member);
-            self.session(id).sent_epoch = Some(roster.epoch);
-            let admission = Registration::Admitted { incarnation: member.incarnation, roster };
-            self.send(cx, id, SessionMessage::Registered(admission));
+            self.session(id).sent_epoch = Some(registry.epoch());
+            self.send(cx, id, answer);
             self.send_voters(cx, registry, id);
         }
         self.send_leaders(cx, sessions);

@@ -14,7 +14,9 @@ use crate::core::registry::Registry;
 impl Sessions {
     /// Sends the services that belong to a whole view.
     pub(super) fn send_whole_catalog(&self, cx: &mut Context, registry: &Registry, to: &[SessionId]) {
-        self.send_catalog(cx, registry, to, registry.whole_catalog(), None);
+        if !to.is_empty() {
+            self.send_catalog(cx, registry, to, registry.whole_catalog(), None);
+        }
     }
 
     /// Records that the entry at `epoch` has replaced a member's instances. Call it before pushing that change.

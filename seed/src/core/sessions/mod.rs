@@ -10,6 +10,7 @@
 mod admissions;
 mod backup;
 mod catalog;
+mod digests;
 mod leaders;
 mod member_index;
 mod pings;
@@ -25,6 +26,7 @@ mod session;
 mod silence;
 mod slices;
 mod topics;
+mod transfers;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,8 +34,10 @@ use std::sync::Arc;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
-use coterie_common::message::{CloseReason, ClusterId, Revoked, SessionMessage};
-use coterie_common::{Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire};
+use coterie_common::message::{CloseReason, ClusterId, ContentDigest, Revoked, SessionMessage};
+use coterie_common::{
+    Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
+};
 
 use member_index::MemberIndex;
 use rate::RateLimiter;
@@ -88,6 +92,9 @@ pub(crate) struct Sessions {
     admissions: admissions::Admissions,
     reads: Reads,
     rosters: RosterCache,
+    digests: BTreeMap<Wire, ContentDigest>,
+    /// When a transfer with each of these members was last too slow.
+    slow_links: BTreeMap<Address, Instant>,
     /// The shared rate limit for views sent to non-members.
     non_member_views: RateLimiter,
     /// The index of the last voter change that was sent to all sessions, or 0 if the voters have never changed.
@@ -111,6 +118,8 @@ impl Sessions {
             admissions: admissions::Admissions::default(),
             reads: Reads::default(),
             rosters: RosterCache::default(),
+            digests: BTreeMap::new(),
+            slow_links: BTreeMap::new(),
             non_member_views: RateLimiter::default(),
             voters_sent_at: 0,
             leaders: Arc::new(registry.leaders()),
@@ -500,7 +509,7 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::{Address, Incarnation};
+    use coterie_common::Incarnation;
 
     #[test]
     #[should_panic(expected = "the member index does not match the sessions")]

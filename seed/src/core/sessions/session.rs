@@ -45,8 +45,16 @@ pub(super) struct Session {
     pub(super) needed_epoch: Epoch,
     /// Whether the withdrawal of an instance is urgent for the other end.
     pub(super) reads_services: bool,
-    /// The time of the last frame of any kind.
+    /// The time of the last frame of any kind, or of the last progress of a transfer.
     pub(super) last_frame_at: Instant,
+    /// Until when the last progress of a transfer postpones the silence timeout.
+    pub(super) transfer_until: Instant,
+    /// Whether the other end fetches its admissions.
+    pub(super) holds_view: bool,
+    /// The member whose admission the other end may fetch.
+    pub(super) offered: Option<MemberId>,
+    /// The epoch that the other end has named in its last fetch.
+    pub(super) resumes_from: Option<Epoch>,
     /// The time of the first `Relay::Request` since the last frame.
     pub(super) relayed_at: Option<Instant>,
     /// The minimum ping interval that was sent to the peer, or zero for no limit.
@@ -105,6 +113,10 @@ impl Session {
             needed_epoch: Epoch(0),
             reads_services: true,
             last_frame_at: now,
+            transfer_until: Instant::START,
+            holds_view: false,
+            offered: None,
+            resumes_from: None,
             relayed_at: None,
             ping_every: Duration::ZERO,
             ungranted_ping: None,

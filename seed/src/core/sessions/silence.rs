@@ -45,7 +45,9 @@ impl Silence<'_> {
     pub(crate) fn timed_out(&self, cx: &Context) -> Vec<SessionId> {
         let silence = silence_max(cx);
         let is_silent = |s: &Session| {
-            s.pings() && s.member.is_some() && cx.now >= s.last_frame_at + s.silence_timeout(silence)
+            s.pings()
+                && s.member.is_some()
+                && cx.now >= s.transfer_until.max(s.last_frame_at + s.silence_timeout(silence))
         };
         self.0.iter().filter(|(_, s)| is_silent(s)).map(|(id, _)| *id).collect()
     }

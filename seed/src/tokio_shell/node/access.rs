@@ -182,6 +182,7 @@ impl Access<'_> {
             | SessionMessage::Neighbours(_)
             | SessionMessage::Relay(_)
             | SessionMessage::Renewal(_)
+            | SessionMessage::Transfer(_)
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
             | SessionMessage::SilenceMax(_)

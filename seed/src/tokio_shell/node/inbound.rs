@@ -137,6 +137,10 @@ impl Node {
     pub(super) fn handle_connection_event(&mut self, id: u64, event: ConnectionEvent) -> Result<(), Failure> {
         match event {
             ConnectionEvent::Message { wire, message } => self.handle_message(id, wire, message),
+            ConnectionEvent::Progress(progress) => {
+                self.step(Input::SessionProgress(SessionId(id), progress));
+                Ok(())
+            }
             ConnectionEvent::Drained => {
                 self.step(Input::SessionDrained(SessionId(id)));
                 Ok(())

@@ -1,6 +1,6 @@
 //! Starts and steps seeds, and performs their effects.
 
-use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage};
+use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage, TransferMessage};
 use coterie_common::{Instant, MemberId, Message, Timestamp};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;
@@ -220,7 +220,8 @@ impl Simulation {
         if let (Message::Session(message), Some(address)) = (&message, peer) {
             self.mark_refusals(message);
             match message {
-                SessionMessage::Registered(Registration::Admitted { incarnation, .. }) => {
+                SessionMessage::Registered(Registration::Admitted { incarnation, .. })
+                | SessionMessage::Transfer(TransferMessage::Resumed(incarnation, _)) => {
                     let member = MemberId { address, incarnation: *incarnation };
                     self.observe(&Observed::RegistrationAccepted { member });
                     let cluster_version = self.checker.truth().registry().version();

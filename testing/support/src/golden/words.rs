@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use coterie_common::message::{
     Cause, CloseReason, ClusterId, DeathReport, Joiner, JurorVote, OwnAction, Roster, TagUpdate,
+    TransferMessage,
 };
+use coterie_common::transfer::Progress;
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
     Epoch, Event, Finding, HostEvidence, Incarnation, Leaders, Member, MemberId, RejectReason, Rejection,
@@ -453,4 +455,24 @@ pub fn strip_host(text: &str) -> String {
 /// Formats a time as milliseconds since the start of the script.
 pub fn show_time(now: coterie_common::Instant) -> String {
     format!("{}ms", now.as_nanos() / 1_000_000)
+}
+
+/// Parses the progress of a transfer: `in` or `out`, and optionally `slow`.
+pub fn progress(words: Words<'_>) -> Progress {
+    Progress { is_inbound: words.has("in"), is_slow: words.has("slow") }
+}
+
+/// Formats a transfer message, without the hash of a digest.
+pub fn show_transfer(message: &TransferMessage) -> String {
+    match message {
+        TransferMessage::Hold => "hold".to_owned(),
+        TransferMessage::Offer => "offer".to_owned(),
+        TransferMessage::Fetch(None) => "fetch".to_owned(),
+        TransferMessage::Fetch(Some(epoch)) => format!("fetch epoch={epoch}"),
+        TransferMessage::Resumed(incarnation, digest) => {
+            format!("resumed {incarnation} epoch={}", digest.epoch)
+        }
+        TransferMessage::DigestRequest => "digest-request".to_owned(),
+        TransferMessage::Digest(digest) => format!("content-digest epoch={}", digest.epoch),
+    }
 }

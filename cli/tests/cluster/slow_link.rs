@@ -1,0 +1,66 @@
+//! Downloads through a proxy that limits the bandwidth from a seed.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use coterie_common::message::SessionMessage;
+use coterie_common::net::Authenticator;
+use coterie_common::net::observer::Observer;
+use coterie_local_cluster::directory::seed_list_path;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::common::TestCluster;
+
+const TAG_BYTES: usize = 15_000;
+
+/// Starts a proxy for `seed` that adds the seed's bytes to `total`. Returns its address.
+async fn start_proxy(seed: SocketAddr, total: Arc<AtomicUsize>) -> SocketAddr {
+    let listener = TcpListener::bind((seed.ip(), 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(relay(client, seed, Arc::clone(&total)));
+        }
+    });
+    address
+}
+
+/// Passes at most 5,000 bytes per second to `client`.
+async fn relay(client: TcpStream, seed: SocketAddr, total: Arc<AtomicUsize>) -> io::Result<()> {
+    let (mut from_client, mut to_client) = client.into_split();
+    let (mut from_seed, mut to_seed) = TcpStream::connect(seed).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_seed).await });
+    let mut buffer = [0; 500];
+    while let count @ 1.. = from_seed.read(&mut buffer).await? {
+        total.fetch_add(count, Ordering::Relaxed);
+        to_client.write_all(&buffer[..count]).await?;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+/// Each download takes at least 6 s, which exceeds the timeouts of a session and of an answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn joiner_and_observer_download_the_view_once() {
+    let tag = format!("a={}", "x".repeat(TAG_BYTES));
+    let mut cluster = TestCluster::form(1, 2, &["--messages", "0", "--tag", &tag]);
+    let (seed, total) = (cluster.socket(0), Arc::new(AtomicUsize::new(0)));
+    let observed = tokio::spawn(async move {
+        let proxy = start_proxy(seed, Arc::default()).await.to_string();
+        let mut session = Observer::open(&Authenticator::default(), &proxy).await?;
+        let is_list = |message| matches!(message, SessionMessage::List(_)).then_some(());
+        session.request(SessionMessage::ListRequest { requester: None }, is_list).await
+    });
+    // The joiner takes the two proxies for two seeds.
+    let first = start_proxy(seed, Arc::clone(&total)).await;
+    let second = start_proxy(seed, Arc::clone(&total)).await;
+    std::fs::write(seed_list_path(cluster.path()), format!("{first}\n{second}\n")).unwrap();
+    cluster.add_peer();
+    let bytes = total.load(Ordering::Relaxed);
+    assert_eq!(bytes / TAG_BYTES, 3, "the joiner got {bytes} bytes for the tags of three members");
+    observed.await.unwrap().unwrap();
+}
