@@ -2,18 +2,20 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coterie_common::Role;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
-use coterie_local_cluster::directory::seed_list_path;
+use coterie_local_cluster::process::NodeProcess;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::common::TestCluster;
+use crate::common::{TestCluster, command, wait_until};
 
 const TAG_BYTES: usize = 15_000;
 
@@ -58,9 +60,14 @@ async fn joiner_and_observer_download_the_view_once() {
     // The joiner takes the two proxies for two seeds.
     let first = start_proxy(seed, Arc::clone(&total)).await;
     let second = start_proxy(seed, Arc::clone(&total)).await;
-    std::fs::write(seed_list_path(cluster.path()), format!("{first}\n{second}\n")).unwrap();
-    cluster.add_peer();
+    let (list, log) = (cluster.path().join("proxies.csv"), cluster.path().join("joiner.log"));
+    std::fs::write(&list, format!("{first}\n{second}\n")).unwrap();
+    let index = cluster.cluster.add(Role::Peer).unwrap();
+    let mut joiner = command();
+    joiner.args(["peer", &cluster.address(index).to_string(), "--messages", "0"]).stdout(Stdio::null());
+    let _joiner = NodeProcess::spawn(joiner.arg("--config").arg(list).arg("--log-file").arg(&log)).unwrap();
+    wait_until("the join", || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("JOINED")));
     let bytes = total.load(Ordering::Relaxed);
-    assert_eq!(bytes / TAG_BYTES, 3, "the joiner got {bytes} bytes for the tags of three members");
+    assert_eq!(bytes / TAG_BYTES, 2, "the joiner got {bytes} bytes for the tags of two members");
     observed.await.unwrap().unwrap();
 }
