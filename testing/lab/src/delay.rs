@@ -4,7 +4,6 @@
 //! releases it later. Each packet gets its own delay, so packets may be reordered.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -14,10 +13,16 @@ use std::time::Duration;
 use coterie_common::clock::Clock;
 use nfq::Queue;
 
-use crate::{Lab, enter};
+use crate::{Lab, within};
 
 /// The interval at which the queues are polled. It adds up to that much to each delay.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The shortest and the longest such interval for a fixed round trip. A long one saves processor time.
+const DISTANCE_POLL_INTERVALS: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(5));
+
+/// The priority of the thread that releases packets. It must not wait behind busy nodes.
+const NICENESS: i32 = -15;
 
 /// Delays the packets of a lab until it is dropped.
 #[derive(Debug)]
@@ -29,16 +34,39 @@ pub(super) struct Delay {
 impl Delay {
     /// Starts delaying each packet between the hosts by a random duration in `time`.
     pub(super) fn begin(lab: &mut Lab, time: RangeInclusive<Duration>) -> io::Result<Self> {
+        let all: Vec<usize> = (0..lab.hosts.len()).collect();
+        Self::start(lab, &all, time, POLL_INTERVAL)
+    }
+
+    /// Puts each of the `distant` hosts at `round_trip` from every other host. Packets keep their order.
+    pub(super) fn distance(lab: &mut Lab, distant: &[usize], round_trip: Duration) -> io::Result<Self> {
+        let interval = (round_trip / 20).clamp(DISTANCE_POLL_INTERVALS.0, DISTANCE_POLL_INTERVALS.1);
+        // On average, a packet waits for half an interval before it is read.
+        let time = round_trip.saturating_sub(interval) / 2;
+        Self::start(lab, distant, time..=time, interval)
+    }
+
+    fn start(
+        lab: &mut Lab,
+        distant: &[usize],
+        time: RangeInclusive<Duration>,
+        interval: Duration,
+    ) -> io::Result<Self> {
         let mut queues = Vec::new();
         for index in 0..lab.hosts.len() {
-            let network = lab.network(index)?;
-            // A thread stays in the namespace that it entered, so use a new one. The socket keeps that namespace.
-            queues.push(joined(std::thread::spawn(move || queue_in(&network)))?);
+            queues.push(within(&lab.network(index)?, open_queue)?);
         }
         let (end, ended) = mpsc::channel();
-        let holding = std::thread::spawn(move || hold(queues, &time, &ended));
+        let holding = std::thread::spawn(move || hold(queues, &time, interval, &ended));
+        let ips: Vec<String> =
+            distant.iter().map(|&index| lab.hosts[index].address.ip().to_string()).collect();
+        let ips = ips.join(",");
         for index in 0..lab.hosts.len() {
-            lab.iptables(index, &["-A", "INPUT", "-i", "eth0", "-j", "NFQUEUE", "--queue-bypass"])?;
+            let sources = if distant.contains(&index) { "0.0.0.0/0" } else { &ips };
+            lab.iptables(
+                index,
+                &["-A", "INPUT", "-i", "eth0", "-s", sources, "-j", "NFQUEUE", "--queue-bypass"],
+            )?;
         }
         Ok(Delay { end, holding })
     }
@@ -46,16 +74,11 @@ impl Delay {
     /// Stops delaying, and returns the number of packets delayed.
     pub(super) fn end(self) -> io::Result<u64> {
         drop(self.end);
-        joined(self.holding)
+        self.holding.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
-fn joined<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-fn queue_in(network: &File) -> io::Result<Queue> {
-    enter(network)?;
+fn open_queue() -> io::Result<Queue> {
     let mut queue = Queue::open()?;
     queue.bind(0)?;
     queue.set_copy_range(0, 0)?;
@@ -63,11 +86,19 @@ fn queue_in(network: &File) -> io::Result<Queue> {
     Ok(queue)
 }
 
-fn hold(mut queues: Vec<Queue>, time: &RangeInclusive<Duration>, ended: &Receiver<()>) -> io::Result<u64> {
+fn hold(
+    mut queues: Vec<Queue>,
+    time: &RangeInclusive<Duration>,
+    interval: Duration,
+    ended: &Receiver<()>,
+) -> io::Result<u64> {
+    // On Linux, this affects only the calling thread. If it fails, the delays are only less exact.
+    let _ = rustix::process::setpriority_process(None, NICENESS);
     let clock = Clock::start();
     let mut held = BTreeMap::new();
     let mut count = 0;
-    while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+    let mut wait = interval;
+    while ended.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
         let now = clock.now();
         for (host, queue) in queues.iter_mut().enumerate() {
             loop {
@@ -85,6 +116,7 @@ fn hold(mut queues: Vec<Queue>, time: &RangeInclusive<Duration>, ended: &Receive
             let (host, packet) = due.remove();
             queues[host].verdict(packet)?;
         }
+        wait = held.keys().next().map_or(interval, |(due, _)| due.since(now).min(interval));
     }
     Ok(count)
 }

@@ -15,10 +15,12 @@ mod delay;
 mod fault;
 mod host;
 mod layout;
+mod loopback;
 pub mod matrix;
 mod namespaces;
 mod network;
 mod reaper;
+pub mod slow;
 pub mod soak;
 mod strain;
 mod tool;
@@ -46,6 +48,15 @@ pub use reaper::Reaper;
 pub fn enter(network: &std::fs::File) -> io::Result<()> {
     let kind = Some(rustix::thread::LinkNameSpaceType::Network);
     Ok(rustix::thread::move_into_link_name_space(network.as_fd(), kind)?)
+}
+
+/// Calls `work` in a network namespace. The sockets and child processes that it creates stay there.
+fn within<T>(network: &std::fs::File, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let original = std::fs::File::open("/proc/thread-self/ns/net")?;
+    enter(network)?;
+    let result = work();
+    enter(&original)?;
+    result
 }
 
 /// The technology that provides a lab's hosts.

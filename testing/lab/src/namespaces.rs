@@ -246,6 +246,24 @@ impl Namespaces {
         run("ip", &["-n", &self.names[index], "link", "set", "eth0", "gso_max_segs", "1"]).map(drop)
     }
 
+    pub(super) fn limit_rate(&self, index: usize, kbits: Option<u32>) -> io::Result<()> {
+        let queue =
+            kbits.map_or("pfifo".to_owned(), |rate| format!("tbf rate {rate}kbit burst 16kb latency 50ms"));
+        let inward = format!("qdisc add dev {} root {queue}", outside(&self.lab, index));
+        let outward = format!("-n {} qdisc add dev eth0 root {queue}", self.names[index]);
+        [inward, outward]
+            .iter()
+            .try_for_each(|line| run("tc", &line.split(' ').collect::<Vec<_>>()).map(drop))
+    }
+
+    pub(super) fn received_bytes(&self, index: usize) -> io::Result<u64> {
+        let text = run("tc", &["-s", "-j", "qdisc", "show", "dev", &outside(&self.lab, index)])?;
+        let queues: serde_json::Value = serde_json::from_str(&text)?;
+        queues[0]["bytes"]
+            .as_u64()
+            .ok_or_else(|| io::Error::other(format!("tc printed no byte count: {text}")))
+    }
+
     pub(super) fn stderr(&self, index: usize, host: &LabHost) -> String {
         let record = self.record(index, host.role, host.address, host.log.clone());
         std::fs::read_to_string(stderr_path(&record)).unwrap_or_default()

@@ -1,10 +1,10 @@
-//! Network faults. They take a host's interface down, or add iptables rules in its own namespace.
+//! Network faults. They take a host's interface down, limit its rate, or add iptables rules in its own namespace.
 
 use std::io;
 use std::net::IpAddr;
 
 use crate::tool::run;
-use crate::{Backend, Lab};
+use crate::{Backend, Lab, within};
 
 impl Lab {
     /// Opens a host's network namespace.
@@ -102,6 +102,24 @@ impl Lab {
             self.namespaces()?.disable_gso(other)?;
         }
         Ok(())
+    }
+
+    /// Limits a host's link to `kbits` kbit/s in each direction, with a queue of 50 ms plus 16 KiB. With `None`, the
+    /// link only counts its bytes. Call it once per host.
+    pub(super) fn limit_rate(&mut self, index: usize, kbits: Option<u32>) -> io::Result<()> {
+        self.namespaces()?.limit_rate(index, kbits)
+    }
+
+    /// Returns the bytes that have reached a host since [`Lab::limit_rate`], with packet headers.
+    pub(super) fn received_bytes(&mut self, index: usize) -> io::Result<u64> {
+        self.namespaces()?.received_bytes(index)
+    }
+
+    /// Resets a host's TCP connections with other hosts, and returns their number.
+    pub(super) fn reset_connections(&mut self, index: usize) -> io::Result<usize> {
+        let filter = format!("src {0} and not dst {0}", self.hosts[index].address.ip());
+        let args = ["--kill", "--tcp", "--numeric", "--no-header", "state", "established", &filter];
+        Ok(within(&self.network(index)?, || run("ss", &args))?.lines().count())
     }
 
     /// Removes all drop rules. A stopped container has already lost its rules.

@@ -12,8 +12,8 @@ use coterie_common::clock::sleep_thread;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 use tempfile::TempDir;
 
-use super::loopback::Loopback;
 use super::systems::SEEDS;
+use crate::loopback::Loopback;
 
 /// The wait after the last broadcast, during which peers still open links and compare their sequence numbers.
 const SETTLE_TIME: Duration = Duration::from_secs(10);

@@ -7,7 +7,6 @@
 mod cases;
 mod driver;
 mod idle;
-mod loopback;
 mod member;
 mod members;
 mod systems;

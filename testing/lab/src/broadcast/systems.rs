@@ -11,8 +11,8 @@ use coterie_local_cluster::directory::seed_list_path;
 use coterie_local_cluster::{Cluster, Directory, Layout, NodeProcess};
 use tempfile::TempDir;
 
-use super::loopback::Loopback;
 use super::members::Members;
+use crate::loopback::Loopback;
 
 /// The number of seeds in a Coterie cluster.
 pub(super) const SEEDS: usize = 3;
