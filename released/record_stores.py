@@ -10,6 +10,8 @@ import asyncio
 import contextlib
 import functools
 import json
+import shutil
+import signal
 import subprocess
 import sys
 import tarfile
@@ -30,13 +32,15 @@ SEED_PORTS = [15011, 15012, 15013]
 ADDED_SEED_PORT = 15014
 PEER_PORTS = [16001, 16002, 16003, 16004, 16005]
 HTTP_PORT_OFFSET = 2000
-DEADLINE_SECONDS = 60
+# The rejoin period after a restore can last 60 s.
+DEADLINE_SECONDS = 120
 # A seed takes a snapshot every 5,000 entries and keeps the last 1,000 of those in its log.
 ENTRIES_FOR_SNAPSHOT = 5300
-# The first cluster versions with elections, with services, and with shard groups, instances and scopes.
+# The first cluster versions with elections, with services, with shard groups, instances and scopes, and with a history.
 ELECTIONS_VERSION = 3
 SERVICES_VERSION = 4
 RECORDS_VERSION = 5
+HISTORY_VERSION = 6
 OWNERS = "/v1/shard-groups/jobs/owners"
 # This scope has every kind of rule.
 SCOPE = (
@@ -54,6 +58,17 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
                 return
         time.sleep(0.05)
     raise TimeoutError(f"waited {DEADLINE_SECONDS} s for {what}")
+
+
+def get(url: str, *without: str) -> Any:
+    """Returns a JSON answer without the named keys, at any depth."""
+    with urllib.request.urlopen(url, timeout=DEADLINE_SECONDS) as response:
+        return json.load(response, object_hook=lambda fields: {k: v for k, v in fields.items() if k not in without})
+
+
+def put(url: str, body: object = None) -> None:
+    request = urllib.request.Request(url, json.dumps(body or {}).encode(), method="PUT")
+    urllib.request.urlopen(request, timeout=DEADLINE_SECONDS).close()
 
 
 class Cluster:
@@ -84,10 +99,23 @@ class Cluster:
     def start_seed(self, port: int, *arguments: str) -> None:
         self.start("seed", port, "--http", f"{IP}:{port + HTTP_PORT_OFFSET}", *arguments)
 
-    def get(self, path: str) -> Any:
-        port = self.seeds[-1] + HTTP_PORT_OFFSET
-        with urllib.request.urlopen(f"http://{IP}:{port}{path}", timeout=DEADLINE_SECONDS) as response:
-            return json.load(response)
+    def get(self, path: str, *without: str) -> Any:
+        return get(f"http://{IP}:{self.seeds[-1] + HTTP_PORT_OFFSET}{path}", *without)
+
+    def stop(self, *ports: int) -> None:
+        for port in ports:
+            self.processes[port].terminate()
+            self.processes[port].wait(DEADLINE_SECONDS)
+
+    def wait_for_event(self, kind: str) -> None:
+        """Waits until the history has an event or a cause of this kind."""
+        wait_until(kind, lambda: f'"kind": "{kind}"' in json.dumps(self.get("/v1/history")))
+
+    def wait_for_voters(self) -> None:
+        wait_until("the voters", lambda: sum(it["votes"] for it in self.get("/v1/seeds")["seeds"]) == len(self.seeds))
+        for port in self.seeds:
+            url = f"http://{IP}:{port + HTTP_PORT_OFFSET}/ready"
+            wait_until(url, functools.partial(urllib.request.urlopen, url, timeout=DEADLINE_SECONDS))
 
     def shards_are_settled(self) -> bool:
         group = self.get("/v1/shard-groups/jobs")
@@ -162,6 +190,8 @@ class Cluster:
             # Running nodes supply `confirmed`; it is not stored.
             history[path] = {key: value for key, value in self.get(path).items() if key != "confirmed"}
         features = {"/v1/elections": ELECTIONS_VERSION, "/v1/services": SERVICES_VERSION, OWNERS: RECORDS_VERSION}
+        if version >= HISTORY_VERSION:
+            self.answers["events"] = self.get("/v1/history", "text", "stale")
         self.run("backup", "save", "cluster.backup")
         expected = {
             "cluster_version": version,
@@ -175,7 +205,7 @@ class Cluster:
         self.kill_all()
         (self.directory / "expected.json").write_text(json.dumps(expected, indent=1))
         names = ["config.csv", "expected.json", "cluster.backup", *(f"data/seed_{IP}_{port}" for port in self.seeds)]
-        patterns = ("*.key", "*.token", "registrations.json")
+        patterns = ("*.key", "*.token", "registrations.json", "services")
         names += [path.name for pattern in patterns for path in self.directory.glob(pattern)]
         with tarfile.open(target, "x:gz") as archive:
             for name in names:
@@ -215,12 +245,12 @@ def add_restricted_tokens(cluster: Cluster) -> None:
     cluster.answers["tokens"] = cluster.run_json("tokens", "scoped")
 
 
-def record_registrations(cluster: Cluster) -> None:
-    """A peer writes a registrations file that has every field. Its checks probe the seed's HTTP port."""
+def record_registrations(cluster: Cluster, *peer_options: str) -> None:
+    """A peer writes a registrations file with every field of format 1. Its checks probe the seed's HTTP port."""
     record_open(cluster)
     http, target = (f"{IP}:{port + HTTP_PORT_OFFSET}" for port in (PEER_PORTS[0], SEED_PORTS[-1]))
     url = f"http://{http}/v1/registrations"
-    options = ["--messages", "0", "--http", http, "--registrations-file", "registrations.json"]
+    options = ["--messages", "0", "--http", http, "--registrations-file", "registrations.json", *peer_options]
     cluster.start("peer", PEER_PORTS[0], *options)
     cluster.wait_for_members(4)
     request = {"method": "POST", "headers": {"X-Probe": "one"}, "body": "ping", "follow_redirects": True}
@@ -236,12 +266,114 @@ def record_registrations(cluster: Cluster) -> None:
         ("shop%2F2", {"service": "shop", "address": "shop.a.invalid"}),
         ("shop%2F2/drain?reason=new+disk", {}),
     ):
-        put = urllib.request.Request(f"{url}/{path}", json.dumps(body).encode(), method="PUT")
-        urllib.request.urlopen(put, timeout=DEADLINE_SECONDS).close()
-    with urllib.request.urlopen(url, timeout=DEADLINE_SECONDS) as response:
-        # The results of checks are not stored.
-        answer = json.load(response, object_hook=lambda fields: {k: v for k, v in fields.items() if k != "output"})
-    cluster.answers |= {"registrations": answer, "check_target": target}
+        put(f"{url}/{path}", body)
+    # The results of checks are not stored.
+    cluster.answers |= {"registrations": get(url, "output"), "check_target": target}
+
+
+def record_second_format(cluster: Cluster) -> None:
+    """The registrations file also has Consul's fields, a gRPC check, reports, and state of the node and of a file."""
+    (cluster.directory / "services").mkdir()
+    (cluster.directory / "services/mail.hcl").write_text('service {\n  name = "mail"\n  check { ttl = "1h" }\n}\n')
+    http, consul = (f"{IP}:{port + HTTP_PORT_OFFSET}" for port in PEER_PORTS[:2])
+    record_registrations(cluster, "--consul", consul, "--services-dir", "services")
+    fields = {"EnableTagOverride": True, "TaggedAddresses": {"wan": {"Address": "cart.a.invalid", "Port": 443}}}
+    grpc = {"GRPC": f"{cluster.answers['check_target']}/cart", "GRPCUseTLS": True, "Interval": "1h", "Timeout": "1s"}
+    for path, body in (
+        ("service/register", {"Name": "My_Cart.v2", "Port": 80, "Check": {"CheckID": "cart", "TTL": "1h"}, **fields}),
+        ("service/register", {"Name": "rpc", "Check": grpc}),
+        ("check/register", {"Name": "disk", "TTL": "1h"}),
+        ("check/register", {"Name": "queue", "ServiceID": "mail", "TTL": "1h"}),
+        ("check/warn/cart?note=slow", None),
+        *((f"check/pass/{check}?note=ok", None) for check in ("disk", "queue", "service:mail")),
+        ("service/maintenance/mail?enable=true&reason=spam", None),
+        ("maintenance?enable=true&reason=new+kernel", None),
+    ):
+        put(f"http://{consul}/v1/agent/{path}", body)
+    cluster.answers["registrations"] = get(f"http://{http}/v1/registrations", "output")
+    paths = ("/v1/agent/services", "/v1/agent/checks")
+    cluster.answers["consul"] = {path: get(f"http://{consul}{path}", "Node", "Output") for path in paths}
+
+
+def add_member_events(cluster: Cluster) -> None:
+    """A peer changes an instance, drains and hangs. A shard and a leader fail, and a candidacy ends on purpose."""
+    port = PEER_PORTS[0]
+    http = f"{IP}:{port + HTTP_PORT_OFFSET}"
+    cluster.start("peer", port, "--messages", "0", "--http", http, "--service", "web:80")
+    cluster.wait_for_event("instance_added")
+    for number in (1, 2):
+        put(f"http://{http}/v1/registrations/db", {"service": "db", "port": number, "checks": [{"ttl": "1h"}]})
+    cluster.run("drain", f"{IP}:{port}")
+    cluster.run("drain", f"{IP}:{port}", "--undo")
+    for sent, kind in ((signal.SIGSTOP, "member_unreachable"), (signal.SIGCONT, "member_reachable")):
+        cluster.processes[port].send_signal(sent)
+        cluster.wait_for_event(kind)
+    cluster.stop(port)
+    with contextlib.suppress(subprocess.CalledProcessError):
+        cluster.run("lead", "cron", "--address", f"{IP}:0", "--", "false")
+    with coterie.join(f"{IP}:0", seeds=cluster.list) as member, member.shard_group("mail", 1).join() as candidacy:
+        for _ in range(5):
+            next(candidacy).release()
+        with next(candidacy):
+            cluster.wait_for_event("declined")
+            # A shard that is held for 5 s no longer counts as failing.
+            time.sleep(6)
+    cluster.wait_for_event("shard_group_ended")
+
+
+def add_replacement(cluster: Cluster) -> None:
+    """A peer restarts while the only seed is stopped, so that the seed sees no death."""
+    seed, peer = cluster.seeds[0], PEER_PORTS[0]
+    cluster.start("peer", peer, "--messages", "0", "--campaign", "replaced")
+    wait_until("the leader", lambda: cluster.get("/v1/elections/replaced")["leader"])
+    cluster.stop(seed)
+    cluster.processes[peer].kill()
+    cluster.processes[peer].wait()
+    cluster.start("peer", peer, "--messages", "0")
+    cluster.start_seed(seed)
+    cluster.wait_for_event("member_replaced")
+    cluster.stop(peer)
+
+
+def record_history(cluster: Cluster) -> None:
+    """The history gets the kinds of event that the other archives lack."""
+    for port in cluster.seeds:
+        cluster.start_seed(port, "--max-cluster-version", str(HISTORY_VERSION - 1))
+    wait_until("a cluster", cluster.version)
+    cluster.stop(*cluster.seeds)
+    for port in cluster.seeds:
+        cluster.start_seed(port)
+    cluster.wait_for_voters()
+    cluster.run("upgrade")
+    port = cluster.seeds[0]
+    cluster.stop(port)
+    shutil.rmtree(cluster.directory / f"data/seed_{IP}_{port}")
+    cluster.run("seed-replace", f"{IP}:{port}", "--seed", f"{IP}:{cluster.seeds[-1]}")
+    cluster.start_seed(port)
+    cluster.wait_for_voters()
+    cluster.keep_one_seed()
+    add_replacement(cluster)
+
+    port = cluster.seeds[0]
+    cluster.run("backup", "save", "earlier.backup")
+    cluster.stop(port)
+    shutil.rmtree(cluster.directory / "data")
+    cluster.run("backup", "restore", "earlier.backup", "--address", f"{IP}:{port}")
+    cluster.start_seed(port)
+    cluster.wait_for_event("cluster_restored")
+    name = cluster.get("/v1/seeds")["cluster"]
+    cluster.stop(port)
+    cluster.start_seed(port, f"--force-new-cluster={name}", "--lease", "20s")
+    cluster.wait_for_members(0)
+    add_member_events(cluster)
+    for command, kind in (("keygen", "cluster_secured"), (f"keygen --exchange {IP}:{port}", "seed_key_changed")):
+        cluster.stop(port)
+        cluster.run(*command.split())
+        cluster.start_seed(port)
+        cluster.wait_for_event(kind)
+    cluster.run("token", "--key-file", f"seed_{IP}_{port}.key", "--to", "join.token")
+    cluster.start("peer", PEER_PORTS[0], "--messages", "0", "--token-file", "join.token", "--shard-group", "jobs:1")
+    cluster.wait_for_members(1)
 
 
 def record_version(cluster: Cluster, version: int) -> None:
@@ -276,7 +408,7 @@ def record_snapshot(cluster: Cluster) -> None:
     cluster.list.write_text(f"{cluster.list.read_text()}{IP},{ADDED_SEED_PORT}\n")
     cluster.start_seed(ADDED_SEED_PORT)
     cluster.seeds.append(ADDED_SEED_PORT)
-    wait_until("four voters", lambda: sum(seed["votes"] for seed in cluster.get("/v1/seeds")["seeds"]) == 4)
+    cluster.wait_for_voters()
     cluster.keep_one_seed()
     cluster.processes[PEER_PORTS[2]].kill()
     cluster.wait_for_members(2)
@@ -299,8 +431,10 @@ def main() -> None:
     archives: list[tuple[str, int, Callable[[Cluster], None]]] = [
         ("open", 3, record_open),
         ("secure", 3, record_secure),
-        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in (2, 3, 4, 5)),
+        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in range(2, 7)),
         ("registrations", 1, record_registrations),
+        ("registrations-2", 1, record_second_format),
+        ("history", 3, record_history),
         ("snapshot", 3, record_snapshot),
     ]
     for name, seeds, record in archives:

@@ -26,3 +26,6 @@ mod released_api_5f91e979;
 #[rustfmt::skip]
 #[path = "../../released/fcc609fa/api.rs"]
 mod released_api_fcc609fa;
+#[rustfmt::skip]
+#[path = "../../released/f8074e71/api.rs"]
+mod released_api_f8074e71;

@@ -34,6 +34,7 @@ fn parses_alike(subcommand: &str, variable: &str, flag: &str) -> bool {
         (_, "--on-death-file") => &["--on-death", "true"],
         (_, "--http-cert") => &["--http", "0", "--http-key", "key"],
         (_, "--http-key") => &["--http", "0", "--http-cert", "cert"],
+        (_, "--enable-script-checks") => &["--services-dir", "services"],
         ("lead", _) => &["scheduler", "--", "true"],
         ("backup save", _) => &["file"],
         ("backup restore", _) => &["file", "--address", "10.0.0.1:1"],

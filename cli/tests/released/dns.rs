@@ -29,7 +29,7 @@ fn query(server: SocketAddr, name: &str, record_type: &str) -> Vec<u8> {
 }
 
 /// Checks the entries of `list` at the seed and at each peer.
-fn assert_answers(cluster: &TestCluster, list: &str) {
+pub(super) fn assert_answers(cluster: &TestCluster, list: &str) {
     for node in [cluster.seeds(), cluster.peers()].concat() {
         let server = cluster.server_address(node, "dns");
         for entry in manifest::entries(list, "") {

@@ -23,7 +23,9 @@ async fn change_members(cluster: &TestCluster) {
     let member = coterie::join(format!("{}:0", cluster.ip)).seeds([&seed]).tag("name", "a").await.unwrap();
     member.set_tags([("name", "b")]).await.unwrap();
     member.advertise("web", 80).await.unwrap();
-    let instance = coterie::ServiceInstance::new("api", 81).with_tag("canary").with_metadata("version", "2");
+    let mut instance =
+        coterie::ServiceInstance::new("api", 81).with_tag("canary").with_metadata("version", "2");
+    (instance.health, instance.reason) = (coterie::Health::Degraded, Some("slow".to_owned()));
     member.register(instance).await.unwrap();
     let stub = StubPeer::bind((cluster.ip, 0).into()).unwrap();
     for run in [RunId(1), RunId(2)] {

@@ -55,7 +55,7 @@ fn add_scripts(observed: &mut Observed) {
 }
 
 /// Stops the cluster and records its logs. A line is `TIME ROLE ADDRESS EVENT key=value ...`.
-fn add_logs(observed: &mut Observed, mut cluster: TestCluster) {
+pub(super) fn add_logs(observed: &mut Observed, mut cluster: TestCluster) {
     cluster.cluster.stop_all();
     cluster.poll_logs();
     for (node, event) in &cluster.seen {
@@ -161,6 +161,19 @@ fn cluster_with_scope() -> TestCluster {
     cluster
 }
 
+/// Renews the peer's join token, and adds and removes a service file.
+fn cluster_with_files() -> TestCluster {
+    let mut cluster = team::start_with_files();
+    let file = cluster.path().join("services/db.hcl");
+    std::fs::write(&file, r#"service { name = "db" }"#).unwrap();
+    team::replace_token(&cluster, &team::wider_scope());
+    cluster.wait_for_all("INSTANCE_REGISTERED", &[PEER]);
+    std::fs::remove_file(file).unwrap();
+    cluster.wait_for_all("INSTANCE_DEREGISTERED", &[PEER]);
+    cluster.wait_for_all("TOKEN_RENEWED", &[team::SEED, PEER]);
+    cluster
+}
+
 /// Revokes members and a token, and rotates the seed's key.
 fn secure_cluster() -> TestCluster {
     let mut cluster = TestCluster::form_secure(1, 2);
@@ -222,6 +235,7 @@ fn released_log_events_are_produced() {
     add_logs(&mut observed, cluster_with_service("--service=web:80"));
     add_logs(&mut observed, cluster_with_service("--service=web:80,id=web-1"));
     add_logs(&mut observed, cluster_with_scope());
+    add_logs(&mut observed, cluster_with_files());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");
 }

@@ -1,11 +1,13 @@
 //! Compatibility guards: what the releases offered and stored still works. `released/README.md` has the map.
 
 mod arguments;
+mod broadcasts;
 mod candidates;
 #[cfg(feature = "dns")]
 mod dns;
 mod events;
 mod extension;
+mod failures;
 mod features;
 mod http;
 mod log;

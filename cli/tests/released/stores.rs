@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::common::http::{get, json};
 use crate::common::manifest;
-use crate::common::{DEADLINE, command, unique_ip, wait_until};
+use crate::common::{DEADLINE, became_true, command, unique_ip, wait_until};
 
 /// An unpacked archive.
 pub(super) struct Stored {
@@ -59,7 +59,8 @@ impl Stored {
 
     /// Unpacks the archive of each cluster version from 2 on, as each release wrote it.
     fn of_each_version() -> impl Iterator<Item = Self> {
-        [("5f91e979", 2..=4), ("fcc609fa", 2..=5)].into_iter().flat_map(|(release, versions)| {
+        let releases = [("5f91e979", 2..=4), ("fcc609fa", 2..=5), ("f8074e71", 2..=6)];
+        releases.into_iter().flat_map(|(release, versions)| {
             versions.map(move |version| {
                 let stored = Stored::unpack(release, &format!("version-{version}"));
                 assert_eq!(stored.expected["cluster_version"], version);
@@ -94,7 +95,7 @@ impl Stored {
         Seed { process, address, http: http.socket(), log: Tail::from_start(&log) }
     }
 
-    /// Checks the members, the ended members, the epochs and the evidence of deaths.
+    /// Checks the members, the ended members, the epochs, the evidence of deaths and the events.
     fn assert_history(&self, seed: &mut Seed) {
         wait_until("the seed to open its store", || {
             assert!(seed.process.is_alive(), "the seed has exited; its stderr has the reason");
@@ -124,6 +125,15 @@ impl Stored {
         for (path, expected) in self.expected["history"].as_object().unwrap() {
             assert!(includes(&json(seed.http, path), expected), "{path} has lost or changed stored data");
         }
+        self.assert_events(seed);
+    }
+
+    /// Checks the history of events, which a store has from cluster version 6 on.
+    fn assert_events(&self, seed: &Seed) {
+        let Some(expected) = self.expected.get("events") else { return };
+        let read = || get(seed.http, "/v1/history").2;
+        let is_kept = became_true(|| includes(&read().parse().unwrap_or_default(), expected));
+        assert!(is_kept, "the history is {}, and was {expected}", read());
     }
 
     /// Starts each of three seeds alone with `--force-new-cluster`, and checks what it has stored.
@@ -305,6 +315,15 @@ fn released_stores_keep_their_version_services_and_leaders() {
 }
 
 #[test]
+fn released_store_keeps_each_kind_of_event() {
+    let stored = Stored::unpack("f8074e71", "history");
+    assert!(stored.expected["events"]["events"][0].is_object());
+    let mut seed = stored.start(stored.seeds()[0], &[]);
+    wait_until("the seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
+    stored.assert_events(&seed);
+}
+
+#[test]
 fn released_backups_restore_with_their_version_and_tokens() {
     in_parallel(Stored::of_each_version(), |stored| assert_backup_restores(&stored));
 }
@@ -324,4 +343,5 @@ fn assert_backup_restores(stored: &Stored) {
     let (view, former) = (json(seed.http, "/v1/view"), &stored.expected["view"]);
     assert_ne!(view["cluster_id"], former["cluster_id"]);
     assert!(view["epoch"].as_u64() > former["epoch"].as_u64(), "{view}");
+    stored.assert_events(&seed);
 }

@@ -22,12 +22,28 @@ const PEER_OPTIONS: &str =
 
 /// Starts a secure cluster of one seed and one peer with a scoped token. Waits until the peer leads and owns shards.
 pub(super) fn start() -> TestCluster {
+    start_with(SCOPE, PEER_OPTIONS)
+}
+
+/// Like [`start`], with a registrations file and the empty directory `services`. The peer may also offer `my*`.
+pub(super) fn start_with_files() -> TestCluster {
+    let files = "--services-dir=services --enable-script-checks --registrations-file=registrations.json";
+    start_with(&wider_scope(), &format!("{PEER_OPTIONS} {files}"))
+}
+
+/// Returns the scope of [`start_with_files`].
+pub(super) fn wider_scope() -> String {
+    format!("{SCOPE} --service my*")
+}
+
+fn start_with(scope: &str, peer_options: &str) -> TestCluster {
     let files = tempfile::tempdir().unwrap();
     let layout = Layout::for_current_exe(1, 1).unwrap();
     let layout = Layout { ip: unique_ip(), program: program(), secure: true, ..layout };
     let mut cluster = TestCluster::from_layout(files, layout);
     let mut shared: Vec<String> =
         ["--http=0", "--consul=0"].into_iter().chain(LONG_TIMEOUTS).map(str::to_owned).collect();
+    shared.extend(cfg!(feature = "dns").then(|| "--dns=0".to_owned()));
     for (option, token) in [("http-token", WRITE_TOKEN), ("http-read-token", READ_TOKEN)] {
         let file = cluster.path().join(option);
         std::fs::write(&file, token).unwrap();
@@ -35,16 +51,22 @@ pub(super) fn start() -> TestCluster {
     }
     let with_shared = |options: &str| options.split(' ').map(str::to_owned).chain(shared.clone()).collect();
     cluster.cluster.layout.seed_args = with_shared("--admit=open");
-    cluster.cluster.layout.peer_args = with_shared(PEER_OPTIONS);
+    cluster.cluster.layout.peer_args = with_shared(peer_options);
 
-    std::fs::remove_file(cluster.path().join("join.token")).unwrap();
-    let key = key_file_of(SEED_KEY_FILE, &cluster.ip.to_string(), cluster.address(SEED).port());
-    let signed = run(&cluster, &format!("token --key-file {} --to join.token {SCOPE}", key.display()));
-    assert!(signed.status.success(), "{signed:?}");
+    std::fs::create_dir(cluster.path().join("services")).unwrap();
+    replace_token(&cluster, scope);
     cluster.start_all();
     cluster.wait_for_all("LEADING", &[PEER]);
     cluster.wait_for_all("SHARDS_GRANTED", &[PEER]);
     cluster
+}
+
+/// Signs a join token with the options `scope`, and puts it into the peer's token file.
+pub(super) fn replace_token(cluster: &TestCluster, scope: &str) {
+    let key = key_file_of(SEED_KEY_FILE, &cluster.ip.to_string(), cluster.address(SEED).port());
+    let signed = run(cluster, &format!("token --key-file {} --to new.token {scope}", key.display()));
+    assert!(signed.status.success(), "{signed:?}");
+    std::fs::rename(cluster.path().join("new.token"), cluster.path().join("join.token")).unwrap();
 }
 
 /// Runs a command in the cluster's directory. Spaces separate the `arguments`.

@@ -22,12 +22,13 @@ use crate::common::http::{get, http_address, http_request, json};
 use crate::common::{TestCluster, became_true, manifest, wait_until};
 
 /// Returns whether `actual` has the values of `pattern`. `"<number>"` and `"<string>"` match any value of that type.
-/// An object may have more keys. An array may have more items only if the pattern ends with `"..."`.
+/// An object may have more keys, except those that the pattern marks as `"<absent>"`. An array may have more items
+/// only if the pattern ends with `"..."`.
 fn matches_pattern(actual: &Value, pattern: &Value) -> bool {
     match (actual, pattern) {
-        (Value::Object(actual), Value::Object(pattern)) => {
-            pattern.iter().all(|(key, value)| actual.get(key).is_some_and(|it| matches_pattern(it, value)))
-        }
+        (Value::Object(actual), Value::Object(pattern)) => pattern
+            .iter()
+            .all(|(key, value)| actual.get(key).map_or(value == "<absent>", |it| matches_pattern(it, value))),
         (Value::Array(actual), Value::Array(pattern)) => match pattern.split_last() {
             Some((last, items)) if last == "..." => {
                 items.iter().all(|item| actual.iter().any(|it| matches_pattern(it, item)))
@@ -67,14 +68,13 @@ fn three_parts(line: &str) -> [&str; 3] {
     line.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap_or_else(|_| panic!("too few words: {line}"))
 }
 
-fn replay(file: &str) {
-    let cluster = team::start();
+fn replay(cluster: &TestCluster, file: &str) {
     let text = manifest::lines(file)
         .join("\n")
         .replace("$SEED", &cluster.address(SEED).to_string())
         .replace("$PEER", &cluster.address(PEER).to_string())
         .replace("$IP", &cluster.ip.to_string())
-        .replace("$TARGET", &http_address(&cluster, SEED).to_string());
+        .replace("$TARGET", &http_address(cluster, SEED).to_string());
     assert!(!text.is_empty(), "{file} has no step");
     let mut is_after_capitals = false;
     for step in text.lines().collect::<Vec<_>>().chunks(2) {
@@ -88,7 +88,7 @@ fn replay(file: &str) {
         for recipient in recipients.split(',') {
             let mut found = String::new();
             let mut is_as_released = || {
-                let (head, body) = perform(&cluster, recipient, request);
+                let (head, body) = perform(cluster, recipient, request);
                 found = format!("{head} {body}");
                 head == format!("{status} {kind}") && matches_pattern(&body, &pattern)
             };
@@ -100,12 +100,50 @@ fn replay(file: &str) {
 
 #[test]
 fn released_requests_keep_their_answers() {
-    replay("fcc609fa/requests.txt");
+    replay(&team::start(), "fcc609fa/requests.txt");
+    replay(&team::start_with_files(), "f8074e71/requests.txt");
 }
 
 #[test]
 fn released_consul_requests_keep_their_answers() {
-    replay("fcc609fa/consul.txt");
+    replay(&team::start(), "fcc609fa/consul.txt");
+    replay(&team::start_with_files(), "f8074e71/consul.txt");
+}
+
+#[test]
+fn released_service_files_define_the_same_instances() {
+    let cluster = team::start_with_files();
+    for name in ["services/shop.hcl", "services/db.json"] {
+        let text = std::fs::read_to_string(manifest::path("f8074e71").join(name)).unwrap();
+        let text = text.replace("$TARGET", &http_address(&cluster, SEED).to_string());
+        std::fs::write(cluster.path().join(name), text).unwrap();
+    }
+    replay(&cluster, "f8074e71/service-files.txt");
+    #[cfg(feature = "dns")]
+    super::dns::assert_answers(&cluster, "dns-files.txt");
+}
+
+#[test]
+fn released_seed_list_and_files_of_two_secrets_work() {
+    let cluster = team::start();
+    let list = String::from_utf8(team::run(&cluster, "status --format seed-list").stdout).unwrap();
+    let key = cluster.cluster.nodes[SEED].record.key.as_ref().unwrap();
+    assert_eq!(list, format!("{},{},{key}\n", cluster.ip, cluster.address(SEED).port()));
+
+    let files = [
+        ("http-token", WRITE_TOKEN, "DELETE /v1/drain", 204),
+        ("http-read-token", READ_TOKEN, "GET /v1/view", 200),
+    ];
+    for (file, secret, ..) in files {
+        std::fs::write(cluster.path().join(file), format!("{secret}\nnew-{secret}\n")).unwrap();
+    }
+    for (_, secret, request, status) in files {
+        for secret in [&format!("new-{secret}"), secret] {
+            let head =
+                format!("{request} HTTP/1.1\r\nAuthorization: Bearer {secret}\r\nX-Forwarded-For: 192.0.2.1");
+            wait_until(secret, || http_request(http_address(&cluster, PEER), &head, "").0 == status);
+        }
+    }
 }
 
 /// A transcript has no headers, and no request that depends on an earlier answer.
@@ -146,6 +184,8 @@ fn patterns_accept_only_additions() {
         (r#"{"a": "1"}"#, r#"{"a": "<number>"}"#, false),
         (r#"{"a": 1}"#, r#"{"a": "<string>"}"#, false),
         ("{}", r#"{"a": null}"#, false),
+        ("{}", r#"{"a": "<absent>"}"#, true),
+        (r#"{"a": null}"#, r#"{"a": "<absent>"}"#, false),
         ("[2]", "[1]", false),
         ("[1, 2]", "[1]", false),
         ("[1, 2]", r#"[2, "..."]"#, true),
