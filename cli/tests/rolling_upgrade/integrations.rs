@@ -7,7 +7,7 @@ use coterie_common::net::platform::private_file;
 use serde_json::Value;
 
 use crate::Mixed;
-use crate::common::http::{get, http_address, http_request};
+use crate::common::http::{get, http_address, http_request, json};
 use crate::common::{ClusterLogs, DEADLINE, wait_until, with_deadline};
 
 const HTTP_TOKEN: &str = "the-secret-of-the-agent";
@@ -22,15 +22,29 @@ impl Mixed {
         let file = self.cluster.path().join("agent.token");
         private_file(&file).unwrap();
         std::fs::write(file, HTTP_TOKEN).unwrap();
+        let services = self.cluster.path().join("services");
+        std::fs::create_dir(&services).unwrap();
+        std::fs::write(services.join("mail.hcl"), "service {\n name = \"mail\"\n port = 25\n}").unwrap();
         let agent = self.with_agent_options(&self.old.clone(), |mixed| mixed.cluster.add_peer());
         self.agent = Some(agent);
         self.register(agent, "shop");
+        if self.has_files {
+            // With this name, the registrations file has format 2.
+            self.register(agent, "My_Cart");
+        }
+    }
+
+    /// Waits for the services that the agent got while it ran the old program.
+    pub(crate) fn wait_for_first_registrations(&self, agent: usize) {
+        let names: &[&str] = if self.has_files { &["shop", "My_Cart", "mail"] } else { &["shop"] };
+        names.iter().for_each(|name| self.wait_for_registration(agent, name));
     }
 
     fn with_agent_options<T>(&mut self, program: &Path, start: impl FnOnce(&mut Self) -> T) -> T {
         let layout = &mut self.cluster.cluster.layout;
         let usual = layout.peer_args.clone();
         layout.peer_args.extend(AGENT_OPTIONS.map(String::from));
+        layout.peer_args.extend(self.has_files.then(|| "--services-dir=services".to_owned()));
         layout.program = program.into();
         let result = start(self);
         self.cluster.cluster.layout.peer_args = usual;
@@ -51,7 +65,7 @@ impl Mixed {
     }
 
     /// Waits until the catalog has the service as it was spelled, and DNS has its address.
-    pub(crate) fn wait_for_registration(&self, agent: usize, name: &str) {
+    fn wait_for_registration(&self, agent: usize, name: &str) {
         wait_until("the service in Consul's API", || {
             let (_, body) = self.consul(agent, &format!("GET /v1/health/service/{name}?passing"), "");
             serde_json::from_str::<Value>(&body).is_ok_and(|entries| entries[0]["Service"]["Service"] == name)
@@ -88,19 +102,46 @@ impl Mixed {
         }));
     }
 
-    /// Restarts the agent with the new program. It keeps its registration, and accepts a name of version 6.
-    pub(crate) fn upgrade_agent(&mut self, agent: usize) {
+    /// Returns the epoch and the kind of each event in a seed's history of the cluster.
+    pub(crate) fn cluster_events(&self, seed: usize) -> Vec<[Value; 2]> {
+        let history = json(http_address(&self.cluster, seed), "/v1/history?cluster=true");
+        let events = history["events"].as_array().unwrap();
+        events.iter().map(|event| ["epoch", "kind"].map(|key| event[key].clone())).collect()
+    }
+
+    /// Waits until each seed's history has the `earlier` events, and the upgrade after them.
+    pub(crate) fn check_history_continues(&self, earlier: &[[Value; 2]]) {
+        assert!(!earlier.is_empty());
+        for seed in self.cluster.seeds() {
+            wait_until("the earlier events and the upgrade", || {
+                let events = self.cluster_events(seed);
+                events.starts_with(earlier) && events.iter().any(|[_, kind]| kind == "cluster_upgraded")
+            });
+        }
+    }
+
+    fn restart_agent(&mut self, agent: usize, program: &Path) {
         assert_eq!(self.cluster.stop(agent), Some(0));
         let mark = self.cluster.mark();
-        self.with_agent_options(&self.new.clone(), |mixed| mixed.cluster.start(agent));
+        self.with_agent_options(program, |mixed| mixed.cluster.start(agent));
         self.cluster.wait_for("the agent to listen", mark, &[agent], |_, event| event.event == "LISTENING");
-        self.wait_for_registration(agent, "shop");
+        self.wait_for_first_registrations(agent);
+    }
+
+    /// Restarts the agent with the new program. It keeps its registrations, and accepts a name of version 6. A release
+    /// with such names then reads the file that the new program wrote.
+    pub(crate) fn upgrade_agent(&mut self, agent: usize) {
+        self.restart_agent(agent, &self.new.clone());
         self.register(agent, "My_Shop");
         for seed in self.cluster.seeds() {
             wait_until("the registration in the history", || {
                 let (_, _, body) = get(http_address(&self.cluster, seed), "/v1/history?service=my_shop");
                 serde_json::from_str::<Value>(&body).unwrap()["events"][0].is_object()
             });
+        }
+        if self.has_files {
+            self.restart_agent(agent, &self.old.clone());
+            self.wait_for_registration(agent, "My_Shop");
         }
         self.wait_for_agreement();
     }

@@ -3,9 +3,10 @@
 //! The load changes tags. If the release has services and elections, it also changes health and hands a leadership over.
 //! If the release has shard groups and registered instances, every peer owns shards and has an instance. One more
 //! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
+//! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
 //!
-//! The tests need the releases' `coterie` programs in `COTERIE_PROGRAM_CA2E877`, `COTERIE_PROGRAM_5F91E979` and
-//! `COTERIE_PROGRAM_FCC609FA`. `.ci/full upgrade` builds and tests the last release, and those in `COTERIE_RELEASES`.
+//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_F8074E71`.
+//! `.ci/full upgrade` builds and tests the last release, and those in `COTERIE_RELEASES`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -53,6 +54,7 @@ struct Release {
 const CA2E877: Release = Release { variable: "COTERIE_PROGRAM_CA2E877", version: Version::FIRST };
 const R5F91E979: Release = Release { variable: "COTERIE_PROGRAM_5F91E979", version: Version::FOURTH };
 const FCC609FA: Release = Release { variable: "COTERIE_PROGRAM_FCC609FA", version: Version::FIFTH };
+const F8074E71: Release = Release { variable: "COTERIE_PROGRAM_F8074E71", version: Version::SIXTH };
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -98,6 +100,8 @@ struct Mixed {
     has_services: bool,
     /// Whether each peer owns shards and has a registered instance.
     has_shards: bool,
+    /// Whether the release has service files, Consul's names and the history.
+    has_files: bool,
     has_leases: bool,
     runtime: Runtime,
     writers: Vec<LocalMember>,
@@ -147,6 +151,7 @@ impl Mixed {
             new,
             has_services,
             has_shards,
+            has_files: release.version >= Version::SIXTH,
             has_leases: secure,
             runtime,
             writers: Vec::new(),
@@ -251,7 +256,7 @@ impl Mixed {
             self.check_shards_and_instances();
         }
         if let Some(agent) = self.agent {
-            self.wait_for_registration(agent, "shop");
+            self.wait_for_first_registrations(agent);
         }
         if self.has_leases {
             self.wait_for_leases();
@@ -337,6 +342,7 @@ fn upgrade_from(release: Release, secure: bool) {
     if mixed.has_shards {
         mixed.check_shards_and_instances();
     }
+    let history = mixed.has_files.then(|| mixed.cluster_events(0));
 
     // Both other seeds are old, so an old seed sends the snapshot.
     mixed.catch_up_by_snapshot(0, &new);
@@ -393,6 +399,9 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.wait_for_agreement();
 
     mixed.check_version_5_works();
+    if let Some(history) = history {
+        mixed.check_history_continues(&history);
+    }
 
     // The old program now refuses the store, and leaves it usable.
     assert_eq!(mixed.cluster.stop(1), Some(0));
@@ -467,4 +476,14 @@ fn insecure_cluster_of_fcc609fa_upgrades_without_removals() {
 #[test]
 fn secure_cluster_with_leases_of_fcc609fa_upgrades_without_removals() {
     upgrade_from(FCC609FA, true);
+}
+
+#[test]
+fn insecure_cluster_of_f8074e71_upgrades_without_removals() {
+    upgrade_from(F8074E71, false);
+}
+
+#[test]
+fn secure_cluster_with_leases_of_f8074e71_upgrades_without_removals() {
+    upgrade_from(F8074E71, true);
 }

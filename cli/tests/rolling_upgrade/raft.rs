@@ -1,4 +1,4 @@
-//! Elections and leadership transfers between seeds of fcc609fa and new seeds, which use different releases of openraft.
+//! Elections and leadership transfers between released and new seeds. Those of fcc609fa use another release of openraft.
 //!
 //! The event log does not show how a seed became the leader or caught up, so these checks read openraft's diagnostics.
 
@@ -10,7 +10,7 @@ use coterie_local_cluster::Layout;
 use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, TestCluster, program, unique_ip, wait_until};
-use crate::{FCC609FA, Release, node_args, start_seed};
+use crate::{F8074E71, FCC609FA, Release, node_args, start_seed};
 
 /// The modules of openraft that log votes, transfers and installed snapshots.
 const LOG_FILTER: &str = "warn,openraft=off,openraft::engine::engine_impl=info,openraft::core=info";
@@ -78,9 +78,9 @@ impl Change {
 
 /// Calls `replace_leader` to pass leadership from an old seed to a new one, and again to pass it back. It must leave
 /// the leader stopped. A node that it starts runs the leader's release.
-fn in_both_directions(replace_leader: impl Fn(&mut TestCluster, Change)) {
+fn in_both_directions(release: Release, replace_leader: impl Fn(&mut TestCluster, Change)) {
     let directory = tempfile::tempdir().unwrap();
-    let [old, new] = old_and_new_programs(FCC609FA, directory.path());
+    let [old, new] = old_and_new_programs(release, directory.path());
     let layout = Layout {
         ip: unique_ip(),
         seed_args: node_args(&[]),
@@ -108,9 +108,8 @@ fn in_both_directions(replace_leader: impl Fn(&mut TestCluster, Change)) {
     }
 }
 
-#[test]
-fn seeds_of_fcc609fa_and_new_seeds_elect_each_other() {
-    in_both_directions(|cluster, change| {
+fn elect_each_other(release: Release) {
+    in_both_directions(release, |cluster, change| {
         // The voter misses a join, so only the successor can win.
         assert_eq!(cluster.stop(change.voter), Some(0));
         cluster.add_peer();
@@ -120,9 +119,8 @@ fn seeds_of_fcc609fa_and_new_seeds_elect_each_other() {
     });
 }
 
-#[test]
-fn seeds_of_fcc609fa_and_new_seeds_transfer_leadership_to_each_other() {
-    in_both_directions(|cluster, change| {
+fn transfer_leadership_to_each_other(release: Release) {
+    in_both_directions(release, |cluster, change| {
         assert_eq!(cluster.stop(change.leader), Some(0));
         let term = change.wait_for_successor(cluster);
         assert_eq!(term, change.term + 1, "{}", cluster.stderr());
@@ -134,4 +132,24 @@ fn seeds_of_fcc609fa_and_new_seeds_transfer_leadership_to_each_other() {
         assert!(log.contains(&format!("Transfer Leader from: <T{}-", change.term)), "{log}");
         assert!(!log.contains("ignore transfer Leader"), "{log}");
     });
+}
+
+#[test]
+fn seeds_of_fcc609fa_and_new_seeds_elect_each_other() {
+    elect_each_other(FCC609FA);
+}
+
+#[test]
+fn seeds_of_fcc609fa_and_new_seeds_transfer_leadership_to_each_other() {
+    transfer_leadership_to_each_other(FCC609FA);
+}
+
+#[test]
+fn seeds_of_f8074e71_and_new_seeds_elect_each_other() {
+    elect_each_other(F8074E71);
+}
+
+#[test]
+fn seeds_of_f8074e71_and_new_seeds_transfer_leadership_to_each_other() {
+    transfer_leadership_to_each_other(F8074E71);
 }
