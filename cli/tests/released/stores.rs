@@ -173,8 +173,12 @@ impl Stored {
 
     fn assert_version(&self, seed: &Seed) {
         let version = self.expected["cluster_version"].as_u64().unwrap_or(1);
-        let metrics = get(seed.http, "/metrics").2;
-        assert!(metrics.contains(&format!("\ncoterie_cluster_version {version}\n")));
+        let mut metrics = String::new();
+        wait_until("the seed's metrics", || {
+            metrics = get(seed.http, "/metrics").2;
+            metrics.contains("\ncoterie_cluster_version ")
+        });
+        assert!(metrics.contains(&format!("\ncoterie_cluster_version {version}\n")), "{metrics}");
         // Only the archives with restricted tokens have large views.
         assert_eq!(metrics.contains("\ncoterie_large_views 1\n"), self.expected.get("inspected").is_some());
     }
@@ -325,7 +329,10 @@ fn released_store_keeps_each_kind_of_event() {
 
 #[test]
 fn released_backups_restore_with_their_version_and_tokens() {
-    in_parallel(Stored::of_each_version(), |stored| assert_backup_restores(&stored));
+    // Each archive runs a seed and several peers, so all at once would overload two cores.
+    for batch in Stored::of_each_version().collect::<Vec<_>>().chunks(6) {
+        in_parallel(batch, assert_backup_restores);
+    }
 }
 
 fn assert_backup_restores(stored: &Stored) {
