@@ -47,6 +47,7 @@ pub mod rejection;
 pub mod rejoin;
 pub mod rng;
 pub mod rollback;
+pub mod round_trip;
 pub mod scope;
 pub mod seed_list;
 pub mod service;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::limits::PROBE_LATE_MAX;
+use crate::timeouts::{CONNECT_ROUND_TRIPS, PROBE_ROUND_TRIPS};
 use crate::{Address, Finding, Instant, ProbeConditions, RunId, Timeouts, Wire};
 
 /// A core's order to check that a run ID answers at an address. [`crate::net::probe`] executes it.
@@ -15,7 +16,7 @@ pub struct ProbeOrder {
     pub run_id: RunId,
     /// The target's wire protocol.
     pub wire: Wire,
-    /// How long to wait for an answer.
+    /// How long to wait for an answer, unless a connection [opens slowly](Self::timeout_at).
     pub timeout: Duration,
     /// How long to wait for a connection to open: at most `timeout`, and less if a connection to the suspect broke. If
     /// a connection opens, the host is up, so the process gets the full `timeout`.
@@ -23,6 +24,8 @@ pub struct ProbeOrder {
     /// The estimated round-trip time. Connections start at least this far apart, because the previous one may still be
     /// in flight.
     pub round_trip: Duration,
+    /// The longest round trip with which the timeouts grow.
+    pub round_trip_max: Duration,
     /// How many connections the probe may open.
     pub effort: Effort,
 }
@@ -79,8 +82,26 @@ impl ProbeOrder {
             timeout,
             connect_timeout,
             round_trip: Duration::ZERO,
+            round_trip_max: timeouts.round_trip_max(),
             effort: Effort::Whole,
         }
+    }
+
+    /// Returns the order with timeouts that are long enough for a target that is `round_trip` away.
+    pub fn extended_for(self, round_trip: Duration) -> Self {
+        let timeout = self.timeout_at(round_trip);
+        let connect_timeout = if self.connect_timeout < self.timeout {
+            self.connect_timeout.max(round_trip.min(self.round_trip_max) * CONNECT_ROUND_TRIPS)
+        } else {
+            timeout
+        };
+        ProbeOrder { timeout, connect_timeout, ..self }
+    }
+
+    /// Returns how long to wait for an answer if the target is `round_trip` away. The time in which the probe's first
+    /// connection opens is such a round trip, which the target's kernel completes even if the process is paused.
+    pub fn timeout_at(&self, round_trip: Duration) -> Duration {
+        self.timeout.max(round_trip.min(self.round_trip_max) * PROBE_ROUND_TRIPS)
     }
 
     /// Returns the start time of each connection, relative to the start of the probe.
@@ -124,21 +145,23 @@ pub struct ProbeTarget {
 pub struct PendingProbe {
     began: Instant,
     until: Instant,
-    effort: Effort,
-    follows_break: bool,
+    order: ProbeOrder,
 }
 
 impl PendingProbe {
     /// Creates the record of a probe that starts at `now`.
     pub(crate) fn new(now: Instant, order: &ProbeOrder) -> Self {
-        let until = now + order.timeout;
-        let follows_break = order.connect_timeout < order.timeout;
-        PendingProbe { began: now, until, effort: order.effort, follows_break }
+        PendingProbe { began: now, until: now + order.timeout, order: *order }
+    }
+
+    /// Returns the record with the deadline that the shell used, if a connection opened in `connect_time`.
+    pub fn connected_in(self, connect_time: Option<Duration>) -> Self {
+        PendingProbe { until: self.began + self.order.timeout_at(connect_time.unwrap_or_default()), ..self }
     }
 
     /// Returns whether the probe was started because a connection to the target broke.
     pub fn follows_break(self) -> bool {
-        self.follows_break
+        self.order.connect_timeout < self.order.timeout
     }
 
     /// Returns when the probe started. Its result may describe any time since then.
@@ -161,7 +184,7 @@ impl PendingProbe {
 
     /// Returns how many connections the probe may open.
     pub fn effort(self) -> Effort {
-        self.effort
+        self.order.effort
     }
 
     /// Returns `finding`, or `CannotProbe` if it is a silence that is not evidence of a death.
@@ -171,7 +194,9 @@ impl PendingProbe {
     /// are conclusive, however late they are read.
     pub fn evaluate(self, now: Instant, finding: Finding) -> Finding {
         match finding {
-            Finding::Silent if self.is_late(now) || self.effort == Effort::FirstOnly => Finding::CannotProbe,
+            Finding::Silent if self.is_late(now) || self.effort() == Effort::FirstOnly => {
+                Finding::CannotProbe
+            }
             Finding::Silent
             | Finding::Refused
             | Finding::OtherLife(_)
@@ -199,6 +224,7 @@ mod tests {
             timeout,
             connect_timeout: connect_timeout * MS,
             round_trip,
+            round_trip_max: timeout,
             effort,
         }
     }
@@ -216,6 +242,23 @@ mod tests {
         let found_at = [400 * MS, 801 * MS].map(|after| probe.found_at(Instant::START + after));
         assert_eq!(found_at, [400 * MS, 800 * MS].map(|after| Instant::START + after));
         assert_eq!((probe.found_at(in_time), probe.found_at(late)), (found_at[1], Instant::START));
+    }
+
+    #[test]
+    fn timeouts_grow_with_the_round_trip_up_to_a_cap() {
+        let ms = |connect_timeout, round_trip: u32| {
+            let order = order(connect_timeout, MS, Effort::Whole).extended_for(round_trip * MS);
+            (order.connect_timeout.as_millis(), order.timeout.as_millis())
+        };
+        assert_eq!([50, 400, 9_000].map(|trip| ms(200, trip)), [(200, 800), (1_600, 2_400), (3_200, 4_800)]);
+        assert_eq!([50, 400].map(|trip| ms(800, trip)), [(800, 800), (2_400, 2_400)]);
+    }
+
+    #[test]
+    fn silence_after_a_slow_connection_is_not_late() {
+        let probe = PendingProbe::new(Instant::START, &order(800, MS, Effort::Whole));
+        let evaluate = |time| probe.connected_in(time).evaluate(Instant::START + 2_400 * MS, Finding::Silent);
+        assert_eq!([Some(400 * MS), None].map(evaluate), [Finding::Silent, Finding::CannotProbe]);
     }
 
     #[test]

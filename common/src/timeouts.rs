@@ -10,8 +10,7 @@ use crate::knob::Knob;
 
 /// The default of `--failure-timeout`.
 ///
-/// It is an estimate: eight round trips on a 100 ms link between continents. Seeds that are this far apart need a
-/// longer timeout.
+/// It is an estimate: eight round trips of 100 ms. It is also the longest round trip with which the timeouts grow.
 pub const DEFAULT: Duration = Duration::from_millis(800);
 
 /// The default as a knob. Simulations do not lower it, because their slowest links need all of it.
@@ -25,7 +24,14 @@ pub const RANGE: std::ops::RangeInclusive<Duration> = Duration::from_millis(50).
 /// covers four round trips of 50 ms, or one of 200 ms.
 const CONNECT_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(200);
 
-/// The maximum probe timeout before scaling, whatever the packet loss.
+/// The number of round trips within which a probe's connection must open after a break.
+pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
+
+/// The number of round trips within which a probe must be answered. TCP, TLS and the ping take one each, and the first
+/// retransmission on a new connection follows after three.
+pub(crate) const PROBE_ROUND_TRIPS: u32 = 6;
+
+/// The maximum probe timeout of a near member before scaling, whatever the packet loss.
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1500);
 
 /// The probe timeout of a healthy prober without recent packet loss: six round trips of 100 ms.
@@ -130,6 +136,26 @@ impl Timeouts {
             (answer, connect)
         } else {
             (answer.min(when_healthy), connect.min(when_healthy))
+        }
+    }
+
+    /// Returns the longest round trip with which the timeouts grow.
+    pub fn round_trip_max(self) -> Duration {
+        self.base
+    }
+
+    /// Returns whether a prober that has not measured this round trip may find a live member silent.
+    pub fn is_distant(self, round_trip: Duration) -> bool {
+        round_trip * CONNECT_ROUND_TRIPS > self.scale(CONNECT_TIMEOUT_AFTER_BREAK)
+    }
+
+    /// Returns the time that a jury, a ballot and its evidence get in addition if their subject is `round_trip` away.
+    /// It covers the longer probe, and is zero for a near member.
+    pub fn extension(self, round_trip: Duration) -> Duration {
+        if self.is_distant(round_trip) {
+            round_trip.min(self.round_trip_max()) * PROBE_ROUND_TRIPS
+        } else {
+            Duration::ZERO
         }
     }
 

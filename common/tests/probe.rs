@@ -21,6 +21,7 @@ fn order(address: Address) -> ProbeOrder {
         timeout: TIMEOUT,
         connect_timeout: TIMEOUT,
         round_trip: Duration::ZERO,
+        round_trip_max: Duration::ZERO,
         effort: Effort::Whole,
     }
 }
@@ -53,7 +54,7 @@ async fn probe_until_silent(timeout: Duration, is_expected: impl Fn(usize) -> bo
         loop {
             let (listener, address) = mute();
             let order = ProbeOrder { timeout, connect_timeout: timeout, ..order(address) };
-            let (finding, _) = prober(address).probe(order).await;
+            let (finding, ..) = prober(address).probe(order).await;
             listener.set_nonblocking(true).unwrap();
             let opened = std::iter::from_fn(|| listener.accept().ok()).count();
             assert!(matches!(finding, Finding::Silent | Finding::CannotProbe), "{finding}");
@@ -100,7 +101,7 @@ async fn stalled_prober_abstains() {
         sleep_thread(TIMEOUT * 3);
     };
     let prober = prober(address);
-    let ((finding, _), ()) = tokio::join!(prober.probe(order(address)), stall);
+    let ((finding, ..), ()) = tokio::join!(prober.probe(order(address)), stall);
     assert_eq!(finding, Finding::CannotProbe);
 }
 
@@ -117,7 +118,7 @@ async fn listener_that_closes_after_the_last_connection_is_found_refused() {
     };
     let prober = prober(address);
     let order = ProbeOrder { timeout: DEADLINE, ..order(address) };
-    let ((finding, _), ()) = tokio::join!(prober.probe(order), close);
+    let ((finding, ..), ()) = tokio::join!(prober.probe(order), close);
     assert_eq!(finding, Finding::Refused);
 }
 
@@ -128,7 +129,7 @@ async fn stall_before_the_first_connection_is_not_silence() {
     let prober = prober(address);
     let probe = async |timeout| {
         let stall = async { sleep_thread(TIMEOUT + Duration::from_millis(10)) };
-        let ((finding, _), ()) =
+        let ((finding, ..), ()) =
             tokio::join!(biased; prober.probe(ProbeOrder { timeout, ..order(address) }), stall);
         finding
     };

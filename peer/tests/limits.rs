@@ -137,7 +137,8 @@ fn requesters_per_probe_are_limited() {
     }
     let finding = Finding::Refused;
     let host = HostEvidence::Unknown;
-    let effects = peer.step(Instant::START, Input::Probed { target: id(2), finding, host });
+    let effects =
+        peer.step(Instant::START, Input::Probed { target: id(2), finding, host, connect_time: None });
     let is_answer = |e: &&Effect| {
         matches!(
             e,

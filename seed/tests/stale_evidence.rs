@@ -85,7 +85,7 @@ fn hint(number: u64) -> Input {
 
 fn probed(number: u64, finding: Finding) -> Input {
     let target = ProbeTarget { address: id(number).address, run_id: RunId(1) };
-    Input::Probed { target, finding, host: HostEvidence::Unknown }
+    Input::Probed { target, finding, host: HostEvidence::Unknown, connect_time: None }
 }
 
 /// Forwards a report about a member from the other seed, and returns the resulting proposal.

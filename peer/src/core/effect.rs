@@ -279,6 +279,8 @@ pub enum Input {
         finding: Finding,
         /// The ICMP result, for the event log only. A host answers ICMP even when the process is paused.
         host: HostEvidence,
+        /// The time that the first open connection took to open, or `None` if none opened.
+        connect_time: Option<Duration>,
     },
     /// A juror answered an [`Effect::RequestVote`]. A missing answer produces no input, because the jury has its own
     /// deadline.

@@ -455,9 +455,12 @@ impl script::Player for Player {
                 let failure = if how == "refused" { DialFailure::Refused } else { DialFailure::Other };
                 Input::DialFailed { address: address(words.at(1)), failure }
             }
-            ("probed", ..) => {
-                Input::Probed { target: id(words.at(1)), finding: finding(words.at(2)), host: host(words) }
-            }
+            ("probed", ..) => Input::Probed {
+                target: id(words.at(1)),
+                finding: finding(words.at(2)),
+                host: host(words),
+                connect_time: words.key("connect").map(duration),
+            },
             (juror, ..) if matches!(words.0.get(1), Some(&("votes" | "undecided"))) => {
                 let Message::Link(message) = self.parse_link_frame(words.from(1)) else {
                     unreachable!("a vote is a link message")

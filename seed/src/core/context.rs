@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::limits::{BALLOT_TIME_MAX, EVIDENCE_AGE_MAX};
 use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::{
-    ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, WallClock, Warnings,
+    Address, ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, WallClock, Warnings,
 };
 
 use crate::core::Counter;
@@ -17,6 +18,7 @@ use crate::core::config::Config;
 use crate::core::effect::Effect;
 use crate::core::entry::{Body, Entry};
 use crate::core::request::{Actors, RequestId};
+use crate::core::round_trips::RoundTrips;
 
 /// The shared state that each module borrows during a step.
 #[derive(Clone, Debug)]
@@ -37,6 +39,8 @@ pub(crate) struct Context {
     pub(crate) confirmed: ConfirmedDeaths,
     /// The origins of recent requests of operators. Informational only.
     pub(crate) actors: Actors,
+    /// The measured round trips, which extend the configured timeouts. Only `routes` changes them.
+    pub(crate) round_trips: RoundTrips,
     wall_clock: WallClock,
     /// The effects of the current step, in order.
     effects: Vec<Effect>,
@@ -55,6 +59,7 @@ impl Context {
             warnings: Warnings::default(),
             confirmed: ConfirmedDeaths::default(),
             actors: Actors::default(),
+            round_trips: RoundTrips::default(),
             effects: Vec::new(),
         }
     }
@@ -79,6 +84,21 @@ impl Context {
         let proposed = self.effects.iter().find(proposes);
         assert!(leads || proposed.is_none(), "a non-leader emitted {proposed:?}");
         std::mem::take(&mut self.effects)
+    }
+
+    /// Returns the duration of a ballot about the member or joiner at `address`.
+    pub(crate) fn ballot_time(&self, address: Address) -> Duration {
+        self.extended_for(address, BALLOT_TIME_MAX.get())
+    }
+
+    /// Returns the age at which a finding about the member at `address` expires.
+    pub(crate) fn evidence_age_max(&self, address: Address) -> Duration {
+        self.extended_for(address, EVIDENCE_AGE_MAX.get())
+    }
+
+    fn extended_for(&self, address: Address, time: Duration) -> Duration {
+        let timeouts = self.config.timeouts();
+        timeouts.scale(time) + timeouts.extension(self.round_trips.to(address).unwrap_or_default())
     }
 
     /// Queues an effect.

@@ -181,6 +181,8 @@ pub enum Input {
         finding: Finding,
         /// The ICMP evidence received during the probe.
         host: HostEvidence,
+        /// The time that the first open connection took to open, or `None` if none opened.
+        connect_time: Option<std::time::Duration>,
     },
     /// The response to an `Effect::ReadIndex`. Every such effect results in exactly one of these.
     ReadReady {

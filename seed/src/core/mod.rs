@@ -45,6 +45,7 @@ mod presence;
 mod progress;
 pub mod registry;
 mod request;
+mod round_trips;
 mod routes;
 mod sessions;
 mod token_readers;
@@ -153,7 +154,8 @@ impl Seed {
             self.leader.deaths.record_stall(now, late);
         }
         // Upkeep runs before the ballots are polled, because it may open some. The deadline is computed last.
-        let is_ping = matches!(&input, Input::Session { message: Message::Ping { .. }, .. });
+        let is_ping =
+            matches!(&input, Input::Session { message: Message::Ping { .. } | Message::Pong { .. }, .. });
         self.handle_input(input);
         if is_ping && now < self.deadline {
             // A ping decides nothing. Skip the polling, because there may be thousands of sessions and open ballots.

@@ -497,6 +497,7 @@ impl script::Player for Player {
                 target: target(words.at(1)),
                 finding: finding(words.at(2)),
                 host: host(words),
+                connect_time: words.key("connect").map(duration),
             },
             "read" => Input::ReadReady {
                 read: number(words.at(1)),

@@ -38,7 +38,7 @@ fn mass_ballot_retry_does_not_recurse() {
         let target = coterie_common::ProbeTarget { address: target.0, run_id: target.1 };
         let finding = Finding::Refused;
         let host = HostEvidence::Unknown;
-        seed.step(Instant::START, Input::Probed { target, finding, host });
+        seed.step(Instant::START, Input::Probed { target, finding, host, connect_time: None });
         for other in [1, 2].map(SeedId) {
             let subject = Subject::Death(dead);
             let finding = Finding::CannotProbe;

@@ -133,6 +133,7 @@ fn ballot_over_limit_is_rejected() {
         target: ProbeTarget { address: address(0), run_id: RunId(1) },
         finding: Finding::Alive,
         host: HostEvidence::Unknown,
+        connect_time: None,
     };
     let effects = seed.step(Instant::START, probed);
     assert!(
@@ -213,7 +214,7 @@ fn many_deaths_split_across_entries() {
     for target in targets {
         let finding = Finding::Refused;
         let host = HostEvidence::Unknown;
-        take(seed.step(Instant::START, Input::Probed { target, finding, host }));
+        take(seed.step(Instant::START, Input::Probed { target, finding, host, connect_time: None }));
     }
     take(seed.step(Instant::START + Duration::from_millis(40), Input::Wake));
     assert_eq!(sizes.iter().sum::<usize>(), count, "{sizes:?}");
@@ -239,7 +240,9 @@ fn large_cluster_batches_consecutive_deaths() {
             for target in report(&mut seed, 1, members - 1, number..number + 1) {
                 let finding = Finding::Refused;
                 let host = HostEvidence::Unknown;
-                sizes.extend(deaths(seed.step(now, Input::Probed { target, finding, host })));
+                sizes.extend(deaths(
+                    seed.step(now, Input::Probed { target, finding, host, connect_time: None }),
+                ));
                 seed.verify();
             }
         }

@@ -110,7 +110,10 @@ impl TwoSeeds {
             Effect::Probe(order) => {
                 let finding = Finding::Refused;
                 let host = HostEvidence::Unknown;
-                self.pending.push_back((at, Input::Probed { target: order.target(), finding, host }));
+                self.pending.push_back((
+                    at,
+                    Input::Probed { target: order.target(), finding, host, connect_time: None },
+                ));
             }
             Effect::Propose(entry) => {
                 let index = self.seeds[at].registry().applied() + 1;

@@ -125,7 +125,7 @@ fn inputs(
         9 => {
             let findings = [Finding::Alive, Finding::Refused, Finding::Silent, Finding::CannotProbe];
             let finding = findings[stream.below(4) as usize];
-            Input::Probed { target: other, finding, host: HostEvidence::Unknown }
+            Input::Probed { target: other, finding, host: HostEvidence::Unknown, connect_time: None }
         }
         10 => Input::Broadcast(Bytes::copy_from_slice(stream.slice())),
         11 => Input::Console(String::from_utf8_lossy(stream.slice()).into_owned()),

@@ -59,6 +59,13 @@ impl Sink {
         }
     }
 
+    /// Writes a node's warning, unless the trace is detailed. The browser page would read it as a log event.
+    pub(crate) fn write_warning(&mut self, now: Instant, host: Host, text: &str) {
+        if !self.is_detailed {
+            self.write_line(format_args!("{:>12.3} {host} warning: {text}", now.as_nanos() as f64 / 1e6));
+        }
+    }
+
     /// Writes a line about a sent frame, if the trace is detailed.
     pub(crate) fn write_frame(&mut self, line: impl Display) {
         if self.is_detailed {

@@ -12,5 +12,6 @@ mod restores;
 mod services;
 mod shard_groups;
 mod simulation;
+mod slow_links;
 mod teams;
 mod versions;

@@ -6,12 +6,12 @@
 //!
 //! Silence on one connection may be packet loss, because the kernel retransmits a SYN only after a second. The probe
 //! therefore opens further connections on a schedule, until one gives a result or the timeout expires. If a connection
-//! to the suspect broke, one must open within a shorter timeout. Only this distinguishes a dead host from a distant
-//! one.
+//! to the suspect broke, one must open within a shorter timeout. A connection that opens slowly shows that the host is
+//! distant, and extends the wait for the answer.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
@@ -63,8 +63,9 @@ impl Prober {
         Prober { me, icmp, auth }
     }
 
-    /// Executes `order`, and returns the finding and the result of the concurrent ICMP ping.
-    pub async fn probe(&self, order: ProbeOrder) -> (Finding, HostEvidence) {
+    /// Executes `order`, and returns the finding, the result of the concurrent ICMP ping, and the time that the first
+    /// open connection took to open.
+    pub async fn probe(&self, order: ProbeOrder) -> (Finding, HostEvidence, Option<Duration>) {
         let icmp = async {
             sleep(ICMP_AFTER).await;
             // The ping must time out before the probe does, or its silence would not be reported.
@@ -77,12 +78,13 @@ impl Prober {
         let silence = async {
             // If the timer fired late, this node may not have processed the events that arrived meanwhile.
             let in_time = sleep_on_time(order.connect_timeout).await;
-            let has_opened = opened.ever.load(Ordering::Relaxed);
+            let has_opened = opened.connect_time().is_some();
             let in_time = in_time && (has_opened || !is_delayed.load(Ordering::Relaxed));
             if in_time && !has_opened {
                 return Finding::Silent;
             }
-            let rest = order.timeout.saturating_sub(order.connect_timeout);
+            let timeout = order.timeout_at(opened.connect_time().unwrap_or_default());
+            let rest = timeout.saturating_sub(order.connect_timeout);
             // Without a second wait, the first one's lateness stands.
             let in_time = if rest.is_zero() { in_time } else { sleep_on_time(rest).await };
             if in_time { Finding::Silent } else { Finding::CannotProbe }
@@ -104,7 +106,7 @@ impl Prober {
         loop {
             tokio::select! {
                 biased;
-                finding = &mut probe => return (finding, host),
+                finding = &mut probe => return (finding, host, opened.connect_time()),
                 evidence = &mut icmp, if icmp_pending => {
                     host = evidence;
                     icmp_pending = false;
@@ -186,8 +188,9 @@ impl Prober {
 
     /// Connects, pings, and returns the run ID in the `Pong`. Returns `None` if the connection ends first.
     async fn ping(&self, order: ProbeOrder, opened: &OpenConnections) -> io::Result<Option<RunId>> {
+        let clock = Clock::start();
         let stream = connect(order.address.socket()).await?;
-        let _open = opened.track();
+        let _open = opened.track(clock.now().since(Instant::START));
         stream.set_nodelay(true)?;
         let mut stream = self.auth.secure_outbound(stream, Identity::Any(order.wire)).await?;
         // In a secure cluster, the TLS key determines the run ID, whatever the `Pong` claims.
@@ -204,17 +207,21 @@ impl Prober {
     }
 }
 
-/// Tracks whether any connection of a probe has opened, and how many are open now.
+/// Tracks how long the first open connection of a probe took to open, and how many are open now.
 #[derive(Debug, Default)]
 struct OpenConnections {
-    ever: AtomicBool,
+    connect_time: OnceLock<Duration>,
     now: AtomicUsize,
 }
 
 impl OpenConnections {
+    fn connect_time(&self) -> Option<Duration> {
+        self.connect_time.get().copied()
+    }
+
     /// Counts a connection as open until the returned guard is dropped.
-    fn track(&self) -> impl Drop {
-        self.ever.store(true, Ordering::Relaxed);
+    fn track(&self, connect_time: Duration) -> impl Drop {
+        self.connect_time.get_or_init(|| connect_time);
         self.now.fetch_add(1, Ordering::Relaxed);
         Open(self)
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::message::Cause;
+use coterie_common::round_trip::{NEAR_MAX, RoundTrip};
 use coterie_common::{Instant, Wire};
 
 use super::round_trips::{Bounds, RoundTrips};
@@ -26,6 +27,9 @@ const PINGS_KEPT: usize = 8;
 /// The minimum time without a `PONG` before a neighbour that sends other frames counts as deaf. It may only be slow to
 /// answer pings.
 const DEAF_AFTER: Knob<Duration> = Knob::new("DEAF_AFTER", Duration::from_secs(1));
+
+/// The age at which the backup end of an idle link measures a long round trip again, because the delay may have ended.
+const RESAMPLE_AFTER: Duration = Duration::from_secs(5);
 
 /// The action that a detector requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +110,8 @@ pub(super) struct Detector {
     /// The send time of this end's `HELLO`, until it is answered.
     hello_sent_at: Option<Instant>,
     round_trips: RoundTrips,
+    /// The estimate for probes, which follows a change faster than `round_trips`.
+    recent_round_trip: RoundTrip,
 }
 
 impl Detector {
@@ -133,6 +139,7 @@ impl Detector {
             last_nonce: 0,
             hello_sent_at: None,
             round_trips: RoundTrips::new(wire, misses_allowed),
+            recent_round_trip: RoundTrip::default(),
         }
     }
 
@@ -191,8 +198,25 @@ impl Detector {
     pub(super) fn handle_hello_answer(&mut self, now: Instant) {
         if let Some(sent_at) = self.hello_sent_at.take() {
             assert!(now >= sent_at, "a HELLO sent at {sent_at:?} is answered at {now:?}");
-            self.round_trips.add_sample(now.since(sent_at));
+            self.add_sample(now, sent_at);
         }
+    }
+
+    fn add_sample(&mut self, now: Instant, sent_at: Instant) {
+        self.round_trips.add_sample(now.since(sent_at));
+        self.recent_round_trip.add_sample(now, now.since(sent_at));
+    }
+
+    /// Returns whether a long round trip is unconfirmed or old. The backup end then pings too, to get a sample.
+    fn needs_sample(&self) -> bool {
+        let recent = self.recent_round_trip;
+        let is_old = self.quiet_from >= recent.sampled_at() + RESAMPLE_AFTER;
+        recent.is_rising() || is_old && recent.estimate() > Some(NEAR_MAX)
+    }
+
+    /// Returns the round trip from which the timeouts of a probe grow.
+    pub(super) fn recent_round_trip(&self) -> Option<Duration> {
+        self.recent_round_trip.estimate()
     }
 
     /// Handles a `PONG`. Returns `None` if it matches no known ping.
@@ -210,7 +234,7 @@ impl Detector {
         assert!(now >= sent_at, "a ping sent at {sent_at:?} is answered at {now:?}");
         let times = self.unanswered.map_or(0, |pings| pings.times);
         if is_numbered || times <= 1 {
-            self.round_trips.add_sample(now.since(sent_at));
+            self.add_sample(now, sent_at);
         }
         // A connection preserves order, so the answers to earlier pings were lost with another connection of this link.
         self.sent.drain(..=index);
@@ -320,7 +344,7 @@ impl Detector {
         let silent_at = match self.last_ping_at {
             _ if self.suspected => Instant::NEVER,
             Some(sent_at) => sent_at + self.timeout(bounds),
-            None if self.role == PingRole::Primary => self.quiet_from + self.interval,
+            None if self.role == PingRole::Primary || self.needs_sample() => self.quiet_from + self.interval,
             None => self.quiet_from + self.interval + self.round_trips.grace(bounds),
         };
         silent_at.min(self.deaf_at(bounds))

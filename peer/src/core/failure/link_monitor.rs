@@ -67,6 +67,13 @@ impl LinkMonitor {
         self.detectors.get(&id)?.round_trips().smoothed()
     }
 
+    /// Returns the recent round trip to `id`. Without a sample, returns the shortest one of any link, because this peer
+    /// may itself be far from all members.
+    pub(super) fn expected_round_trip(&self, id: MemberId) -> Duration {
+        let shortest = || self.detectors.values().filter_map(Detector::recent_round_trip).min();
+        self.detectors.get(&id).and_then(Detector::recent_round_trip).or_else(shortest).unwrap_or_default()
+    }
+
     /// Returns the time since a neighbour's last frame, or `None` without a link.
     pub(super) fn quiet_for(&self, now: Instant, id: MemberId) -> Option<Duration> {
         self.detectors.get(&id).map(|detector| detector.quiet_for(now))

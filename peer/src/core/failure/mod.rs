@@ -121,8 +121,8 @@ impl FailureDetection {
 
     /// Handles the loss of a link's last connection.
     pub(crate) fn handle_link_broken(&mut self, now: Instant, id: MemberId) {
+        self.probes.record_break(now, id, self.links.expected_round_trip(id));
         self.links.end(id);
-        self.probes.record_break(now, id);
     }
 
     /// Handles a link that one end closed deliberately. This is not evidence against the neighbour.
@@ -150,8 +150,12 @@ impl FailureDetection {
         if is_same && sent_at.is_some_and(|sent_at| self.probes.is_answered_by(link.id, sent_at)) {
             // The link answered the probe before the probe's own connections did.
             cx.emit(Effect::CancelProbe(link.id));
-            let result =
-                ProbeReport { target: link.id, finding: Finding::Alive, host: HostEvidence::Unknown };
+            let result = ProbeReport {
+                target: link.id,
+                finding: Finding::Alive,
+                host: HostEvidence::Unknown,
+                connect_time: None,
+            };
             // Contact with a seed matters only for a silent target.
             let has_seed = true;
             let is_proof = self.handle_probe_result(cx, members, has_seed, result);

@@ -82,6 +82,7 @@ pub(crate) struct ProbeReport {
     pub(crate) target: MemberId,
     pub(crate) finding: Finding,
     pub(crate) host: HostEvidence,
+    pub(crate) connect_time: Option<Duration>,
 }
 
 /// The requests that wait for one probe.
@@ -100,16 +101,16 @@ struct Waiters {
 pub(super) struct Probes {
     /// Invariant: at most [`PROBES_MAX`] probes run.
     table: ProbeTable<MemberId, Waiters, Finding>,
-    /// The times at which connections to members broke. A recent break shortens a probe's connect timeout.
-    broken_at: BTreeMap<MemberId, Instant>,
+    /// The time at which each link broke, and its round trip. A recent break shortens a probe's connect timeout.
+    broken_at: BTreeMap<MemberId, (Instant, Duration)>,
 }
 
 impl Probes {
     // ---- recent evidence ----
 
     /// Records that the connection to `id` broke, which makes a cached "alive" stale.
-    pub(super) fn record_break(&mut self, now: Instant, id: MemberId) {
-        self.broken_at.insert(id, now);
+    pub(super) fn record_break(&mut self, now: Instant, id: MemberId, round_trip: Duration) {
+        self.broken_at.insert(id, (now, round_trip));
         if self.table.cached(now, id) == Some(Finding::Alive) {
             self.table.forget(id);
         }
@@ -123,13 +124,18 @@ impl Probes {
 
     /// Returns whether the connection to `id` broke recently.
     pub(super) fn broke_recently(&self, now: Instant, id: MemberId) -> bool {
-        self.broken_at.get(&id).is_some_and(|at| now.since(*at) < RECENT_BREAK.get())
+        self.broken_at.get(&id).is_some_and(|(at, _)| now.since(*at) < RECENT_BREAK.get())
+    }
+
+    /// Returns the round trip to expect to `id`, also if its link has just broken.
+    pub(super) fn expected_round_trip(&self, links: &LinkMonitor, id: MemberId) -> Duration {
+        self.broken_at.get(&id).map_or_else(|| links.expected_round_trip(id), |(_, round_trip)| *round_trip)
     }
 
     /// Drops the expired breaks and findings.
     pub(super) fn expire(&mut self, now: Instant) {
         if !self.broken_at.is_empty() {
-            self.broken_at.retain(|_, at| now.since(*at) < RECENT_BREAK.get());
+            self.broken_at.retain(|_, (at, _)| now.since(*at) < RECENT_BREAK.get());
         }
         self.table.expire(now);
     }
@@ -194,6 +200,7 @@ impl Probes {
             order.connect_timeout = order.connect_timeout.max(round_trip * 8).min(order.timeout);
             order.round_trip = round_trip;
         }
+        order = order.extended_for(self.expected_round_trip(links, id));
         let own = ALLOWANCE.get().divided_by(health.score(cx.now), PROBES_MIN.get());
         let connections = order.connect_schedule().len();
         let allowance = self
@@ -278,9 +285,10 @@ impl Probes {
         has_seed: bool,
         report: ProbeReport,
     ) -> Option<(Requester, Finding)> {
-        let ProbeReport { target, finding, host } = report;
+        let ProbeReport { target, finding, host, connect_time } = report;
         let RunningProbe { probe, waiters, .. } = self.table.finish(target)?;
         let Waiters { requester, vote_requests, rtt_queries } = waiters;
+        let probe = probe.connected_in(connect_time);
         let finding = validate_finding(cx.now, links, probe, finding);
         if !matches!(finding, Finding::Silent | Finding::CannotProbe) {
             self.table.cache(target, probe.found_at(cx.now), finding);
@@ -380,7 +388,7 @@ mod tests {
         let mut probes = Probes::default();
         for (finding, after_break) in [(Finding::Refused, Some(Finding::Refused)), (Finding::Alive, None)] {
             probes.table.cache(id, now, finding);
-            probes.record_break(now, id);
+            probes.record_break(now, id, Duration::ZERO);
             assert_eq!(probes.table.cached(now, id), after_break);
         }
     }

@@ -79,9 +79,9 @@ impl Peer {
             Input::LinkProgress { connection, progress } => self.handle_link_progress(connection, progress),
             Input::SessionDown { seed, reason } => self.seeds.handle_lost(&mut self.cx, seed, reason),
             Input::Session { seed, message } => self.handle_session_frame(seed, message),
-            Input::Probed { target, finding, host } => {
+            Input::Probed { target, finding, host, connect_time } => {
                 let has_seed = self.seeds.may_report(self.cx.now);
-                let result = ProbeReport { target, finding, host };
+                let result = ProbeReport { target, finding, host, connect_time };
                 if self.failure.handle_probe_result(&mut self.cx, &self.membership, has_seed, result) {
                     // The member was cooling down, but this probe has found it dead.
                     self.suspect(target, Cause::ConnectRefused);

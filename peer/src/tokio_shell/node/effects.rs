@@ -183,10 +183,11 @@ impl Node {
         let prober = self.probing.prober.clone();
         let node_events = self.node_events.0.clone();
         let work = async move {
-            let (finding, host) = prober.probe(order).await;
-            NodeEvent::Probed(target, finding, host)
+            let (finding, host, connect_time) = prober.probe(order).await;
+            NodeEvent::Probed(target, finding, host, connect_time)
         };
-        let on_failure = move |_| NodeEvent::Probed(target, Finding::CannotProbe, HostEvidence::Unknown);
+        let on_failure =
+            move |_| NodeEvent::Probed(target, Finding::CannotProbe, HostEvidence::Unknown, None);
         self.probing.running.insert(target, report(node_events, work, on_failure));
     }
 

@@ -98,7 +98,7 @@ pub(super) enum NodeEvent {
     Accepted(Stream),
     SessionDialled(SeedSlot, u64, Result<Stream, String>),
     Dialled(Address, Wire, io::Result<Stream>),
-    Probed(MemberId, Finding, HostEvidence),
+    Probed(MemberId, Finding, HostEvidence, Option<std::time::Duration>),
     JurorAnswered(Address, LinkMessage),
     Status(oneshot::Sender<PeerStatus>),
     Seeds(oneshot::Sender<Vec<String>>),

@@ -30,9 +30,9 @@ impl Node {
                 };
                 self.step(Input::DialFailed { address, failure });
             }
-            NodeEvent::Probed(target, finding, host) => {
+            NodeEvent::Probed(target, finding, host, connect_time) => {
                 self.probing.running.remove(&target);
-                self.step(Input::Probed { target, finding, host });
+                self.step(Input::Probed { target, finding, host, connect_time });
             }
             NodeEvent::JurorAnswered(juror, message) => self.step(Input::JurorAnswered { juror, message }),
             NodeEvent::Status(reply) => {

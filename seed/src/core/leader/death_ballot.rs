@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{DEATH_GATHER_TIME, EVIDENCE_AGE_MAX, REGISTRATION_TIME_MAX};
+use coterie_common::limits::{DEATH_GATHER_TIME, REGISTRATION_TIME_MAX};
 use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, VoteReply};
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
@@ -127,11 +127,17 @@ impl DeathBallot {
     ///
     /// A yes vote with missing or stale evidence counts as an abstention. Otherwise it would invalidate the whole
     /// record in every round.
-    pub(super) fn count_vote(&mut self, cx: &mut Context, mut reply: VoteReply, waited: Duration) -> bool {
+    pub(super) fn count_vote(
+        &mut self,
+        cx: &mut Context,
+        dead: MemberId,
+        mut reply: VoteReply,
+        waited: Duration,
+    ) -> bool {
         assert_eq!(reply.vote.ballot, self.id, "vote for another ballot");
         let waited = waited.min(cx.now.since(self.started_at)).as_millis();
         reply.age_ms = reply.age_ms.saturating_add(u64::try_from(waited).unwrap_or(u64::MAX));
-        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get()).as_millis();
+        let age_max = cx.evidence_age_max(dead.address).as_millis();
         let is_evidence = reply.vote.finding.is_dead() == Some(true) && u128::from(reply.age_ms) <= age_max;
         if reply.rejection.is_none() && !is_evidence {
             cx.count(Counter::VotesWithoutEvidence);

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{
-    BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, JURY_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME,
+    DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, JURY_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME,
 };
 use coterie_common::message::{
     BallotId, Cause, DeathProposal, DeathReport, SeedId, Stages, Subject, VoteReply,
@@ -141,7 +141,7 @@ impl Deaths {
         let starts_now = cause.is_break() || self.is_queue_empty() && self.try_acquire_slot(cx, limit);
         let mut open = DeathBallot {
             id: numbers.next(),
-            ballot: new_ballot(cx, registry),
+            ballot: new_ballot(cx, registry, dead),
             state: if starts_now { BallotState::Voting } else { BallotState::Waiting(cx.now) },
             started_at: cx.now,
             requests: BTreeMap::new(),
@@ -224,7 +224,7 @@ impl Deaths {
         dead: MemberId,
     ) -> DeathProposal {
         let id = numbers.next();
-        let ballot = new_ballot(cx, registry);
+        let ballot = new_ballot(cx, registry, dead);
         let Some(open) = self.open.get_mut(&dead) else { panic!("no open ballot about {dead}") };
         assert_ne!(open.state, BallotState::Voting, "the seeds are already voting on {dead}");
         open.id = id;
@@ -270,7 +270,7 @@ impl Deaths {
         assert_eq!(reply.vote.subject, Subject::Death(dead), "vote about another member");
         let open = self.open.get_mut(&dead).filter(|open| open.id == reply.vote.ballot);
         // A vote for an earlier round or a closed ballot is merely late.
-        if !open.is_some_and(|open| open.count_vote(cx, reply, waited)) {
+        if !open.is_some_and(|open| open.count_vote(cx, dead, reply, waited)) {
             cx.count(Counter::VotesOutOfPlace);
         }
     }
@@ -364,14 +364,14 @@ impl Deaths {
             return;
         }
         // The member may have recovered since its evidence was collected.
-        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get());
-        let now = cx.now;
-        let is_stale =
-            |open: &DeathBallot| open.ballot.oldest_evidence().is_none_or(|from| now.since(from) > age_max);
-        for open in self.open.values_mut().filter(|open| open.gathers_until().is_some() && is_stale(open)) {
-            open.schedule_retry(cx);
+        for (dead, open) in self.open.iter_mut().filter(|(_, open)| open.gathers_until().is_some()) {
+            let age_max = cx.evidence_age_max(dead.address);
+            if open.ballot.oldest_evidence().is_none_or(|from| cx.now.since(from) > age_max) {
+                open.schedule_retry(cx);
+            }
         }
         // Cap the pause, so that the evidence does not expire during it.
+        let age_max = cx.config.timeouts().scale(EVIDENCE_AGE_MAX.get());
         let (each, max) = DEATHS_WAIT.get();
         let has_passed = |open: &DeathBallot| open.gathers_until().is_some();
         if !self.open.values().any(has_passed)
@@ -464,8 +464,8 @@ impl Deaths {
     }
 }
 
-fn new_ballot(cx: &Context, registry: &Registry) -> Ballot {
-    Ballot::new(registry.voter_sets().to_vec(), cx.now + cx.config.timeouts().scale(BALLOT_TIME_MAX.get()))
+fn new_ballot(cx: &Context, registry: &Registry, dead: MemberId) -> Ballot {
+    Ballot::new(registry.voter_sets().to_vec(), cx.now + cx.ballot_time(dead.address))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOT_TIME_MAX, DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
+use coterie_common::limits::{DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
 use coterie_common::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
 use coterie_common::{Backoff, Instant, MemberId};
 
@@ -55,7 +55,7 @@ impl ReachabilityBallots {
             return;
         }
         if !change.is_reachable && deaths.is_current_round(change.member, reply.vote.ballot) {
-            self.open.entry(key).or_insert_with(|| (change, new_ballot(cx, registry)));
+            self.open.entry(key).or_insert_with(|| (change, new_ballot(cx, registry, change.member)));
         }
         if let Some((_, ballot)) = self.open.get_mut(&key).filter(|(subject, _)| *subject == change)
             && ballot.vote(cx.now, reply)
@@ -79,10 +79,12 @@ impl ReachabilityBallots {
             let Some((change, ballot)) = self.open.remove(&key) else { continue };
             if change == registry.marks().next_change(member)
                 && (change.is_reachable || deaths.is_undecided(member))
-                && ballot.oldest_evidence().is_some_and(|from| cx.now.since(from) <= age_max)
+                && ballot
+                    .oldest_evidence()
+                    .is_some_and(|from| cx.now.since(from) <= cx.evidence_age_max(member.address))
                 && !self.proposed.contains_key(&member)
             {
-                self.proposed.insert(member, cx.now + ballot_time(cx));
+                self.proposed.insert(member, cx.now + cx.ballot_time(member.address));
                 records.push(ReachabilityRecord { change, ballot: id, votes: ballot.votes() });
             }
         }
@@ -122,7 +124,7 @@ impl ReachabilityBallots {
             if *due <= cx.now && proposals.len() < limit {
                 *due = cx.now + backoff.next_delay();
                 let (ballot, change) = (numbers.next(), registry.marks().next_change(member));
-                self.open.insert((member, ballot), (change, new_ballot(cx, registry)));
+                self.open.insert((member, ballot), (change, new_ballot(cx, registry, member)));
                 proposals.push(ReachabilityProposal { ballot, change });
             }
         }
@@ -140,10 +142,6 @@ impl ReachabilityBallots {
     }
 }
 
-fn ballot_time(cx: &Context) -> Duration {
-    cx.config.timeouts().scale(BALLOT_TIME_MAX.get())
-}
-
-fn new_ballot(cx: &Context, registry: &Registry) -> Ballot {
-    Ballot::new(registry.voter_sets().to_vec(), cx.now + ballot_time(cx))
+fn new_ballot(cx: &Context, registry: &Registry, member: MemberId) -> Ballot {
+    Ballot::new(registry.voter_sets().to_vec(), cx.now + cx.ballot_time(member.address))
 }

@@ -18,9 +18,9 @@
 //!
 //! There is no limit per address, because each session is rate-limited.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX, JOINERS_PROBED_MAX};
+use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX};
 use coterie_common::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId, Subject, VoteReply};
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
@@ -43,9 +43,8 @@ pub(crate) struct Registrations {
     queue: JoinerQueue,
     /// The open ballot of each joiner.
     by_joiner: BTreeMap<(Address, RunId), BallotId>,
-    /// The timeout of each ballot. All ballots last equally long, so the queue is sorted. A closed ballot stays until
-    /// it reaches the front, because that is cheaper than searching for it.
-    expiry: VecDeque<(Instant, BallotId)>,
+    /// The timeout of each ballot. A closed ballot stays until it reaches the front.
+    expiry: BTreeSet<(Instant, BallotId)>,
     /// The ballots that wait for a lease to end, by the time at which each is repeated.
     retries: BTreeSet<(Instant, BallotId)>,
 }
@@ -177,14 +176,14 @@ impl Registrations {
         requests: Vec<RequestId>,
     ) -> RegistrationStart {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
-        let ends = cx.now + cx.config.timeouts().scale(BALLOT_TIME_MAX.get());
+        let ends = cx.now + cx.ballot_time(joiner.address);
         let ballot = Ballot::new(registry.voter_sets().to_vec(), ends);
         self.by_joiner.insert((joiner.address, joiner.run_id), id);
         let open = RegistrationBallot { joiner, replaces, ballot, requests, stage: Stage::Voting };
         let proposal = open.proposal(registry, id);
         self.open.insert(id, open);
         self.voting += 1;
-        self.expiry.push_back((ends, id));
+        self.expiry.insert((ends, id));
         RegistrationStart::Proposed(proposal)
     }
 
@@ -306,11 +305,11 @@ impl Registrations {
         if self.retries.first().is_some_and(|(at, _)| *at <= now) {
             return self.retries.pop_first().map(|(_, id)| id);
         }
-        let (at, id) = self.expiry.front().copied()?;
+        let (at, id) = self.expiry.first().copied()?;
         if at > now && self.open.contains_key(&id) {
             return None;
         }
-        self.expiry.pop_front();
+        self.expiry.pop_first();
         Some(id)
     }
 
@@ -352,7 +351,7 @@ impl Registrations {
 
     /// Returns the earliest timeout or retry of a ballot.
     pub(super) fn deadline(&self) -> Instant {
-        let first = [self.expiry.front(), self.retries.first()];
+        let first = [self.expiry.first(), self.retries.first()];
         first.into_iter().flatten().map(|(at, _)| *at).min().unwrap_or(Instant::NEVER)
     }
 }

@@ -1,5 +1,7 @@
 //! Routes for messages from other seeds and for probe results: forwarded requests, proposals and votes.
 
+use std::time::Duration;
+
 use coterie_common::message::{
     Answer, ForwardedRequest, Joiner, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
 };
@@ -153,11 +155,20 @@ impl Seed {
         }
     }
 
-    pub(super) fn handle_probe_result(&mut self, target: ProbeTarget, finding: Finding, host: HostEvidence) {
+    pub(super) fn handle_probe_result(
+        &mut self,
+        target: ProbeTarget,
+        finding: Finding,
+        host: HostEvidence,
+        connect_time: Option<Duration>,
+    ) {
+        self.handle_connect_time(target.address, connect_time);
         let me = self.leadership.me();
         let last_received = |member| self.sessions.last_frame_at(member);
         let inputs = VoteInputs { me, registry: &self.registry, last_received: &last_received };
-        for outcome in self.voter.handle_probe_result(&mut self.cx, inputs, target, finding, host) {
+        for outcome in
+            self.voter.handle_probe_result(&mut self.cx, inputs, target, finding, host, connect_time)
+        {
             match outcome {
                 ProbeOutcome::Vote { leader, reply } => self.cast_vote(leader, reply),
                 ProbeOutcome::Checked { target, is_gone } => self.handle_liveness_result(target, is_gone),

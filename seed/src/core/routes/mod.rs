@@ -20,6 +20,7 @@ mod records;
 mod rejoin;
 mod renewal;
 mod revocation;
+mod round_trips;
 mod seed_set;
 mod session;
 mod startup;
@@ -77,7 +78,9 @@ impl Seed {
             Input::VotersUnchanged => self.leader.seed_changes.handle_voters_unchanged(&mut self.cx),
             Input::Bootstrap(bootstrap) => self.leadership.bootstrap(bootstrap),
             Input::IdAssigned { id, seeds } => self.leadership.adopt_id(id, seeds),
-            Input::Probed { target, finding, host } => self.handle_probe_result(target, finding, host),
+            Input::Probed { target, finding, host, connect_time } => {
+                self.handle_probe_result(target, finding, host, connect_time);
+            }
             Input::ReadReady { read, index } => {
                 self.sessions.handle_read_index(&mut self.cx, read, index);
                 // If the index is already applied, no later commit would trigger the answer.

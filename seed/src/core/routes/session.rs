@@ -40,8 +40,9 @@ impl Seed {
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, nonce);
+                self.poll_round_trip(id);
             }
-            Message::Pong { .. } => {}
+            Message::Pong { nonce, .. } => self.handle_pong(id, nonce),
             Message::Versions(build) => self.handle_versions(id, wire, build),
             Message::Close(_) => self.sessions.close(&mut self.cx, id, CloseReason::ShuttingDown),
             Message::Session(message) => self.handle_session_message(id, message),

@@ -52,6 +52,7 @@ impl Seed {
         );
         self.poll_capacity();
         self.sessions.poll_slow_links(&mut self.cx);
+        self.poll_round_trip_warning();
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
         self.forwarding.expire_early(self.cx.now);

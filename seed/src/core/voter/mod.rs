@@ -61,6 +61,13 @@ const CUT_OFF_FOR: Knob<Duration> = Knob::new("CUT_OFF_FOR", Duration::from_secs
 /// A message received within this time proves that its sender is alive.
 const RECENT_TRAFFIC_WINDOW: Knob<Duration> = Knob::new("RECENT_TRAFFIC_WINDOW", Duration::from_millis(100));
 
+/// The time after a seed's start within which the members reconnect and are measured. All seeds may have restarted, so until
+/// then a member without a sample gets `UNMEASURED_CONNECT_TIMEOUT`.
+const MEASURED_WITHIN: Duration = Duration::from_secs(10);
+
+/// A connect timeout that covers the longest supported round trip, 400 ms, with a margin.
+const UNMEASURED_CONNECT_TIMEOUT: Duration = Duration::from_millis(600);
+
 /// The state with which this seed votes and grants leases.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voter {
@@ -299,7 +306,7 @@ impl Voter {
         &self.hinted
     }
 
-    /// Probes a member that has been quiet for long. This is not a suspicion, and it opens no ballot.
+    /// Probes a member that has been quiet for long, or whose round trip is needed. This opens no ballot.
     pub(crate) fn check_liveness(&mut self, cx: &mut Context, registry: &Registry, member: &Member) {
         let order = self.probe_order(cx, target_of(member), member.wire, ProbeConditions::NORMAL);
         // If too many probes are running, the next check tries again.
@@ -317,7 +324,15 @@ impl Voter {
     ) -> ProbeOrder {
         let timeouts = cx.config.timeouts();
         let timeouts = if self.health.is_degraded(cx.now) { timeouts.when_degraded() } else { timeouts };
-        ProbeOrder::new(target, wire, timeouts, conditions)
+        let order = ProbeOrder::new(target, wire, timeouts, conditions);
+        match cx.round_trips.to(target.address) {
+            Some(round_trip) => order.extended_for(round_trip),
+            None if cx.now < Instant::START + MEASURED_WITHIN => {
+                let least = timeouts.scale(UNMEASURED_CONNECT_TIMEOUT).min(order.timeout);
+                ProbeOrder { connect_timeout: order.connect_timeout.max(least), ..order }
+            }
+            None => order,
+        }
     }
 
     fn allowance(&self, now: Instant, registry: &Registry) -> Allowance {
@@ -359,6 +374,7 @@ impl Voter {
         target: ProbeTarget,
         finding: Finding,
         host: HostEvidence,
+        connect_time: Option<Duration>,
     ) -> Vec<ProbeOutcome> {
         let VoteInputs { me, registry, .. } = inputs;
         let now = cx.now;
@@ -376,14 +392,14 @@ impl Voter {
                 self.probes.record_success();
             }
         }
-        let (found, mut purposes) = self.probes.finish(now, target, finding, host, &self.health);
+        let (found, mut purposes) =
+            self.probes.finish(now, target, finding, host, connect_time, &self.health);
         // A late result counts as having ended when it began. It is not retried, because this seed stalled and
         // abstains.
         if found.finding == Finding::CannotProbe && finding == Finding::Silent && found.ended > found.began {
             purposes = self.retry_probe(cx, registry, target, purposes);
         }
-        let ballot_time = cx.config.timeouts().scale(BALLOT_TIME_MAX.get());
-        while let Some((order, purpose)) = self.probes.next_joiner(now, ballot_time) {
+        while let Some((order, purpose)) = self.probes.next_joiner(now, |joiner| cx.ballot_time(joiner)) {
             self.probe(cx, registry, order, purpose);
         }
         let outcome = |purpose| match purpose {
@@ -592,6 +608,11 @@ impl Voter {
     /// Returns the addresses of the suspects being probed.
     pub(crate) fn suspected(&self) -> impl Iterator<Item = Address> {
         self.probes.suspected()
+    }
+
+    /// Returns this seed's recent scheduling delay.
+    pub(crate) fn lateness(&self, now: Instant) -> Duration {
+        self.health.lateness(now)
     }
 
     /// Returns the health score, from 1 (healthy) to 8.

@@ -190,9 +190,13 @@ impl SeedProbes {
     pub(super) fn next_joiner(
         &mut self,
         now: Instant,
-        ballot_time: Duration,
+        ballot_time: impl Fn(Address) -> Duration,
     ) -> Option<(ProbeOrder, ProbePurpose)> {
-        while self.joiners.front().is_some_and(|(since, ..)| now.since(*since) >= ballot_time) {
+        while self
+            .joiners
+            .front()
+            .is_some_and(|(since, order, _)| now.since(*since) >= ballot_time(order.address))
+        {
             self.joiners.pop_front();
         }
         let is_free = self.joiners_probed() < JOINERS_PROBED_MAX.get();
@@ -219,14 +223,16 @@ impl SeedProbes {
         target: ProbeTarget,
         finding: Finding,
         host: HostEvidence,
+        connect_time: Option<Duration>,
         health: &LocalHealth,
     ) -> (ProbeResult, Vec<ProbePurpose>) {
         let Some(running) = self.table.finish(target) else { panic!("no running probe of {target:?}") };
-        let began = running.probe.began();
-        let ended = running.probe.found_at(now);
+        let probe = running.probe.connected_in(connect_time);
+        let began = probe.began();
+        let ended = probe.found_at(now);
         assert!(began <= ended, "a probe of {target:?} ended at {ended:?}, before it began at {began:?}");
-        let follows_a_break = running.probe.follows_break();
-        let evaluated = running.probe.evaluate(now, finding);
+        let follows_a_break = probe.follows_break();
+        let evaluated = probe.evaluate(now, finding);
         let is_inconclusive =
             evaluated == Finding::Silent && health.is_silence_local(now) && !follows_a_break;
         let finding = if is_inconclusive { Finding::CannotProbe } else { evaluated };
@@ -310,6 +316,7 @@ mod tests {
             timeout: 800 * MS,
             connect_timeout: 800 * MS,
             round_trip: Duration::ZERO,
+            round_trip_max: 800 * MS,
             effort: Effort::Whole,
         }
     }
@@ -332,6 +339,7 @@ mod tests {
             target,
             Finding::Refused,
             HostEvidence::Unknown,
+            None,
             &LocalHealth::default(),
         );
         assert_eq!((found.finding, waiting.len()), (Finding::Refused, 2));
@@ -349,6 +357,7 @@ mod tests {
             order(49).target(),
             Finding::Silent,
             HostEvidence::Unknown,
+            None,
             &LocalHealth::default(),
         );
         assert_eq!(found.finding, Finding::CannotProbe, "one connection cannot prove silence");

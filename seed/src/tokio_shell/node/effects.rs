@@ -122,13 +122,13 @@ impl Node {
     fn probe(&self, order: ProbeOrder) {
         let prober = self.prober.clone();
         let probing = self.options.probe_mode;
-        let fallback = move |_| TaskEvent::Probed(order, Finding::CannotProbe, HostEvidence::Unknown);
+        let fallback = move |_| TaskEvent::Probed(order, Finding::CannotProbe, HostEvidence::Unknown, None);
         let work = async move {
-            let (finding, host) = match probing {
+            let (finding, host, connect_time) = match probing {
                 ProbeMode::Sockets => prober.probe(order).await,
-                ProbeMode::Assumed => (Finding::Alive, HostEvidence::Unknown),
+                ProbeMode::Assumed => (Finding::Alive, HostEvidence::Unknown, None),
             };
-            TaskEvent::Probed(order, finding, host)
+            TaskEvent::Probed(order, finding, host, connect_time)
         };
         report(self.task_events.0.clone(), work, fallback);
     }

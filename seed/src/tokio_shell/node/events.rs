@@ -23,7 +23,7 @@ pub(super) enum TaskEvent {
     Accepted(Stream),
     Dialled(SeedId, Result<Stream, String>),
     PortRefused(SeedId),
-    Probed(ProbeOrder, Finding, HostEvidence),
+    Probed(ProbeOrder, Finding, HostEvidence, Option<std::time::Duration>),
     ReadReady(u64, Option<u64>),
     VotersUnchanged(String),
     RaftStarted(Box<std::io::Result<Consensus>>),

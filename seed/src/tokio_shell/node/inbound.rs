@@ -76,8 +76,8 @@ impl Node {
                     self.step(Input::SeedRefuses { seed, last: self.directories.own().last });
                 }
             }
-            TaskEvent::Probed(order, finding, host) => {
-                self.step(Input::Probed { target: order.target(), finding, host });
+            TaskEvent::Probed(order, finding, host, connect_time) => {
+                self.step(Input::Probed { target: order.target(), finding, host, connect_time });
             }
             TaskEvent::VotersUnchanged(problem) => {
                 self.warnings.warn(

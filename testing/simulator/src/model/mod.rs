@@ -7,4 +7,5 @@ pub mod middlebox;
 pub(crate) mod network;
 pub(crate) mod process;
 pub(crate) mod replicated_log;
+pub mod site;
 pub(crate) mod tcp;

@@ -1,4 +1,4 @@
-//! A model of the network: latency, packet loss, partitions and middleboxes.
+//! A model of the network: latency, packet loss, partitions, sites and middleboxes.
 //!
 //! A lost TCP packet appears as a delay, because the kernel retransmits it. Packets that a partition blocks wait at the
 //! sender, in order, until the partition heals.
@@ -11,6 +11,7 @@ use rand::{Rng, RngExt};
 
 use super::latency::Latency;
 use super::middlebox::{Firewall, Proxy};
+use super::site::Sites;
 
 /// The initial TCP retransmission timeout. It doubles with each retransmission.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
@@ -35,6 +36,7 @@ pub(crate) struct Network {
     lossy: BTreeMap<Address, f64>,
     /// The extra one-way delay of slow hosts.
     slow: BTreeMap<Address, Duration>,
+    pub(crate) sites: Sites,
     /// Firewall rules, by source and target.
     firewalls: BTreeMap<(Address, Address), Firewall>,
     proxies: BTreeMap<Address, Proxy>,
@@ -54,6 +56,7 @@ impl Network {
             loss: 0.0,
             lossy: BTreeMap::new(),
             slow: BTreeMap::new(),
+            sites: Sites::default(),
             firewalls: BTreeMap::new(),
             proxies: BTreeMap::new(),
             impostors: BTreeMap::new(),
@@ -123,6 +126,7 @@ impl Network {
         self.loss = 0.0;
         self.lossy.clear();
         self.slow.clear();
+        self.sites.clear();
         self.firewalls.clear();
         self.proxies.clear();
         self.impostors.clear();
@@ -180,6 +184,7 @@ impl Network {
             && self.loss == 0.0
             && self.lossy.is_empty()
             && self.slow.is_empty()
+            && self.sites.is_empty()
             && self.firewalls.is_empty()
             && self.proxies.is_empty()
             && self.impostors.is_empty()
@@ -203,8 +208,18 @@ impl Network {
     }
 
     fn sample_latency(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
+        self.latency.sample(rng) + self.added_delay(from, to)
+    }
+
+    /// Returns the one-way delay that slow hosts and the links of sites add.
+    fn added_delay(&self, from: Address, to: Address) -> Duration {
         let slow = |host| self.slow.get(&host).copied().unwrap_or_default();
-        self.latency.sample(rng) + slow(from) + slow(to)
+        slow(from) + slow(to) + self.sites.delay(from, to)
+    }
+
+    /// Returns the time of a TLS handshake. The model counts only the delay that faults add to its round trip.
+    pub(crate) fn tls_handshake(&self, from: Address, to: Address) -> Duration {
+        self.added_delay(from, to) + self.added_delay(to, from)
     }
 
     /// Samples the one-way delay of data, including retransmissions.
@@ -231,29 +246,33 @@ impl Network {
         delay
     }
 
-    /// Samples a probe of a process that answers. Returns the time until the first connection opens, the time until the
-    /// first answer, and the number of connections. The probe skips a connection while its limit of open ones is
-    /// reached.
+    /// Samples a probe of a process that answers. Returns how long the first connection within the connect timeout takes to
+    /// open, the time until the first answer, and the number of connections. The probe skips a connection while its limit
+    /// of open ones is reached.
     pub(crate) fn probe(
         &self,
         from: Address,
         order: &ProbeOrder,
+        is_secure: bool,
         rng: &mut impl Rng,
-    ) -> (Duration, Duration, usize) {
+    ) -> (Option<Duration>, Duration, usize) {
         let to = order.address;
-        let mut opened: Vec<Duration> = Vec::new();
+        let mut opened: Vec<(Duration, Duration)> = Vec::new();
         let mut answers = Duration::MAX;
         for at in order.connect_schedule() {
             if at >= answers {
                 break;
             }
-            let open = at + self.handshake(from, to, rng);
-            let answer = open + self.delay(from, to, rng) + self.delay(to, from, rng);
-            if opened.iter().filter(|opened| **opened <= at).count() < order.open_at_once() {
-                opened.push(open);
+            let connect_time = self.handshake(from, to, rng);
+            let open = at + connect_time;
+            let tls = if is_secure { self.tls_handshake(from, to) } else { Duration::ZERO };
+            let answer = open + tls + self.delay(from, to, rng) + self.delay(to, from, rng);
+            if opened.iter().filter(|(opened, _)| *opened <= at).count() < order.open_at_once() {
+                opened.push((open, connect_time));
                 answers = answers.min(answer);
             }
         }
-        (opened.iter().copied().min().unwrap_or(Duration::MAX), answers, opened.len())
+        let first = opened.iter().min().filter(|(open, _)| *open < order.connect_timeout);
+        (first.map(|(_, connect_time)| *connect_time), answers, opened.len())
     }
 }

@@ -13,6 +13,7 @@ use super::trigger::Trigger;
 use crate::model::host::Host;
 use crate::model::machine::CpuModel;
 use crate::model::middlebox::{Firewall, Proxy};
+use crate::model::site::Uplink;
 
 /// The number of spare hosts on which seeds can be added later.
 pub const SPARE_SEEDS: usize = 3;
@@ -55,6 +56,12 @@ pub enum Fault {
     Leave(usize),
     /// A host's packets are delayed by this time.
     Slow(Host, Duration),
+    /// These hosts reach all others through one shared link.
+    Site(Vec<Host>, Uplink),
+    /// Both ends of each connection of a host get a reset. New connections work.
+    ResetConnections(Host),
+    /// A peer sends a broadcast of this many bytes.
+    LargeBroadcast(usize, usize),
     /// All packets from the first host to the second are dropped.
     Cut(Host, Host),
     /// All packets between the two groups are dropped.
@@ -182,6 +189,7 @@ impl Fault {
             | Fault::Start(host)
             | Fault::Pause(host, _)
             | Fault::Slow(host, _)
+            | Fault::ResetConnections(host)
             | Fault::DropInbound(host)
             | Fault::RestoreInbound(host)
             | Fault::DropOutbound(host)
@@ -193,6 +201,7 @@ impl Fault {
             Fault::Firewall(peer, ..)
             | Fault::CutOutgoing(peer, _)
             | Fault::Impostor(peer)
+            | Fault::LargeBroadcast(peer, _)
             | Fault::Revoke(peer)
             | Fault::RevokeKeepingToken(peer) => {
                 vec![Host::Peer(*peer)]
@@ -216,6 +225,7 @@ impl Fault {
             Fault::BackUpSeeds | Fault::RestoreSeeds(_) | Fault::ForceNewCluster | Fault::SetLease(_) => {
                 Vec::new()
             }
+            Fault::Site(hosts, _) => hosts.clone(),
             Fault::Cut(from, to) => vec![*from, *to],
             Fault::Partition(some, others) => [&some[..], &others[..]].concat(),
             Fault::CopyDirectory(seed, _)

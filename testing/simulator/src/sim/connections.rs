@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coterie_common::limits::GOSSIP_REQUESTS_MAX;
 use coterie_common::message::{LinkMessage, MeshMessage, SeedId, SyncMessage};
-use coterie_common::{Address, Instant, Message, Version, Wire};
+use coterie_common::{Address, Instant, Message, Version, Wire, codec};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
 
@@ -97,6 +97,15 @@ impl Simulation {
         let passes = self.traffic.network.passes(here, there)
             && !self.traffic.network.outgoing_cuts().contains(&opened)
             && !self.is_powered_off(to);
+        if passes
+            && !waits
+            && let Packet::Message(message) = &packet
+        {
+            self.traffic
+                .network
+                .sites
+                .enqueue(here, there, || codec::encode(message, Wire::Native, here).len());
+        }
         let delay = self.traffic.network.delay(here, there, &mut self.rng);
         let now = self.now;
         let Some(connection) = self.traffic.connections.get_mut(id) else { return };
@@ -311,7 +320,10 @@ impl Simulation {
     /// Schedules `opened` for the end of a peer's TCP handshake. If lost packets delay that beyond the shell's limit, the
     /// peer gets `failed` instead.
     pub(super) fn after_handshake(&mut self, peer: usize, to: Address, opened: SimEvent, failed: PeerInput) {
-        let delay = self.handshake(Host::Peer(peer), to);
+        let mut delay = self.handshake(Host::Peer(peer), to);
+        if self.plan.swarm.is_secure {
+            delay += self.traffic.network.tls_handshake(self.peers[peer].address, to);
+        }
         if delay <= DIAL_TIME_MAX {
             self.after(delay, opened);
         } else {

@@ -39,6 +39,14 @@ impl Simulation {
                 self.step_peer(*index, start, PeerInput::Stop);
             }
             Fault::Slow(host, by) => self.traffic.network.slow(host.address(), *by),
+            Fault::Site(hosts, link) => {
+                self.traffic.network.sites.set(hosts.iter().map(|host| host.address()).collect(), *link);
+            }
+            Fault::ResetConnections(host) => self.reset_connections(*host),
+            Fault::LargeBroadcast(peer, bytes) => {
+                let content = self.broadcasts.next_content(&"x".repeat(*bytes));
+                self.step_peer(*peer, self.peers[*peer].start, PeerInput::Broadcast(content));
+            }
             Fault::Cut(from, to) => self.traffic.network.cut(from.address(), to.address()),
             Fault::Partition(some, others) => self.partition(some, others),
             Fault::DropInbound(host) => self.traffic.network.drop_inbound(host.address()),
@@ -133,6 +141,14 @@ impl Simulation {
         for (a, b) in some.iter().flat_map(|a| others.iter().map(move |b| (a.address(), b.address()))) {
             self.traffic.network.cut(a, b);
             self.traffic.network.cut(b, a);
+        }
+    }
+
+    fn reset_connections(&mut self, host: Host) {
+        for id in self.traffic.connections.of(host) {
+            for side in 0..2 {
+                self.after(Duration::ZERO, SimEvent::Packet { connection: id, side, packet: Packet::End });
+            }
         }
     }
 

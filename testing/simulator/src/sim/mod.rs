@@ -160,6 +160,7 @@ impl Simulation {
         let _turned = self.turn_knobs();
         while let Some((at, event)) = self.queue.pop_until(end) {
             self.now = at;
+            self.traffic.network.sites.advance(at);
             let events = self.tally.count_event();
             self.handle_event(event);
             if events.is_multiple_of(CHECK_EVERY.max(self.peers.len() as u64)) {
@@ -187,15 +188,9 @@ impl Simulation {
                 self.open_session(from, start, slot, address);
             }
             SimEvent::OpenMesh { from, start, to } => self.open_mesh(from, start, to),
-            SimEvent::ProbeArrives { from, target, order, until } => {
-                self.handle_probe_arrival(from, target, order, until);
-            }
-            SimEvent::ProbeAnswered { from, target, order, until } => {
-                self.end_probe(from, target, order, until);
-            }
-            SimEvent::ProbeEnds { from, target, order, finding } => {
-                self.handle_probe_end(from, target, order, finding);
-            }
+            SimEvent::ProbeArrives(probe) => self.handle_probe_arrival(probe),
+            SimEvent::ProbeAnswered(probe) => self.end_probe(probe),
+            SimEvent::ProbeEnds(probe, finding) => self.handle_probe_end(probe, finding),
             SimEvent::Written { seed, start, term, len } => self.handle_written(seed, start, term, len),
             SimEvent::Append(append) => self.handle_append(append),
             SimEvent::Ack { from, to, to_start, term, written } => {
@@ -248,6 +243,7 @@ impl Simulation {
     fn record_warning(&mut self, host: Host, text: &str) {
         if self.plan.injected_bug != Some(InjectedBug::WarningsNotLogged) {
             self.observe(&Observed::Warned { by: host, text });
+            self.sink.write_warning(self.now, host, text);
         }
     }
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coterie_common::{Effort, Finding, HostEvidence, Instant, MemberId, ProbeOrder};
+use coterie_common::{Effort, Finding, HostEvidence, MemberId, ProbeOrder};
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 
 use super::Simulation;
-use super::queue::SimEvent;
+use super::queue::{Probe, SimEvent};
 use crate::check::observed::Observed;
 use crate::model::host::{Host, ProcessId};
 use crate::model::middlebox::{Interception, Proxy};
@@ -24,24 +24,29 @@ impl Simulation {
         let gives_up = self.plan.injected_bug == Some(InjectedBug::ProbeTimeoutTooShort)
             && matches!(from.0, Host::Seed(_));
         let effective = if gives_up { ProbeOrder { effort: Effort::FirstOnly, ..order } } else { order };
-        let (opens, answers, connections) =
-            self.traffic.network.probe(from.0.address(), &effective, &mut self.rng);
+        let (connect_time, answers, connections) = self.traffic.network.probe(
+            from.0.address(),
+            &effective,
+            self.plan.swarm.is_secure,
+            &mut self.rng,
+        );
         let connections = connections.max(self.unanswered_connections(from.0, &effective));
         self.observe(&Observed::Probing { by: from.0, connections });
         self.tally.marks.add("connections_of_probes", connections as u64);
-        let accepts = self.accepts(from.0, order);
+        let connect_time = connect_time.filter(|_| self.accepts(from.0, order));
         let timeout = if gives_up {
             order.timeout / 100
-        } else if accepts && opens < order.connect_timeout {
-            order.timeout
+        } else if let Some(time) = connect_time {
+            order.timeout_at(time)
         } else {
             order.connect_timeout
         };
         let until = self.now + timeout;
+        let probe = Probe { from, target, order, until, connect_time };
         let event = if answers < timeout {
-            SimEvent::ProbeArrives { from, target, order, until }
+            SimEvent::ProbeArrives(probe)
         } else {
-            SimEvent::ProbeEnds { from, target, order, finding: Finding::Silent }
+            SimEvent::ProbeEnds(probe, Finding::Silent)
         };
         self.schedule((self.now + answers).min(until), event);
     }
@@ -77,46 +82,36 @@ impl Simulation {
         })
     }
 
-    pub(super) fn handle_probe_arrival(
-        &mut self,
-        from: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        until: Instant,
-    ) {
+    pub(super) fn handle_probe_arrival(&mut self, probe: Probe) {
+        let Probe { from, order, until, .. } = probe;
         let finding = self.finding(from.0, order);
         // A ping to a paused process waits in its socket, and the process answers when it resumes.
         let again = self.now + PAUSE_POLL_EVERY;
         if finding == Finding::Silent && self.is_target_paused(order) && again < until {
-            return self.schedule(again, SimEvent::ProbeArrives { from, target, order, until });
+            return self.schedule(again, SimEvent::ProbeArrives(probe));
         }
         // A busy process answers after its backlog, if it still runs then.
         let waits = if finding.is_dead() == Some(false) { self.answers_after(order) } else { Duration::ZERO };
         if waits > NEGLIGIBLE_DELAY && self.now + waits < until {
             let at = self.now + waits;
-            return self.schedule(at, SimEvent::ProbeAnswered { from, target, order, until });
+            return self.schedule(at, SimEvent::ProbeAnswered(probe));
         }
         if self.now + waits >= until {
             if waits >= order.timeout && order.effort == Effort::Whole {
                 self.record_too_busy(from.0, order);
             }
             let finding = Finding::Silent;
-            return self.schedule(until, SimEvent::ProbeEnds { from, target, order, finding });
+            return self.schedule(until, SimEvent::ProbeEnds(probe, finding));
         }
-        self.end_probe(from, target, order, until);
+        self.end_probe(probe);
     }
 
     /// Schedules the end of a probe with the target's current state as its finding.
-    pub(super) fn end_probe(
-        &mut self,
-        from: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        until: Instant,
-    ) {
+    pub(super) fn end_probe(&mut self, probe: Probe) {
+        let Probe { from, order, until, .. } = probe;
         let finding = self.finding(from.0, order);
         let at = if finding == Finding::Silent { until } else { self.now };
-        self.schedule(at, SimEvent::ProbeEnds { from, target, order, finding });
+        self.schedule(at, SimEvent::ProbeEnds(probe, finding));
     }
 
     /// Records that a seed could not reach a peer, because the peer's backlog exceeds the whole probe timeout.
@@ -166,24 +161,18 @@ impl Simulation {
         }
     }
 
-    pub(super) fn handle_probe_end(
-        &mut self,
-        prober: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        finding: Finding,
-    ) {
-        let (from, start) = prober;
+    pub(super) fn handle_probe_end(&mut self, probe: Probe, finding: Finding) {
+        let Probe { from: (from, start), target, order, connect_time, .. } = probe;
         let host = HostEvidence::Unknown;
         match (from, target) {
             (Host::Peer(index), Some(target)) => {
-                self.step_peer(index, start, PeerInput::Probed { target, finding, host });
+                self.step_peer(index, start, PeerInput::Probed { target, finding, host, connect_time });
             }
             (Host::Seed(index), _) => {
                 let target = order.target();
                 let seed = self.seeds[index].id;
                 self.observe(&Observed::Probed { seed, target, finding });
-                self.step_seed(index, start, SeedInput::Probed { target, finding, host });
+                self.step_seed(index, start, SeedInput::Probed { target, finding, host, connect_time });
             }
             (Host::Peer(_), None) => unreachable!("peers probe members"),
         }

@@ -3,6 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use coterie_common::message::SeedId;
 use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId, Version};
@@ -59,24 +60,9 @@ pub(super) enum SimEvent {
         start: u64,
         to: usize,
     },
-    ProbeArrives {
-        from: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        until: Instant,
-    },
-    ProbeAnswered {
-        from: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        until: Instant,
-    },
-    ProbeEnds {
-        from: ProcessId,
-        target: Option<MemberId>,
-        order: ProbeOrder,
-        finding: Finding,
-    },
+    ProbeArrives(Probe),
+    ProbeAnswered(Probe),
+    ProbeEnds(Probe, Finding),
     Written {
         seed: usize,
         start: u64,
@@ -126,6 +112,18 @@ pub(super) enum SimEvent {
     LogTick,
     Resume(Host),
     Fault(Fault),
+}
+
+/// A probe in flight.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    pub(super) from: ProcessId,
+    /// The member, if a peer probes.
+    pub(super) target: Option<MemberId>,
+    pub(super) order: ProbeOrder,
+    pub(super) until: Instant,
+    /// The time that the first open connection takes to open.
+    pub(super) connect_time: Option<Duration>,
 }
 
 /// A leader's AppendEntries request.

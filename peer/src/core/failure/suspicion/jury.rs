@@ -7,6 +7,9 @@
 //! - If alive votes make that majority impossible, the peer drops the suspicion.
 //! - If the jury runs out of jurors or time, the peer reports the suspect as undecided.
 //!
+//! A distant suspect is reported only if this peer's own probe does not find it alive. Jurors without a link to it do not
+//! know its round trip, and may give up too early.
+//!
 //! The jury decides only whether to report. The seeds decide whether a member is dead.
 //!
 //! A juror that is undecided or does not answer is replaced once. If many peers are overloaded, asking all of them
@@ -93,6 +96,8 @@ pub(in crate::core::failure) struct Suspicion {
     pub(super) since: Instant,
     /// The size of the jury, including this peer.
     pub(super) jury: usize,
+    /// The additional time for the jury of a distant suspect. Zero for a near one.
+    pub(super) extension: Duration,
     own: OwnVote,
     /// The backoff between this peer's inconclusive probes.
     probe_backoff: Backoff,
@@ -113,17 +118,20 @@ impl Suspicion {
         cause: Cause,
         others: usize,
         timeouts: Timeouts,
+        round_trip: Duration,
     ) -> Self {
+        let extension = timeouts.extension(round_trip);
         Suspicion {
             suspect,
             cause,
             since: now,
             jury: others.clamp(1, JURY_MAX.get()),
+            extension,
             own: OwnVote::Probing,
             probe_backoff: Backoff::new(PROBE_RETRY.get().0, PROBE_RETRY.get().1),
             jurors: BTreeMap::new(),
             schedule: JurySchedule::new(now),
-            decide_by: now + timeouts.scale(JURY_TIME_MAX.get()),
+            decide_by: now + timeouts.scale(JURY_TIME_MAX.get()) + extension,
             is_exhausted: false,
             report: None,
         }
@@ -340,7 +348,12 @@ impl Suspicion {
     pub(super) fn result(&self, now: Instant) -> JuryResult {
         let unasked = self.requests_left() > 0 && self.has_empty_slot();
         let waiting = unasked || self.own == OwnVote::Probing || self.has_pending_votes();
-        if self.dead_votes() >= self.votes_needed() {
+        let is_distant = !self.extension.is_zero();
+        if is_distant && matches!(self.own, OwnVote::Voted(_, Vote::Alive, _)) {
+            JuryResult::Alive
+        } else if is_distant && self.own == OwnVote::Probing && now < self.decide_by {
+            JuryResult::Pending
+        } else if self.dead_votes() >= self.votes_needed() {
             JuryResult::Dead
         } else if self.alive_votes() > self.jury - self.votes_needed() {
             JuryResult::Alive
@@ -425,7 +438,8 @@ mod tests {
     }
 
     fn suspicion(others: usize, wire: Wire) -> Suspicion {
-        let mut suspicion = Suspicion::new(at(0), id(9), Cause::ConnectionLost, others, Timeouts::default());
+        let mut suspicion =
+            Suspicion::new(at(0), id(9), Cause::ConnectionLost, others, Timeouts::default(), Duration::ZERO);
         for port in 1..=suspicion.poll_open_slots(at(0)) as u16 {
             suspicion.add_juror(id(port), wire, at(400));
         }

@@ -104,7 +104,9 @@ impl FailureDetection {
             EventLine::new("SUSPICION").with("suspect", id.address).with("incarnation", id.incarnation);
         cx.log(line.show("cause", cause));
         let others = members.view().len() - 1;
-        self.suspicions.insert(id, Suspicion::new(cx.now, id, cause, others, cx.config.timeouts()));
+        let round_trip = self.probes.expected_round_trip(&self.links, id);
+        self.suspicions
+            .insert(id, Suspicion::new(cx.now, id, cause, others, cx.config.timeouts(), round_trip));
         self.start_own_probe(cx, members, overlay, id, cause);
     }
 
@@ -255,7 +257,7 @@ impl FailureDetection {
         // Replace a juror once it should have noticed a dead host. A host that accepts connections takes longer to
         // probe, so a later vote still counts.
         let timeouts = cx.config.timeouts();
-        let grace = timeouts.juror_grace();
+        let grace = timeouts.juror_grace() + suspicion.extension;
         let replaced_after = timeouts.connect_timeout(cause.is_break()) + grace;
         let timeout = timeouts.probe_timeout() + grace;
         for (needs_connection, _, juror, wire) in candidates {
