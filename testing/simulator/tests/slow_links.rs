@@ -110,6 +110,7 @@ fn assert_progress(rng_seed: u64, is_secure: bool, since: u64, sites: &[Fault]) 
 }
 
 /// Checks an insecure and a secure cluster, with sites that exist from the start or appear after the joins.
+#[cfg(feature = "long-tests")]
 fn assert_progress_in_all_modes(rng_seed: u64, sites: &[Fault]) {
     for (is_secure, since) in [(false, 0), (true, 0), (false, 8_000), (true, 8_000)] {
         assert_progress(rng_seed, is_secure, since, sites);
@@ -144,7 +145,7 @@ fn ballots_pass_with_the_vote_of_a_distant_seed() {
 }
 
 #[test]
-#[ignore = "takes minutes; `.ci/full simulation` runs it"]
+#[cfg(feature = "long-tests")]
 fn cluster_progresses_at_every_round_trip() {
     for (rng_seed, round_trip) in (0..).zip((1..=FAR).rev().step_by(21)) {
         assert_progress_in_all_modes(rng_seed, &[site((0..3).map(Peer), round_trip)]);
