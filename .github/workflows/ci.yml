@@ -60,7 +60,7 @@ jobs:
           COTERIE_FUZZ_PROFILE: optimized
           COTERIE_SIM_RUNS: 2000
           COTERIE_NODE_RUNS: 1000
-          COTERIE_RELEASES: ca2e877 5f91e979
+          COTERIE_RELEASES: ca2e877 5f91e979 fcc609fa
           COTERIE_PROGRAMS: ""
         run: |
           read -ra parts <<<"$PARTS"
