@@ -3,6 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
 
 use crate::limits::{BACKUP_BYTES_MAX, MESSAGE_BYTES_MAX};
 
@@ -42,6 +43,11 @@ pub fn encoded_size<T: Serialize>(value: &T) -> usize {
     let result = bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard());
     assert!(result.is_ok(), "cannot serialize a value: {result:?}");
     size.bytes_written
+}
+
+/// Returns the SHA-256 hash of encoded `bytes`.
+pub fn digest(bytes: &[u8]) -> [u8; 32] {
+    Sha256::digest(bytes).into()
 }
 
 /// Appends the binary form of a message to `out`.

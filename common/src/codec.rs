@@ -9,7 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use crate::binary::{
-    MalformedError, append_bytes, encoded_size, from_borrowed_bytes, from_bytes, from_large_bytes,
+    MalformedError, append_bytes, digest, encoded_size, from_borrowed_bytes, from_bytes, from_large_bytes,
     from_trusted_bytes, to_bytes,
 };
 use crate::json::{self, JsonError};

@@ -388,7 +388,7 @@ pub const PROBE_LATE_MAX: Knob<Duration> = Knob::new("PROBE_LATE_MAX", Duration:
 /// would exceed the frame limit and stop replication.
 pub const APPEND_BYTES_MAX: usize = 256 << 10;
 
-/// The bytes of a snapshot that are sent in one frame.
+/// The bytes of a snapshot that may await an acknowledgement.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
 // ---- large views ----

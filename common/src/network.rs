@@ -17,12 +17,12 @@ const PING_MISSES: Knob<u32> = Knob::new("PING_MISSES", 3);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum NetworkKind {
-    /// Hosts in one region or continent: 800 ms failure timeout
+    /// Round trips up to 400 ms: 800 ms failure timeout
     #[default]
     Default,
     /// Hosts in one data centre: removes a paused member in about 300 ms, with about 9 times the ping traffic
     Lan,
-    /// Hosts on different continents: 4 s failure timeout, for 200 ms round trips and some packet loss
+    /// Distant hosts with packet loss or jitter: 4 s failure timeout
     Wan,
 }
 
@@ -35,7 +35,7 @@ impl NetworkKind {
             // runs late falls back to the default timeout. Seeds do not measure loss, but at 2% loss their eight
             // connections per probe are enough.
             NetworkKind::Lan => Timeouts::default().when_healthy(Duration::from_millis(150)),
-            // The Raft heartbeat interval scales too, to 500 ms. A quorum must answer each heartbeat before the next.
+            // The Raft heartbeat interval scales too, to 500 ms.
             NetworkKind::Wan => Timeouts::new(timeouts::DEFAULT * 5),
         }
     }

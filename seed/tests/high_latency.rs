@@ -1,36 +1,39 @@
-//! Tests of three seeds with a one-way delay of 120 ms, as between continents.
+//! Tests of three seeds with a one-way delay of 200 ms, as between continents.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::message::{Answer, Joiner};
+use coterie_common::message::{Answer, Joiner, SeedStatus};
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Instant, RunId};
-use coterie_seed::raft;
 use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 use coterie_test_support::DEADLINE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 
-/// The one-way network delay. It is well above the scheduling delays of a busy machine, which could cause elections.
-const ONE_WAY: Duration = Duration::from_millis(120);
+/// The one-way network delay: half the supported round trip.
+const ONE_WAY: Duration = Duration::from_millis(200);
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Copies bytes from `from` to `to` with a delay of [`ONE_WAY`].
-async fn copy_delayed(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin) {
+/// Copies bytes from `from` to `to` with the current `delay`.
+async fn copy_delayed(
+    mut from: impl AsyncReadExt + Unpin,
+    mut to: impl AsyncWriteExt + Unpin,
+    delay: impl Fn() -> Duration,
+) {
     let clock = &Clock::start();
     let (queue, mut in_flight) = mpsc::unbounded_channel();
     let reads = async move {
         let mut bytes = [0; 16_384];
         while let Ok(count @ 1..) = from.read(&mut bytes).await {
-            let arrives = clock.now() + ONE_WAY;
+            let arrives = clock.now() + delay();
             let _ = queue.send((arrives, bytes[..count].to_vec()));
         }
     };
@@ -45,20 +48,24 @@ async fn copy_delayed(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWri
     tokio::join!(reads, writes);
 }
 
-/// Proxies each connection to `to`, with the delay in both directions.
-async fn run_proxy(listener: TcpListener, to: SocketAddr) {
+/// Proxies each connection to `to`, with [`ONE_WAY`] towards it and the delay `back` from it.
+async fn run_proxy(listener: TcpListener, to: SocketAddr, back: watch::Receiver<Duration>) {
     while let Ok((here, _)) = listener.accept().await {
+        let back = back.clone();
         tokio::spawn(async move {
             let Ok(there) = TcpStream::connect(to).await else { return };
             let (from_here, to_here) = here.into_split();
             let (from_there, to_there) = there.into_split();
-            tokio::join!(copy_delayed(from_here, to_there), copy_delayed(from_there, to_here));
+            tokio::join!(
+                copy_delayed(from_here, to_there, || ONE_WAY),
+                copy_delayed(from_there, to_here, || *back.borrow())
+            );
         });
     }
 }
 
-/// Starts three seeds behind delaying proxies, with the given heartbeat interval. Returns their handles and addresses.
-async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handle, Address)> {
+/// Starts three seeds behind delaying proxies, with default options. Returns their handles and direct addresses.
+async fn seeds(directory: &tempfile::TempDir, back: watch::Receiver<Duration>) -> Vec<(Handle, Address)> {
     let mut proxies = Vec::new();
     for _ in 0..3 {
         proxies.push(TcpListener::bind((LOCALHOST, 0)).await.unwrap());
@@ -70,11 +77,10 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
     let mut seeds = Vec::new();
     for (proxy, address) in proxies.into_iter().zip(&addresses) {
         let socket = tcp::bind((LOCALHOST, 0).into()).unwrap();
-        tokio::spawn(run_proxy(proxy, socket.local_addr().unwrap()));
+        tokio::spawn(run_proxy(proxy, socket.local_addr().unwrap(), back.clone()));
         let event_log =
             EventLogOptions { files: vec![], format: Format::Text, events: Events::None, stdout: false };
         let options = Options {
-            raft: raft::Options::new(heartbeat),
             probe_mode: ProbeMode::Assumed,
             ..Options::new(
                 entry(address),
@@ -84,7 +90,8 @@ async fn seeds(directory: &tempfile::TempDir, heartbeat: Duration) -> Vec<(Handl
                 event_log,
             )
         };
-        seeds.push((start(socket, options).unwrap().0, *address));
+        let direct = Address::from(socket.local_addr().unwrap());
+        seeds.push((start(socket, options).unwrap().0, direct));
     }
     seeds
 }
@@ -107,17 +114,20 @@ async fn register_until_admitted(seed: &Handle, run_id: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn distant_seeds_commit_after_idle_period() {
     let directory = tempfile::tempdir().unwrap();
-    let seeds = seeds(&directory, 4 * ONE_WAY).await;
+    let seeds = seeds(&directory, watch::channel(ONE_WAY).1).await;
     register_until_admitted(&seeds[0].0, 1).await;
     sleep(Duration::from_secs(2)).await;
     register_until_admitted(&seeds[1].0, 2).await;
 }
 
-/// Regression test: the leader could not commit, but reported itself ready.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_heartbeats_raise_timeout_warning() {
+/// Starts seeds, and then delays their answers to each other by `delay`. Returns the first status with a warning that
+/// contains `expected`.
+async fn status_after_delay(delay: Duration, expected: &str) -> SeedStatus {
     let directory = tempfile::tempdir().unwrap();
-    let seeds = seeds(&directory, 3 * ONE_WAY / 2).await;
+    let (delays, back) = watch::channel(Duration::ZERO);
+    let seeds = seeds(&directory, back).await;
+    register_until_admitted(&seeds[0].0, 1).await;
+    delays.send_replace(delay);
     let clock = Clock::start();
     loop {
         for (_, address) in &seeds {
@@ -126,13 +136,30 @@ async fn late_heartbeats_raise_timeout_warning() {
                 continue;
             };
             let Ok(status) = session.status().await else { continue };
-            let advice = "one at a time, and then the peers, with a longer --failure-timeout";
-            if status.warnings.iter().any(|(warning, _)| warning.contains(advice)) {
-                assert_eq!(status.leader, None, "the seed must report that it is not ready");
-                return;
+            if status.warnings.iter().any(|(warning, _)| warning.contains(expected)) {
+                return status;
             }
         }
         assert!(clock.now() < Instant::START + DEADLINE, "no seed reports the health warning");
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Regression test: the leader could not commit, but reported itself ready.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_heartbeats_raise_timeout_warning() {
+    let advice = "one at a time, and then the peers, with a longer --failure-timeout";
+    assert_eq!(
+        status_after_delay(DEADLINE, advice).await.leader,
+        None,
+        "the seed must report that it is not ready"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_link_is_named() {
+    let status = status_after_delay(2 * ONE_WAY, "the link to another seed is slow").await;
+    let is_named =
+        |seed| status.warnings.iter().any(|(it, _)| it.contains(&format!("the round trip to {seed} is ")));
+    assert!(status.seeds.iter().any(|(seed, _)| is_named(seed)), "{:?}", status.warnings);
 }

@@ -8,20 +8,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::message::SeedId;
 use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, repeat_with};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, ForwardReason, InitializeError, RaftError};
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError, RaftError};
 use openraft::raft::{WriteOption, WriteResult};
-use openraft::{ChangeMembers, Instant, RaftMetrics, ReadPolicy};
+use openraft::{ChangeMembers, RaftMetrics};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use super::election::ElectionTimer;
+use super::encoding::rpc::{Reply, Request};
+use super::links::{self, Links, Transport};
 use super::machine::{Machine, StateRequest};
-use super::network::{RaftNetwork, Server, Transport, request_read_index};
+use super::network::RaftNetwork;
 use super::options::Options;
 use super::runtime::scope;
+use super::server::Server;
 use super::store::{Store, position};
-use super::transfer::Leadership;
+use super::transfer::{LAG_MAX, Leadership};
 use super::{Notice, Raft, Types, compaction, leader_watchdog};
 use crate::core::Entry;
 use crate::core::directories::Acknowledged;
@@ -33,16 +37,11 @@ const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// The number of retries before a proposal counts as failed.
 const PROPOSE_RETRIES_MAX: u32 = 60;
 
-/// The timeout for obtaining the index of a linearizable read.
+/// The timeout for obtaining the index of a linearizable read, in addition to three round trips.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout for a learner to catch up before it becomes a voter.
+/// The timeout for a learner to catch up before it becomes a voter. The replication continues afterwards.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The number of entries by which a seed may lag and still become a voter or the target of a leadership transfer. The
-/// target starts its election only after it has caught up, which must fit well within `TRANSFER_TIMEOUT`. The value
-/// is not measured.
-const LAG_MAX: u64 = 64;
 
 /// The results of a batch of proposals, in order.
 type BatchResults = Result<BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, Fatal<Types>>;
@@ -61,8 +60,8 @@ pub struct Owner {
 pub struct Consensus {
     me: SeedId,
     raft: Raft,
-    server: Server,
-    transport: Arc<dyn Transport>,
+    server: Arc<Server>,
+    links: Arc<Links>,
     proposals: mpsc::UnboundedSender<Vec<Entry>>,
     leadership: Leadership,
 }
@@ -86,7 +85,8 @@ impl Consensus {
     ) -> io::Result<Self> {
         let Owner { requests, notices } = owner;
         let machine = Machine::new(requests, store.clone())?;
-        let network = RaftNetwork { me, transport: Arc::clone(&transport) };
+        let links = Arc::new(Links::new(me, options.clone(), transport));
+        let network = RaftNetwork(Arc::clone(&links));
         let raft = Raft::new(me.0, options.config()?, network, store.clone(), machine);
         let raft = scope(raft).await.map_err(io::Error::other)?;
         if let Some(seeds) = initial_voters {
@@ -98,13 +98,19 @@ impl Consensus {
         }
         // The number of open ballots in the core bounds this queue.
         let (proposals, proposed) = mpsc::unbounded_channel();
-        let server = Server::new(raft.clone());
+        let server = Arc::new(Server::new(raft.clone(), Arc::clone(&links), store.clone(), notices.clone()));
+        tokio::spawn(links::run(Arc::clone(&links), raft.clone()));
+        tokio::spawn(
+            ElectionTimer { raft: raft.clone(), links: Arc::clone(&links), server: Arc::clone(&server) }
+                .run(),
+        );
+        tokio::spawn(Arc::clone(&server).compare_with_leaders());
         tokio::spawn(notify_leader_changes(me, raft.clone(), server.latest_leader(), notices.clone()));
-        tokio::spawn(propose_loop(raft.clone(), proposed, notices.clone()));
+        tokio::spawn(propose_loop(raft.clone(), Arc::clone(&links), proposed, notices.clone()));
         tokio::spawn(compaction::run(raft.clone(), store.clone()));
-        let leadership = Leadership::new(me, raft.clone(), server.clone());
+        let leadership = Leadership::new(raft.clone(), Arc::clone(&server), Arc::clone(&links));
         tokio::spawn(leader_watchdog::run(leadership.clone(), store, options.heartbeat, notices));
-        Ok(Consensus { me, raft, server, transport, proposals, leadership })
+        Ok(Consensus { me, raft, server, links, proposals, leadership })
     }
 
     /// Proposes entries in order. Later entries may overtake those that are retried. An entry that fails comes back as
@@ -119,8 +125,11 @@ impl Consensus {
     }
 
     /// Starts an election if `term` is still current. The check avoids deposing the leader of a newer term.
+    ///
+    /// Distant seeds leave it to the election timer. They would all campaign before they heard of each other.
     pub async fn start_election(&self, term: u64) {
-        if self.metrics().current_term == term {
+        let round_trip = self.links.quorum_round_trip(self.server.last_leader()).unwrap_or_default();
+        if self.metrics().current_term == term && round_trip <= self.links.options.election.0 {
             let _ = self.raft.trigger().elect(false).await;
         }
     }
@@ -130,16 +139,31 @@ impl Consensus {
         self.server.handle_request(request).await
     }
 
+    /// Records that a part of a long request from `seed` has arrived. A leader is not silent while that goes on.
+    pub fn record_progress(&self, seed: SeedId) {
+        self.server.record_progress(seed);
+    }
+
+    /// Returns the seeds whose round trip has lastingly exceeded the supported one, with that round trip.
+    pub fn slow_links(&self) -> Vec<(SeedId, Duration)> {
+        self.links.slow_links()
+    }
+
     /// Obtains from `leader` the index that a linearizable read must wait for.
     pub async fn read_index(&self, leader: Option<SeedId>) -> Option<u64> {
         match leader {
             Some(leader) if leader != self.me => {
-                request_read_index(self.transport.as_ref(), leader, READ_INDEX_TIMEOUT).await
+                let round_trip =
+                    self.links.round_trip(leader).max(self.links.quorum_round_trip(None).unwrap_or_default());
+                match self.links.call(leader, &Request::ReadIndex, READ_INDEX_TIMEOUT + 3 * round_trip).await
+                {
+                    Ok(Reply::ReadIndex(index)) => index,
+                    Ok(_) | Err(_) => None,
+                }
             }
             _ => {
-                let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-                let linearizer = timeout(READ_INDEX_TIMEOUT, linearizer).await.ok()?.ok()?;
-                Some(linearizer.read_log_id().index())
+                let round_trip = self.links.quorum_round_trip(None).unwrap_or_default();
+                timeout(READ_INDEX_TIMEOUT + 3 * round_trip, self.server.read_index()).await.ok()?
             }
         }
     }
@@ -199,18 +223,11 @@ impl Consensus {
     /// Returns the time since a quorum last acknowledged this leader, or `None` if this seed does not lead or is the
     /// only voter.
     pub fn unacknowledged_for(&self) -> Option<Duration> {
-        if !self.leadership.leads() {
-            return None;
-        }
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let acknowledged = metrics.last_quorum_acked?;
-        let mut voters = metrics.membership_config.membership().voter_ids();
-        voters.any(|id| id != self.me.0).then(|| acknowledged.elapsed())
+        self.leadership.unacknowledged_for()
     }
 
     /// Whether this seed still leads in a term in which it began to transfer its leadership. The seed accepts no
-    /// more entries in that term. If the target does not take over within an election timeout, the seed campaigns again.
+    /// more entries in that term. If the target does not take over within a lease, the seed campaigns again.
     pub fn is_transferring(&self) -> bool {
         self.leadership.is_transferring()
     }
@@ -294,6 +311,7 @@ async fn notify_leader_changes(
 /// retries may therefore follow newer ones.
 async fn propose_loop(
     raft: Raft,
+    links: Arc<Links>,
     mut proposed: mpsc::UnboundedReceiver<Vec<Entry>>,
     notices: mpsc::Sender<Notice>,
 ) {
@@ -301,15 +319,27 @@ async fn propose_loop(
         while let Ok(more) = proposed.try_recv() {
             entries.extend(more);
         }
-        let written = raft.client_write_many(entries.clone(), WriteOption::default()).await;
-        tokio::spawn(track_batch(raft.clone(), entries, written, notices.clone()));
+        let written = write_batch(&raft, &links, &entries).await;
+        tokio::spawn(track_batch(raft.clone(), Arc::clone(&links), entries, written, notices.clone()));
     }
+}
+
+/// Submits a batch, unless the quorum has fallen silent. openraft's lease is longer, and an entry in the log of a leader
+/// without a quorum can take effect long after its request has failed.
+async fn write_batch(raft: &Raft, links: &Links, entries: &[Entry]) -> BatchResults {
+    let leads = raft.server_metrics().borrow_watched().current_leader == Some(links.me.0);
+    if leads && !links.has_quorum(links.options.election.1) {
+        let rejection = || ForwardToLeader::empty().with_reason(ForwardReason::LeaseExpired).into();
+        return Ok(repeat_with(move || Ok(Err(rejection()))).boxed());
+    }
+    raft.client_write_many(entries.to_vec(), WriteOption::default()).await
 }
 
 /// Waits for the results of a batch. Retries together the entries that were rejected only because the leader lacks a
 /// recent quorum acknowledgement. Notifies the shell of all other failures.
 async fn track_batch(
     raft: Raft,
+    links: Arc<Links>,
     mut entries: Vec<Entry>,
     mut written: BatchResults,
     notices: mpsc::Sender<Notice>,
@@ -334,7 +364,7 @@ async fn track_batch(
         }
         tries += 1;
         sleep(PROPOSE_RETRY_DELAY).await;
-        written = raft.client_write_many(entries.clone(), WriteOption::default()).await;
+        written = write_batch(&raft, &links, &entries).await;
     }
     notify_failed(Notice::Failed, entries, &notices).await;
 }

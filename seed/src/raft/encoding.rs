@@ -87,7 +87,7 @@ impl From<Vote> for raft::Vote {
 }
 
 /// The position of an entry in the log.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LogId {
     term: u64,
     index: u64,

@@ -1,7 +1,8 @@
-//! The leader's watchdog, which transfers leadership if the disk stalls, the core is late or CPU time is short.
+//! The leader's watchdog, which transfers leadership if the disk stalls, the core is late, CPU time is short or
+//! commits have stopped for another reason.
 //!
 //! Raft runs on its own thread, so its heartbeats would keep a leader in office that can no longer decide anything.
-//! Each of the three detectors limits how often it fires, so that a problem on all seeds does not pass leadership
+//! Each of the detectors limits how often it fires, so that a problem on all seeds does not pass leadership
 //! around.
 
 use std::pin::pin;
@@ -19,7 +20,7 @@ use super::transfer::Leadership;
 /// The interval between checks, unless two heartbeats take longer. The value is not measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Checks the disk, the core and the CPU in turn while this seed leads. Runs until Raft stops.
+/// Checks the disk, the core, the CPU and the commits in turn while this seed leads. Runs until Raft stops.
 pub(super) async fn run(
     leadership: Leadership,
     store: Store,
@@ -31,6 +32,7 @@ pub(super) async fn run(
     let mut disk = HungDisk::default();
     let mut core = BusyCore { multiplier: 1, late_at: None };
     let mut starvation = Starvation::default();
+    let mut commits = StalledCommits::default();
     // A new leader must not make up for the checks that it skipped as a follower.
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !notices.is_closed() && leadership.wait_until_elected().await {
@@ -44,6 +46,11 @@ pub(super) async fn run(
         }
         if starvation.check(&clock, store.last_index(), heartbeat).await && leadership.leads() {
             step_down(&leadership, "the leader is starved of CPU").await;
+        }
+        // If this seed's own disk is as slow as the others, an election would only add writes.
+        let (begun, finished) = store.commits();
+        if commits.check(clock.now(), leadership.commit_progress(), (begun > finished).then_some(begun)) {
+            step_down(&leadership, "the leader cannot commit").await;
         }
     }
 }
@@ -184,6 +191,40 @@ impl Starvation {
     }
 }
 
+// ---- commits ----
+
+/// The number of checks in which a waiting leader must have come no closer to a commit: 6 s by default.
+const WAITING_CHECKS_MIN: u32 = 30;
+
+/// The minimum time between two transfers for that reason. If no seed can commit, each tries once in this time.
+const COMMITS_COOLDOWN: Duration = Duration::from_secs(600);
+
+/// A detector for a leader that reaches a quorum and still commits nothing, whatever the cause.
+#[derive(Debug, Default)]
+struct StalledCommits {
+    /// The last measure of progress, and the number of checks that found it.
+    waiting: Option<(u64, u32)>,
+    /// The disk write that was in progress at the last check.
+    write: Option<u64>,
+    cooldown_until: Instant,
+}
+
+impl StalledCommits {
+    /// Takes `Leadership::commit_progress` and the number of the disk write in progress. Returns whether to transfer
+    /// leadership.
+    fn check(&mut self, now: Instant, progress: Option<u64>, write: Option<u64>) -> bool {
+        let is_disk_slow = std::mem::replace(&mut self.write, write) == write && write.is_some();
+        let before = self.waiting.filter(|(last, _)| Some(*last) == progress).map_or(0, |(_, checks)| checks);
+        let checks = before.saturating_add(u32::from(!is_disk_slow));
+        self.waiting = progress.map(|progress| (progress, checks));
+        let transfers = checks >= WAITING_CHECKS_MIN && now >= self.cooldown_until;
+        if transfers {
+            self.cooldown_until = now + COMMITS_COOLDOWN;
+        }
+        transfers
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::task::yield_now;
@@ -209,6 +250,22 @@ mod tests {
     #[test]
     fn hung_disk_transfers_leadership_once_a_minute() {
         assert_eq!(transfers(|_| Some(7)), [3, 63]);
+    }
+
+    #[test]
+    fn stalled_commits_transfer_once_in_ten_minutes() {
+        let transfers = |state: fn(u64) -> (Option<u64>, Option<u64>)| {
+            let mut commits = StalledCommits::default();
+            let checks = (0..1_000)
+                .map(|second| (second, Instant::START + Duration::from_secs(second), state(second)));
+            let transfers =
+                checks.filter(|(_, now, (progress, write))| commits.check(*now, *progress, *write));
+            transfers.map(|(second, ..)| second).collect::<Vec<u64>>()
+        };
+        assert_eq!(transfers(|_| (Some(7), None)), [29, 629]);
+        assert_eq!(transfers(|_| (None, None)), [0; 0], "the leader is idle");
+        assert_eq!(transfers(|second| (Some(second / 29), None)), [0; 0], "a follower catches up");
+        assert_eq!(transfers(|_| (Some(7), Some(3))), [0; 0], "all disks are slow");
     }
 
     /// Runs one check, during which the process stalls `stalls` times.

@@ -1,22 +1,28 @@
 //! The replicated log: a thin adapter between openraft and the seed.
 //!
 //! [`store`] keeps the log, the vote and the snapshot in one redb file. [`machine`] passes committed entries to the
-//! core and takes snapshots of its registry. [`network`] carries openraft's messages between seeds. The shell uses all
-//! of them through [`Consensus`]. `encoding` defines the bytes of those messages and of the store's rows.
+//! core and takes snapshots of its registry. [`network`] sends openraft's messages to other seeds, and `server` receives
+//! them. `election` decides when this seed campaigns. The shell uses all of them through [`Consensus`]. `encoding`
+//! defines the bytes of the messages and of the store's rows.
 //!
 //! This module makes no membership decisions, and no other module names an openraft type.
 
 mod commit;
 mod compaction;
 mod consensus;
+mod divergence;
+mod election;
 mod encoding;
 #[doc(hidden)]
 pub mod fuzz;
 mod leader_watchdog;
+mod links;
 pub mod machine;
 pub mod network;
 mod options;
 mod runtime;
+mod server;
+mod silence;
 pub mod store;
 mod transfer;
 
@@ -26,6 +32,7 @@ use tokio::sync::oneshot;
 use crate::core::Entry;
 
 pub use consensus::{Consensus, Owner};
+pub use divergence::Divergence;
 pub use machine::StateRequest;
 pub use options::{HEARTBEAT, Options};
 pub use runtime::RaftThread;
@@ -42,6 +49,8 @@ pub enum Notice {
     Lost(Entry),
     /// The leader watchdog's check that the core's task is responsive. The task replies on the channel.
     Watchdog(oneshot::Sender<()>),
+    /// The leader contradicts a committed entry. The seed must stop, and must not start on its directory again.
+    Diverged(Divergence),
     /// Raft has stopped permanently, usually because of a disk error.
     Fatal(String),
 }

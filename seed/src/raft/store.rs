@@ -198,6 +198,23 @@ impl Store {
         memory.committed.max(memory.snapshot).map_or(0, |last| last.index)
     }
 
+    /// Returns the last committed entry, if the leader of `term` must have it. A deposed leader need not, and a log
+    /// without a cluster ID may belong to an abandoned bootstrap. Each seed writes the entry of term 0 itself.
+    pub(super) fn required_of_leader(&self, term: u64) -> Option<LogId> {
+        let memory = lock(&self.shared.memory);
+        let is_current =
+            memory.history.is_some() && memory.vote.is_none_or(|vote| vote.leader_id.term <= term);
+        memory
+            .committed
+            .max(memory.snapshot)
+            .filter(|last| is_current && (1..=term).contains(&last.leader_id.term))
+    }
+
+    /// Returns the entry at `index`, if the log has it and it can be read.
+    pub(super) fn entry(&self, index: u64) -> Option<LogEntry> {
+        self.entries(index..=index, usize::MAX).ok()?.pop()
+    }
+
     /// Returns the index of the last entry.
     pub fn last_index(&self) -> u64 {
         let memory = lock(&self.shared.memory);

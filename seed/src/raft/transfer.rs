@@ -1,32 +1,39 @@
 //! This seed's leadership: whether it leads, and how it transfers leadership to another voter.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coterie_common::message::SeedId;
+use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
 use super::Raft;
-use super::network::Server;
+use super::links::{Links, ROUND_TRIP_STEP};
+use super::server::Server;
+use super::store::after;
 
-/// The timeout for a leadership transfer. An ordinary failover takes about as long.
+/// The timeout for a leadership transfer, in addition to three round trips. An ordinary failover takes about as long.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The number of entries by which a seed may lag and still become a voter or the target of a leadership transfer. The
+/// target starts its election only after it has caught up, which must fit well within `TRANSFER_TIMEOUT`. The value
+/// is not measured.
+pub(super) const LAG_MAX: u64 = 64;
 
 /// A handle to this seed's leadership, shared by `Consensus` and the leader watchdog.
 #[derive(Clone)]
 pub(super) struct Leadership {
     me: SeedId,
     raft: Raft,
-    server: Server,
-    /// The last term in which this seed began to transfer its leadership, or 0.
-    transferred_in: Arc<AtomicU64>,
+    server: Arc<Server>,
+    links: Arc<Links>,
 }
 
 impl Leadership {
-    pub(super) fn new(me: SeedId, raft: Raft, server: Server) -> Self {
-        Leadership { me, raft, server, transferred_in: Arc::default() }
+    pub(super) fn new(raft: Raft, server: Arc<Server>, links: Arc<Links>) -> Self {
+        Leadership { me: links.me, raft, server, links }
     }
 
     /// Whether this seed leads and has received nothing from a later leader.
@@ -40,9 +47,38 @@ impl Leadership {
 
     /// Whether this seed still leads in a term in which it began to transfer its leadership.
     pub(super) fn is_transferring(&self) -> bool {
-        self.leads()
-            && self.transferred_in.load(Ordering::Relaxed)
-                == self.raft.metrics().borrow_watched().current_term
+        let term = self.raft.metrics().borrow_watched().current_term;
+        self.leads() && self.links.has_ended(term)
+    }
+
+    /// Returns the time since a quorum last acknowledged this leader, or `None` if this seed does not lead or is the
+    /// only voter.
+    pub(super) fn unacknowledged_for(&self) -> Option<Duration> {
+        if !self.leads() {
+            return None;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let acknowledged = metrics.last_quorum_acked?;
+        let mut voters = metrics.membership_config.membership().voter_ids();
+        voters.any(|id| id != self.me.0).then(|| acknowledged.elapsed())
+    }
+
+    /// If this leader reaches a quorum and yet waits for it, returns a number that changes with each step towards the
+    /// next commit. A follower that catches up takes such steps.
+    pub(super) fn commit_progress(&self) -> Option<u64> {
+        let lease = self.links.options.lease();
+        if !self.leads() || !self.links.has_quorum(lease) {
+            return None;
+        }
+        let rejects_entries = self.unacknowledged_for().is_some_and(|time| time >= lease);
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let committed = after(metrics.local_committed);
+        let is_waiting = rejects_entries || metrics.last_log_index.is_some_and(|last| last >= committed);
+        let positions =
+            metrics.replication.as_ref()?.values().map(|matched| after(*matched).min(committed + 1));
+        is_waiting.then(|| positions.fold(self.links.pieces_sent(), u64::wrapping_add))
     }
 
     /// Waits until this seed is the leader. Returns false if Raft has stopped.
@@ -61,22 +97,22 @@ impl Leadership {
         true
     }
 
-    /// If this seed leads, transfers leadership to the voter with the longest log, provided that it lags by at most
-    /// `lag_max` entries. Returns when this seed has stepped down, or after `TRANSFER_TIMEOUT`.
+    /// If this seed leads, transfers leadership to a voter that lags by at most `lag_max` entries.
+    /// Returns when this seed has stepped down, or after `TRANSFER_TIMEOUT`.
     pub(super) async fn transfer(&self, lag_max: u64) {
         let Some(transfer_target) = self.transfer_target(lag_max) else { return };
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.transferred_in.store(term, Ordering::Relaxed);
+        self.links.end_term(term);
         let transferred = async {
             let _ = self.raft.trigger().transfer_leader(transfer_target).await;
             self.wait_for_leader(|leader| leader != Some(self.me.0)).await
         };
-        let _ = timeout(TRANSFER_TIMEOUT, transferred).await;
+        let _ =
+            timeout(TRANSFER_TIMEOUT + 3 * self.links.round_trip(SeedId(transfer_target)), transferred).await;
     }
 
-    /// Picks the voter with the longest log, because it is most likely alive. A transfer to a dead seed would leave the
-    /// cluster without a leader for longer than an ordinary failover. A learner cannot be elected, and a seed that is
-    /// losing its vote would have to step down again.
+    /// Picks a voter that answers and has caught up, and among those the closest to a quorum. A learner cannot be
+    /// elected, and a seed that is losing its vote would have to step down again.
     pub(super) fn transfer_target(&self, lag_max: u64) -> Option<u64> {
         if !self.leads() {
             return None;
@@ -85,8 +121,15 @@ impl Leadership {
         let replication = metrics.replication?;
         let voters = metrics.membership_config.membership().get_joint_config().last()?;
         let others = replication.into_iter().filter(|(id, _)| *id != self.me.0 && voters.contains(id));
-        let (transfer_target, matched) = others.max_by_key(|(_, matched)| matched.map(|id| id.index))?;
-        let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
-        (lag <= lag_max).then_some(transfer_target)
+        let last = metrics.last_log_index.unwrap_or(0);
+        let lags =
+            others.map(|(id, matched)| (SeedId(id), last.saturating_sub(matched.map_or(0, |id| id.index))));
+        let steps = |time: Duration| time.as_micros() / ROUND_TRIP_STEP.as_micros();
+        let best = lags.filter(|(_, lag)| *lag <= lag_max).min_by_key(|&(seed, lag)| {
+            let is_silent = !self.links.has_answered(seed, self.links.options.election.1);
+            let distance = (steps(self.links.commit_time(seed)), steps(self.links.round_trip(seed)));
+            (is_silent, lag.max(LAG_MAX), distance, lag, Reverse(seed))
+        });
+        best.map(|(seed, _)| seed.0)
     }
 }

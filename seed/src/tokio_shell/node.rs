@@ -46,7 +46,8 @@ use tokio::task::JoinSet;
 use callers::Callers;
 use connections::Connections;
 use data_directory::{
-    check_own_record, check_supported, copied_directory_failure, data_directory_failure, open,
+    check_own_record, check_supported, copied_directory_failure, data_directory_failure,
+    diverged_directory_failure, open,
 };
 use directories::Directories;
 use events::{Queue, TaskEvent};
@@ -174,6 +175,9 @@ impl Node {
         let data_error = |error| data_directory_failure(&options.data, &error);
         let identity = store.identity(Identity { id: rank, directory_id }).map_err(data_error)?;
         check_own_record(&store, identity, &options)?;
+        if let Some(report) = store.divergence_mark().map_err(data_error)? {
+            return Err(diverged_directory_failure(&options, &store, &report));
+        }
         if let Some(copy_reason) = store.copy_mark().map_err(data_error)? {
             return Err(copied_directory_failure(&options, &store, &copy_reason));
         }

@@ -15,17 +15,17 @@ use coterie_common::message::{LogHello, LogMessage};
 use coterie_common::net::connection::{self, Handover};
 use coterie_common::net::{Authenticator, ConnectionEvent, Outbox, Overflow, Stream};
 use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Message, Wire};
+use coterie_common::{Address, Message, Wire, codec};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::dial::{dial, redial_backoff};
+use crate::raft::network::PIPELINE_CALLS_MAX;
 use crate::raft::{Consensus, Store};
 
-/// The number of requests that may queue while there is no connection. openraft has only a few in flight per seed, and
-/// retries them.
-const CALLS_MAX: usize = 64;
+/// The number of requests that may queue: a full pipeline, and as many others. Their senders retry them.
+const CALLS_MAX: usize = 2 * PIPELINE_CALLS_MAX;
 
 /// This seed's end of a Raft connection.
 #[derive(Clone)]
@@ -42,7 +42,8 @@ pub(super) struct RaftEndpoint {
 
 impl RaftEndpoint {
     fn send(&self, outbox: &Outbox, message: LogMessage) -> Result<(), Overflow> {
-        outbox.send_message(&Message::Log(message), Wire::Native, self.me)
+        // No request is urgent, because appends and snapshot fragments must keep their order.
+        outbox.send(codec::encode(&Message::Log(message), Wire::Native, self.me), false)
     }
 
     fn send_hello(&mut self, outbox: &Outbox) -> Result<(), Overflow> {
@@ -207,6 +208,9 @@ async fn run_server(
                 }
                 LogMessage::Reply { .. } => {}
             },
+            ConnectionEvent::Progress(progress) if progress.is_inbound => {
+                consensus.record_progress(theirs.from);
+            }
             ConnectionEvent::Ended(_) => return,
             _ => {}
         }

@@ -7,7 +7,7 @@ use super::*;
 use crate::core::Registry;
 use crate::core::entry::Body;
 use crate::raft::Vote;
-use crate::raft::encoding::rpc::{AppendReply, Reply, Request};
+use crate::raft::encoding::rpc::AppendReply;
 
 /// A network on which no other seed answers.
 struct Unreachable;
@@ -125,7 +125,7 @@ async fn stale_learner_is_removed() {
 #[test]
 fn rejected_voter_change_names_its_cause() {
     let describe = |reason| {
-        let to = openraft::errors::ForwardToLeader::empty().with_reason(reason);
+        let to = ForwardToLeader::empty().with_reason(reason);
         describe_change_error(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
     };
     assert!(describe(ForwardReason::LeaseExpired).contains("has not answered the latest heartbeats"));
@@ -197,7 +197,10 @@ impl Transport for PassiveVoters {
                 Reply::Vote(VoteResponse::new(candidacy.into_request(None).vote, None, true).into())
             }
             Request::Transfer(_) => Reply::Transfer(Ok(())),
-            Request::Snapshot { .. } | Request::ReadIndex => Reply::Failed("unexpected".to_owned()),
+            Request::Snapshot { .. }
+            | Request::ReadIndex
+            | Request::Ping(_)
+            | Request::EntryDigest { .. } => Reply::Failed("unexpected".to_owned()),
         };
         let (sender, receiver) = oneshot::channel();
         sender.send(to_bytes(&reply).into()).unwrap();
@@ -207,7 +210,9 @@ impl Transport for PassiveVoters {
 
 /// Starts the leader of two `PassiveVoters`. Returns it with its term.
 async fn leader_of_passive_voters(directory: &std::path::Path) -> (Consensus, u64) {
-    let log = start(directory, &Options::default(), PassiveVoters, Some((0..3).map(SeedId).collect())).await;
+    // The lease is shorter than the timeout of a transfer.
+    let options = Options::new(Duration::from_millis(10));
+    let log = start(directory, &options, PassiveVoters, Some((0..3).map(SeedId).collect())).await;
     commit(&log).await;
     let term = log.metrics().current_term;
     (log, term)

@@ -1,6 +1,11 @@
 //! The binary form of Raft's requests and replies.
 
+use std::collections::VecDeque;
+use std::time::Duration;
+
 use bytes::Bytes;
+use coterie_common::Extensions;
+use coterie_common::codec::encoded_size;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, VoteRequest,
     VoteResponse,
@@ -17,8 +22,24 @@ pub(in crate::raft) enum Request {
     Vote(Candidacy),
     PreVote(Candidacy),
     Transfer(Transfer),
-    Snapshot { vote: Vote, meta: SnapshotMeta, offset: u64, fragment: Bytes, last: bool },
+    Snapshot {
+        vote: Vote,
+        meta: SnapshotMeta,
+        offset: u64,
+        fragment: Bytes,
+        last: bool,
+    },
     ReadIndex,
+
+    // ---- version 7; an older seed answers these with `Reply::Failed` ----
+    /// Measures the round trip.
+    Ping(Extensions),
+    /// Asks the leader of `term` for the digest of its entry at `index`.
+    EntryDigest {
+        term: u64,
+        index: u64,
+        extensions: Extensions,
+    },
 }
 
 /// The reply to a `Request`.
@@ -32,6 +53,28 @@ pub(in crate::raft) enum Reply {
     MoreOfSnapshot,
     ReadIndex(Option<u64>),
     Failed(String),
+
+    // ---- version 7 ----
+    /// The time in which the sender's nearest quorum answers it.
+    Pong {
+        quorum_round_trip: Duration,
+        extensions: Extensions,
+    },
+    EntryDigest {
+        digest: EntryDigest,
+        extensions: Extensions,
+    },
+}
+
+/// What a seed's log has at one index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::raft) enum EntryDigest {
+    /// The SHA-256 hash of the entry's row.
+    Hash([u8; 32]),
+    /// The log ends before the index.
+    Missing,
+    /// The entry is purged.
+    Unknown,
 }
 
 /// A leader's request to append entries. A heartbeat has no entries.
@@ -43,6 +86,41 @@ pub(in crate::raft) struct Append {
     entries: Vec<LogEntry>,
     /// The last entry that the leader knows to be committed.
     committed: Option<LogId>,
+}
+
+impl Append {
+    /// Returns the entry before this request, and the last entry with it.
+    pub(in crate::raft) fn bounds(&self) -> (Option<raft::LogId>, Option<raft::LogId>) {
+        let last = self.entries.last().map(|entry| entry.id).or(self.previous);
+        (self.previous.map(Into::into), last.map(Into::into))
+    }
+
+    pub(in crate::raft) fn bytes(&self) -> usize {
+        encoded_size(self)
+    }
+
+    /// Returns the same leader's request to append nothing after `previous`.
+    pub(in crate::raft) fn empty_after(&self, previous: Option<raft::LogId>) -> Self {
+        Append { previous: previous.map(Into::into), entries: Vec::new(), ..*self }
+    }
+
+    /// Splits the request into consecutive ones, each with one entry or at most `bytes_max` of entries.
+    pub(in crate::raft) fn split(mut self, bytes_max: usize) -> VecDeque<Self> {
+        let mut pieces = VecDeque::new();
+        let mut bytes = 0;
+        for entry in std::mem::take(&mut self.entries) {
+            let size = encoded_size(&entry);
+            if bytes > 0 && bytes + size > bytes_max {
+                let next = self.empty_after(self.bounds().1);
+                pieces.push_back(std::mem::replace(&mut self, next));
+                bytes = 0;
+            }
+            bytes += size;
+            self.entries.push(entry);
+        }
+        pieces.push_back(self);
+        pieces
+    }
 }
 
 impl From<AppendEntriesRequest<Types>> for Append {

@@ -18,7 +18,7 @@ use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::rpc::{AppendReply, Candidacy, Reply, Request};
+use super::rpc::{AppendReply, Candidacy, EntryDigest, Reply, Request};
 use super::{Row, decode_row, encode_row};
 use crate::core::Entry;
 use crate::core::entry::Body;
@@ -248,7 +248,7 @@ fn request_via_openraft(request: Request) -> Request {
             let (vote, meta) = (via::<Vote, _>(vote), via::<SnapshotMeta, _>(meta));
             Request::Snapshot { vote, meta, offset, fragment, last }
         }
-        Request::ReadIndex => request,
+        Request::ReadIndex | Request::Ping(_) | Request::EntryDigest { .. } => request,
     }
 }
 
@@ -261,7 +261,11 @@ fn reply_via_openraft(reply: Reply) -> Reply {
         Reply::Vote(reply) => Reply::Vote(via::<VoteResponse<Types>, _>(reply)),
         Reply::Transfer(result) => Reply::Transfer(result.map_err(via::<TransferLeaderError<Types>, _>)),
         Reply::Snapshot(vote) => Reply::Snapshot(via::<Vote, _>(vote)),
-        Reply::MoreOfSnapshot | Reply::ReadIndex(_) | Reply::Failed(_) => reply,
+        Reply::MoreOfSnapshot
+        | Reply::ReadIndex(_)
+        | Reply::Failed(_)
+        | Reply::Pong { .. }
+        | Reply::EntryDigest { .. } => reply,
     }
 }
 
@@ -288,6 +292,18 @@ fn raft_rows_and_edge_cases_keep_their_released_bytes() {
         lines(other_requests(), request_via_openraft) + &lines(other_replies(), reply_via_openraft);
     let encoded = messages + &rows().concat();
     assert!(encoded == STORED, "the encoding of Raft's data has changed. It is now:\n{encoded}");
+}
+
+#[test]
+fn messages_of_version_7_keep_their_bytes() {
+    let none = coterie_common::Extensions::default;
+    assert_eq!(to_bytes(&Request::Ping(none())), [6, 0]);
+    assert_eq!(to_bytes(&Request::EntryDigest { term: 2, index: 3, extensions: none() }), [7, 2, 3, 0]);
+    let quorum_round_trip = std::time::Duration::new(1, 2);
+    assert_eq!(to_bytes(&Reply::Pong { quorum_round_trip, extensions: none() }), [7, 1, 2, 0]);
+    let reply = |digest| to_bytes(&Reply::EntryDigest { digest, extensions: none() });
+    assert_eq!(reply(EntryDigest::Hash([9; 32])), [&[8, 0][..], &[9; 32], &[0]].concat());
+    assert_eq!([reply(EntryDigest::Missing), reply(EntryDigest::Unknown)], [[8, 1, 0], [8, 2, 0]]);
 }
 
 #[test]

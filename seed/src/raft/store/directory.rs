@@ -82,6 +82,16 @@ impl Store {
         self.read_meta("copy")
     }
 
+    /// Records that a leader has contradicted this log. Only a recovery from this directory removes the mark.
+    pub fn mark_as_diverged(&self, report: &str) -> io::Result<()> {
+        self.write_meta("diverged", &to_bytes(&report))
+    }
+
+    /// Returns how a leader has contradicted this log, if one has.
+    pub fn divergence_mark(&self) -> io::Result<Option<String>> {
+        self.read_meta("diverged")
+    }
+
     /// Loads the remembered state of the other seeds' directories.
     pub fn known_directories(&self) -> io::Result<KnownDirectories> {
         Ok(self.read_meta("known_directories")?.unwrap_or_default())

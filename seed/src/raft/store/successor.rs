@@ -117,13 +117,13 @@ fn apply(registry: &mut Registry, entry: super::LogEntry) {
 }
 
 /// Empties the log and writes the metadata `rows`, whose snapshot is at cluster `version`. Also deletes the other
-/// seeds' directory states and the copy mark, because the directory now has a new ID.
+/// seeds' directory states and the marks, because the directory now has a new ID.
 fn replace(database: &Database, rows: &[(&str, Vec<u8>)], version: Version) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
     {
         write.open_table(LOG)?.retain(|_, _| false)?;
         let mut meta = write.open_table(META)?;
-        for gone in ["known_directories", "copy"] {
+        for gone in ["known_directories", "copy", "diverged"] {
             meta.remove(gone)?;
         }
         format::set(&mut meta, version)?;

@@ -91,7 +91,11 @@ impl BatchWriter {
 
 impl Drop for BatchWriter {
     fn drop(&mut self) {
-        let committed = lock(&self.memory).committed_unsent;
+        // A simulated crash drops this writer with its queue, so the entries may be missing.
+        let committed = {
+            let memory = lock(&self.memory);
+            memory.committed_unsent.filter(|last| last.index < memory.written_to())
+        };
         if committed.is_some() && self.failed.is_none() {
             // This only saves work at the next start. If it fails, the seed learns the position from the other seeds.
             let _ = commit(&self.database, &[], committed);

@@ -132,6 +132,20 @@ pub(super) fn copied_directory_failure(options: &Options, store: &Store, report:
     ))
 }
 
+/// The failure of a seed whose leader has contradicted its committed log, now or in an earlier run.
+pub(super) fn diverged_directory_failure(options: &Options, store: &Store, report: &str) -> Failure {
+    let cluster = store.history().map_or_else(|| "ID".to_owned(), |history| history.cluster.to_string());
+    Failure::running(format!(
+        "data directory {} has diverged from its cluster: {report}. Keep the directory, because it may hold the only \
+         copy of committed entries. If `coterie status` shows a leader without this seed, move the directory away, run \
+         coterie seed-replace {} and start this seed again. If no quorum can return, or to keep this seed's entries \
+         instead, stop all seeds and start this one with --force-new-cluster {cluster}. First read \"A seed has \
+         diverged\" in docs/operate/recovery.md",
+        options.data.display(),
+        options.own,
+    ))
+}
+
 /// Performs `--clear-copy-mark`: removes the record that another seed reported this directory as a copy, if `run` is
 /// the directory's start count.
 ///

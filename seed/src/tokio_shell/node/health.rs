@@ -60,6 +60,7 @@ impl Health {
             self.check_resources(core, mesh, event_log, open);
             self.check_disk_and_quorum(core, log);
             self.check_commits(core, log);
+            core.set_warning("the link to another seed is slow", slow_links(core, log));
         }
     }
 
@@ -112,6 +113,16 @@ impl Health {
         };
         core.set_commit_stall(self.commits.observe(now, progress, limit));
     }
+}
+
+/// Describes the links to other seeds that are slower than the seeds support, if there are any.
+fn slow_links(core: &Seed, log: &NodeLog) -> Option<String> {
+    let describe = |(seed, round_trip): (_, Duration)| {
+        let address = &core.registry().seeds().get(&seed)?.address;
+        Some(format!("the round trip to {address} is {:.1} s", round_trip.as_secs_f64()))
+    };
+    let links: Vec<String> = log.consensus()?.slow_links().into_iter().filter_map(describe).collect();
+    (!links.is_empty()).then(|| links.join(", "))
 }
 
 // ---- the disk ----

@@ -9,12 +9,14 @@ use coterie_common::{Message, Wire};
 use super::Node;
 use super::access::{Access, Verdict, actor_of};
 use super::connections::ConnectionKind;
-use super::data_directory::{check_own_directory, check_supported, copied_directory_failure, log_stopped};
+use super::data_directory::{
+    check_own_directory, check_supported, copied_directory_failure, diverged_directory_failure, log_stopped,
+};
 use super::events::TaskEvent;
 use super::shutdown::Reason;
 use crate::core::Counter;
 use crate::core::{Input, SessionId};
-use crate::raft::{Notice, StateRequest};
+use crate::raft::{Divergence, Notice, StateRequest};
 use crate::tokio_shell::metrics::all_metrics;
 
 impl Node {
@@ -50,6 +52,16 @@ impl Node {
             Notice::Watchdog(reply) => {
                 // The watchdog may have timed out already.
                 let _ = reply.send(());
+            }
+            Notice::Diverged(Divergence { leader, term, committed }) => {
+                let leader =
+                    self.handshakes.entry(leader).map_or_else(|| leader.to_string(), ToString::to_string);
+                let report = format!(
+                    "it has committed {committed}, which seed {leader} lacks as the leader of term {term}"
+                );
+                // The seed exits even if it cannot write the mark.
+                let _ = self.log.store.mark_as_diverged(&report);
+                return Err(diverged_directory_failure(&self.options, &self.log.store, &report));
             }
             Notice::Fatal(_) if self.shutdown.has_begun() => {}
             Notice::Fatal(error) => return Err(log_stopped(&self.options.data, &error)),
