@@ -1,5 +1,7 @@
 //! `coterie doctor`: checks this host, the seed list and the seeds, and prints a remedy for each problem.
 
+mod state;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -81,6 +83,7 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     let mut cluster = None;
     let mut snapshot = None;
     let mut outages = Vec::new();
+    let mut sessions = Vec::new();
     for name in &names {
         let auth = seed.auth_for(name)?;
         let queried = async {
@@ -97,6 +100,9 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
                 if snapshot.as_ref().is_none_or(|(it, _): &(Snapshot, _)| it.status.stale_for.is_some()) {
                     snapshot = observe_with_groups(&mut session).await.ok().or(snapshot);
                 }
+                if status.cluster.is_some() && status.cluster == cluster {
+                    sessions.push(session);
+                }
             }
             Err::<_, Failure>(failure) => {
                 results.push(Err(format!(
@@ -106,12 +112,17 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
             }
         }
     }
+    let comparison = state::compare(sessions).await;
+    results.extend(comparison.result);
     let failed = results.iter().filter(|result| result.is_err()).count();
     for result in &results {
         print(&match result {
             Ok(text) => format!("ok    {text}"),
             Err(text) => format!("FAIL  {text}"),
         })?;
+    }
+    for warning in comparison.warnings {
+        print(&format!("WARN  {warning}"))?;
     }
     if let Some((Snapshot { catalog, leaders, failures, status, .. }, groups)) = snapshot {
         for line in Workload::new(catalog, &leaders, groups, &failures, &outages, status.stale_for.is_none())

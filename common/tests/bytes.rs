@@ -23,8 +23,8 @@ use coterie_common::message::{
     OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay,
     Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
     SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SoftState, Span, Stages, Subject, SyncMessage, TagUpdate, TransferMessage, ViewDigest,
-    Vote, VoteReply,
+    SharedRoster, SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate, TransferMessage,
+    ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -861,6 +861,19 @@ fn transfer_messages_keep_their_bytes() {
     }
 }
 
+fn state_messages() -> [Message; 2] {
+    let request = StateMessage::Request { index: 9, extensions: Default::default() };
+    let digest = StateMessage::Digest { index: 9, hash: [0xab; 32], extensions: Default::default() };
+    [request, digest].map(|message| Message::Session(SessionMessage::State(message)))
+}
+
+#[test]
+fn state_messages_keep_their_bytes() {
+    let encoded = state_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
+    assert_eq!(encoded, ["05044f000900".to_owned(), format!("05044f0109{}00", "ab".repeat(32))]);
+    assert!(state_messages().iter().all(|message| message.version() == Version::SEVENTH));
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));
@@ -902,6 +915,7 @@ fn every_message_kind_is_covered() {
             .chain(fourth_version())
             .chain(fifth_version())
             .chain(sixth_version())
+            .chain(state_messages())
             .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

@@ -19,7 +19,7 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
 
 /// Raises the number of seed starts that a copied directory records above that of the original. Then only missing data
 /// can reveal the copy.
-fn raise_start_count(directory: &Path) {
+pub(crate) fn raise_start_count(directory: &Path) {
     let store = coterie_seed::raft::Store::open(directory).unwrap();
     let runs: Vec<u64> = (0..9).map(|_| store.begin_run().unwrap()).collect();
     assert!(runs.is_sorted() && runs[8] >= 9, "{runs:?}");

@@ -3,6 +3,7 @@
 mod backup;
 mod backup_streams;
 mod directories;
+mod divergence;
 mod first_epoch;
 mod force_new_cluster;
 mod restore;

@@ -163,6 +163,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Failures(_)
         | SessionMessage::Renewal(_)
         | SessionMessage::History(_)
+        | SessionMessage::State(_)
         | SessionMessage::SeedsRequest
         | SessionMessage::Transfer(_)
         | SessionMessage::RecordUpdated(_)

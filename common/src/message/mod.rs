@@ -37,6 +37,7 @@ mod rumor;
 mod seeds;
 mod session;
 mod soft_state;
+mod state;
 mod sync;
 mod transfer;
 
@@ -72,6 +73,7 @@ pub use session::{
     SessionMessage,
 };
 pub use soft_state::{ProbeCapacity, SoftState};
+pub use state::StateMessage;
 pub use sync::{Expired, Head, OriginSummary, Span, SyncMessage};
 pub use transfer::{ContentDigest, TransferMessage};
 

@@ -328,6 +328,8 @@ pub enum SessionMessage {
     // ---- version 7 ----
     /// Both ends: offers or requests an admission, or compares views without sending them.
     Transfer(super::TransferMessage),
+    /// Both ends: requests or returns a digest of the seed's applied state.
+    State(super::StateMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -434,7 +436,7 @@ impl SessionMessage {
             SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
                 Version::SIXTH
             }
-            SessionMessage::Transfer(_) => Version::SEVENTH,
+            SessionMessage::Transfer(_) | SessionMessage::State(_) => Version::SEVENTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

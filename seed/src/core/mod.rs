@@ -70,7 +70,7 @@ use forwarding::Forwarding;
 use leader::Leader;
 use leadership::Leadership;
 use presence::Presence;
-use routes::{Rejoin, Startup};
+use routes::{Rejoin, Startup, StateDigests};
 use sessions::Sessions;
 use voter::Voter;
 
@@ -95,6 +95,7 @@ pub struct Seed {
     startup: Startup,
     /// Whether the view is still incomplete after a restore.
     rejoin: Rejoin,
+    state_digests: StateDigests,
     lost_services: lost_services::LostServices,
     token_readers: token_readers::TokenReaders,
     /// The position of the last entry on disk. Used only in the status.
@@ -127,6 +128,7 @@ impl Seed {
             presence: Presence::default(),
             startup: Startup::WithoutQuorum,
             rejoin: Rejoin::Undecided,
+            state_digests: StateDigests::default(),
             lost_services: lost_services::LostServices::default(),
             token_readers: token_readers::TokenReaders::default(),
             log_end: LogPosition::default(),

@@ -234,6 +234,7 @@ impl Peer {
             | SessionMessage::ShardGroupsRequest
             | SessionMessage::ShardGroups(_)
             | SessionMessage::History(_)
+            | SessionMessage::State(_)
             | SessionMessage::SeedsRequest
             | SessionMessage::Transfer(
                 TransferMessage::Hold | TransferMessage::Fetch(_) | TransferMessage::DigestRequest,

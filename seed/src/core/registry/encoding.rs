@@ -72,6 +72,15 @@ enum Header<'a> {
     ),
 }
 
+impl Registry {
+    /// Encodes the state that must be equal at all seeds at one index. It leaves out the records of the past, which can
+    /// differ between migrated stores. Seeds of different releases compare the result, so this choice never changes.
+    pub(in crate::core) fn comparable_bytes(&self) -> Vec<u8> {
+        let Registry { history, ended, deaths, epoch_times, .. } = Registry::default();
+        to_bytes(&Registry { history, ended, deaths, epoch_times, ..self.clone() })
+    }
+}
+
 impl Serialize for Registry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // The pattern names every field, so that a new one cannot be left out of the snapshot.

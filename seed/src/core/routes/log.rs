@@ -20,6 +20,7 @@ impl Seed {
                 Payload::Seeds(sets) => self.handle_voters_changed(index, sets),
                 Payload::Blank => self.registry.skip(index),
             }
+            self.answer_state_requests();
         }
         self.after_apply();
         self.log_topics(before);
@@ -236,6 +237,7 @@ impl Seed {
             self.handle_cluster_known(cluster);
         }
         self.sessions.reset_changes(&self.registry);
+        self.answer_state_requests();
         self.cx.log(self.registry.view().line(Tally::of(&changes)));
         if was_insecure && self.registry.is_secure() {
             self.cx.log(secured_line(self.registry.seeds().len()));

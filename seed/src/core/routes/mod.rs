@@ -24,6 +24,7 @@ mod round_trips;
 mod seed_set;
 mod session;
 mod startup;
+mod state;
 mod tokens;
 mod upkeep;
 mod versions;
@@ -33,6 +34,7 @@ use coterie_common::{RejectReason, Rejection};
 
 pub(super) use rejoin::Rejoin;
 pub(super) use startup::Startup;
+pub(super) use state::StateDigests;
 
 use super::Seed;
 use super::effect::Input;

@@ -10,7 +10,7 @@ use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
     Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
-    SessionMessage, TransferMessage,
+    SessionMessage, StateMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -187,6 +187,10 @@ impl Seed {
                 self.handle_history_request(id, &query);
             }
             SessionMessage::Transfer(message) => self.handle_transfer_message(id, &message),
+            SessionMessage::State(StateMessage::Request { index, .. }) => {
+                self.handle_state_request(id, index);
+            }
+            SessionMessage::State(StateMessage::Digest { .. }) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),

@@ -155,6 +155,7 @@ impl Access<'_> {
             | SessionMessage::TokensRequest
             | SessionMessage::CapacityRequest
             | SessionMessage::History(_)
+            | SessionMessage::State(_)
             | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
