@@ -31,6 +31,12 @@ pub use turmoil::net::{
 /// The time without an acknowledgement after which the kernel closes a connection.
 pub const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The maximum TCP segment size: the 1,280 bytes that every IPv6 path and almost every IPv4 path carries, minus
+/// headers.
+///
+/// Some tunnels and firewalls silently drop larger packets. Pings would then pass, but a member list never would.
+pub(super) const SEGMENT_BYTES: u32 = 1_220;
+
 /// How long to retry binding an address that the previous process, or its child, still holds.
 const IN_USE_MAX: Duration = Duration::from_secs(1);
 
@@ -99,6 +105,7 @@ mod real {
     use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+    use super::SEGMENT_BYTES;
     use crate::net::platform::{is_own_shortage, limit_segments, set_ack_timeout};
 
     /// The listen backlog. It holds 1,000 simultaneous connections with a margin.
@@ -113,12 +120,6 @@ mod real {
     const KEEPALIVE_IDLE: Duration = Duration::from_secs(3);
     const KEEPALIVE_PROBES: u32 = 12;
     const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-
-    /// The maximum TCP segment size: the 1,280 bytes that every IPv6 path and almost every IPv4 path carries, minus
-    /// headers.
-    ///
-    /// Some tunnels and firewalls silently drop larger packets. Pings would then pass, but a member list never would.
-    const SEGMENT_BYTES: u32 = 1_220;
 
     /// A listening socket that is not yet registered with a runtime.
     pub type Bound = std::net::TcpListener;
