@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coterie_common::limits::WRITE_TIME_MAX;
 use coterie_local_cluster::LogEvent;
+use coterie_test_support::DEADLINE;
 use socket2::{Domain, Socket, Type};
 
 use super::shared::{
@@ -136,6 +138,8 @@ fn partial_frames_use_bounded_memory() {
         );
     }
     for stream in &open {
+        // A frame that has made this much progress may pause for the longest time.
+        stream.set_read_timeout(Some(WRITE_TIME_MAX + DEADLINE)).expect("the socket is open");
         wait_for_close("a frame without its last byte", stream);
     }
 }

@@ -7,6 +7,7 @@ mod probes;
 mod rejoin;
 mod relays;
 mod sessions;
+mod state;
 mod topics;
 
 use std::time::Duration;

@@ -74,7 +74,7 @@ impl Peer {
             }
             Input::TokenRead(token) => self.handle_token_read(token.map(|token| *token)),
             Input::SessionProgress { seed, progress } => {
-                self.seeds.handle_progress(self.cx.now, seed, progress.is_inbound)
+                self.seeds.handle_progress(self.cx.now, seed, progress.is_inbound);
             }
             Input::LinkProgress { connection, progress } => self.handle_link_progress(connection, progress),
             Input::SessionDown { seed, reason } => self.seeds.handle_lost(&mut self.cx, seed, reason),

@@ -113,7 +113,7 @@ impl Peer {
             }
             SessionMessage::Transfer(TransferMessage::Offer) => self.handle_offer(seed),
             SessionMessage::Transfer(TransferMessage::Resumed(incarnation, digest)) => {
-                self.handle_resumed(seed, incarnation, &digest)
+                self.handle_resumed(seed, incarnation, &digest);
             }
             SessionMessage::Transfer(TransferMessage::Digest(digest)) => {
                 self.seeds.handle_digest(

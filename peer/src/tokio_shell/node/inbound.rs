@@ -194,7 +194,7 @@ impl Node {
                 self.step(Input::Frame { connection: id, wire, message });
             }
             ConnectionEvent::Progress(progress) => {
-                self.step(Input::LinkProgress { connection: id, progress })
+                self.step(Input::LinkProgress { connection: id, progress });
             }
             // More frames may have been queued since the event was requested.
             ConnectionEvent::Drained if connection.outbox.has_backlog(BROADCAST_BACKLOG_MAX) => {

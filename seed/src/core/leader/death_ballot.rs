@@ -143,6 +143,14 @@ impl DeathBallot {
             cx.count(Counter::VotesWithoutEvidence);
             reply.rejection = Some(RejectReason::CannotProbe.into());
         }
+        // A voter that is further from the member than this leader can probe for longer than a round. It reuses its
+        // finding only briefly, so the next round must not wait for the backoff.
+        if let BallotState::Waiting(until) = &mut self.state
+            && is_evidence
+            && cx.now.since(self.started_at) >= cx.ballot_time(dead.address)
+        {
+            *until = cx.now.min(*until);
+        }
         self.ballot.vote(cx.now, reply)
     }
 

@@ -53,7 +53,7 @@ impl Seed {
                 self.sessions.handle_drained(&mut self.cx, &self.registry, &self.presence, session);
             }
             Input::SessionProgress(session, progress) => {
-                self.sessions.handle_progress(&mut self.cx, session, progress)
+                self.sessions.handle_progress(&mut self.cx, session, progress);
             }
             Input::SessionClosed(session) => self.sessions.forget(session),
             Input::SeedUp { seed, directory_id, address, key_changes } => {

@@ -299,7 +299,7 @@ fn messages_of_version_7_keep_their_bytes() {
     let none = coterie_common::Extensions::default;
     assert_eq!(to_bytes(&Request::Ping(none())), [6, 0]);
     assert_eq!(to_bytes(&Request::EntryDigest { term: 2, index: 3, extensions: none() }), [7, 2, 3, 0]);
-    let quorum_round_trip = std::time::Duration::new(1, 2);
+    let quorum_round_trip = Duration::new(1, 2);
     assert_eq!(to_bytes(&Reply::Pong { quorum_round_trip, extensions: none() }), [7, 1, 2, 0]);
     let reply = |digest| to_bytes(&Reply::EntryDigest { digest, extensions: none() });
     assert_eq!(reply(EntryDigest::Hash([9; 32])), [&[8, 0][..], &[9; 32], &[0]].concat());
