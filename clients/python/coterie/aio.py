@@ -54,8 +54,11 @@ VIEW_EVERY = 1.0
 AGAIN = 1.0
 """Seconds before a seed, or a neighbour, is tried again."""
 
+BACKOFF_MAX = 4
+"""The largest factor of that delay. It doubles with each further registration that fails at a seed."""
+
 CONNECT_TIME_MAX = 2.0
-"""Seconds for a connection to open; also for a probe, after which the other is taken for dead."""
+"""Seconds for a connection to open, and again for TLS; also for a probe, after which the other is taken for dead."""
 
 HANDSHAKE_TIMEOUT = 5.0
 """Seconds in which an inbound connection must complete its TLS handshake."""
@@ -155,6 +158,7 @@ class Member(Features):
         """Held while a seed's frame is handled, so that no other session changes the view during a pause."""
         self._jury_probes: set[asyncio.Task[None]] = set()
         self._problems: dict[str, str] = {}
+        self._failed_registrations: dict[str, int] = {}
         self._keepalive = Keepalive()
         self._is_stale = False
         self._has_left = False
@@ -392,13 +396,14 @@ class Member(Features):
         self._open.add(connection)
         self._start_reading(connection)
 
-    async def _connect(self, address: str, is_seed: bool = False) -> Connection:
+    async def _connect(self, address: str, is_seed: bool = False, timeout: Optional[float] = None) -> Connection:
         """With a seed, or with that very life of a member, as far as anybody can tell."""
         self._lifetime.check()
+        timeout = timeout or CONNECT_TIME_MAX
         if self._guard is None:
-            return await Connection.open(address, CONNECT_TIME_MAX)
+            return await Connection.open(address, timeout)
         life = None if is_seed else self._life_at.get(address, 0)
-        return await self._guard.dial(address, life, CONNECT_TIME_MAX)
+        return await self._guard.dial(address, life, timeout)
 
     async def _keep_session(self, seed: str) -> None:
         """Registers with a seed, and hears there who died; over and over."""
@@ -418,7 +423,9 @@ class Member(Features):
                 if self._problems.get(seed) != (problem := f"unexpected error: {error!r}"):
                     log_failure(self.address, f"the session with seed {seed}")
                 self._note_problem(seed, problem)
-            await asyncio.sleep(self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
+            factor = min(2 ** max(0, self._failed_registrations.get(seed, 0) - 1), BACKOFF_MAX)
+            await asyncio.sleep(factor * self._extension.reconnect_delay(jitter(AGAIN / 2, AGAIN)))
+        self._failed_registrations.pop(seed, None)
         del self._session_tasks[seed]
         self._problems.pop(seed, None)
         self._history.forget_seed(seed)
@@ -445,6 +452,7 @@ class Member(Features):
                 self._note_problem(seed, "closed the connection")
         finally:
             del self._sessions[seed]
+            self._failed_registrations[seed] = self._failed_registrations.get(seed, 0) + 1 if session.is_registering() else 0
             # `leave` closes the connection itself, and waits for that.
             if not self._has_left:
                 self._close(connection)
@@ -486,7 +494,10 @@ class Member(Features):
 
     def _describe_seed(self, seed: str) -> str:
         is_connected = any(session.seed == seed for session in self._registered_sessions())
-        return self._problems.get(seed, "connected" if is_connected else "no answer yet")
+        if any(it.seed == seed and it.is_registering() and it.downloaded() for it in self._extension.sync.sessions()):
+            return "still sending the view"
+        is_waiting = any(it.seed == seed and it.is_ready and it.bound_at is None for it in self._extension.sync.sessions())
+        return self._problems.get(seed, "connected" if is_connected or is_waiting else "no answer yet")
 
     def _on_removed(self) -> None:
         if not self._extension.is_leaving:
@@ -613,7 +624,7 @@ class Member(Features):
                 _log.warning("%s: %s of epoch %d; rejoining", self.address, reason, self._view.epoch)
                 self._rejoin("cluster_changed")
             basic = [session for session in self._registered_sessions() if session not in self._extension.sync.sessions()]
-            if basic and not self._extension.sync.trusted():
+            if basic and not self._extension.sync.trusted() and not any(map(Session.is_receiving_list, basic)):
                 min(basic, key=Session.poll_order).poll()
 
     def _check_deadlines(self) -> None:
@@ -716,6 +727,8 @@ class Member(Features):
                 # Who has connected shows no key, and is told nothing. Who answers at that address does.
                 self._begin(self._dial_back(neighbour))
         elif kind == "PONG" and neighbour is not None:
+            if link := self._links.of(connection):
+                link.round_trip.on_pong(message.get("nonce"))
             self._note_link_attempt()
         elif kind == "COTERIE_EXTEND" and neighbour is not None:
             self._fast_links.add(connection)
@@ -745,6 +758,9 @@ class Member(Features):
         link = self._links.get(neighbour)
         return detector.JSON_IDLE if link and any(it in self._fast_links for it in link.connections) else None
 
+    def _round_trip(self, address: str) -> detector.RoundTrip:
+        return link.round_trip if (link := self._links.get(address)) else detector.RoundTrip()
+
     def _is_native(self, address: str) -> bool:
         details = (self._history.roster.details or {}).get(address)
         return details is not None and details.is_native
@@ -758,7 +774,8 @@ class Member(Features):
         self._gossip.handle_linked(neighbour, connection, life)
         self._settle_speech()
         self._begin(keep_running(self.address, f"the pings to {neighbour}", lambda: detector.watch(
-            connection, self.address, lambda: self._idle_time(neighbour), lambda: self._look_after(neighbour, "pings_missed"))))
+            connection, self.address, self._round_trip(neighbour), lambda: self._idle_time(neighbour),
+            lambda: self._look_after(neighbour, "pings_missed"))))
 
     def _settle_speech(self) -> None:
         """Who has a neighbour may speak, and who is alone: no neighbour would come."""
@@ -769,6 +786,9 @@ class Member(Features):
 
     async def _answer_jury(self, connection: Connection, suspect: str, incarnation: Optional[int]) -> None:
         """Somebody misses a member. About others nothing is found out: nobody is a port scanner."""
+        if suspect != self.address and (incarnation or 1) > self._view.epoch:
+            # The view that has the suspect is still in transit, so this member casts no vote.
+            return
         alive = suspect in self._view.members and await self._lives(suspect)
         connection.say("SUSPECT_RESPONSE", wire.place("suspect_", suspect), wire.place("responder_", self.address),
                        alive=alive, incarnation=incarnation)
@@ -777,7 +797,8 @@ class Member(Features):
         if address == self.address:
             return True
         if self._idle_time(address) is not None:
-            return await detector.probe(self._connect(address), self.address, self._life_at.get(address, 0))
+            return await detector.probe(lambda timeout: self._connect(address, timeout=timeout), self.address,
+                                        self._life_at.get(address, 0), self._round_trip(address))
         try:
             connection = await self._connect(address)
         except (OSError, asyncio.TimeoutError):

@@ -582,4 +582,4 @@ class Extension:
         assert self._key is not None, "a member with an extended session has a key"
         proof = self._key.prove(request.signed)
         for session in {sessions[(attempt + offset) % len(sessions)] for offset in (0, 1)}:
-            session.connection.say(request.kind, request.fields, proof=proof)
+            session.request(request.kind, request.fields, proof, is_retry=attempt > 1)

@@ -3,44 +3,50 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
 
 from . import wire
+from .progress import Deadline
 
 PING_AFTER = 5.0
 """Seconds of silence after which a neighbour is sent a `PING`."""
 
 SILENCE_TIMEOUT = 10.0
-"""Seconds in which a frame must arrive after that `PING`, or on a connection that has not sent `HELLO`."""
+"""Seconds in which a frame must arrive after that `PING`, or on a connection that has not sent `HELLO`.
 
-
-@dataclass
-class _Watch:
-    may_ping: bool
-    waiting_since: float
+A transfer that progresses extends them.
+"""
 
 
 class Keepalive:
     """The deadlines of all connections except those to seeds."""
 
     def __init__(self) -> None:
-        self._watches: dict[wire.Connection, _Watch] = {}
+        self._neighbours: dict[wire.Connection, float] = {}
+        """Since when each neighbour has been silent."""
+        self._deadlines: dict[wire.Connection, Deadline] = {}
 
     def watch(self, connection: wire.Connection, may_ping: bool) -> None:
         """Restarts the deadline of a connection. Call it when the connection opens and after each frame."""
-        self._watches[connection] = _Watch(may_ping, time.monotonic())
+        if may_ping:
+            self._neighbours[connection] = time.monotonic()
+            self._deadlines.pop(connection, None)
+        else:
+            self._deadlines[connection] = Deadline(connection.traffic)
 
     def forget(self, connection: wire.Connection) -> None:
-        self._watches.pop(connection, None)
+        self._neighbours.pop(connection, None)
+        self._deadlines.pop(connection, None)
 
     def check(self, own_address: str) -> None:
         """Pings idle neighbours and closes connections whose deadline has passed. Call it periodically."""
         now = time.monotonic()
-        for connection, watch in self._watches.items():
-            silence = now - watch.waiting_since
-            if watch.may_ping and silence > PING_AFTER:
+        for connection, silent_since in self._neighbours.items():
+            if is_idle := now - silent_since > PING_AFTER and connection not in self._deadlines:
                 # The timeout runs from the ping, so a stalled event loop does not close healthy links.
-                watch.may_ping, watch.waiting_since = False, now
+                self._deadlines[connection] = Deadline(connection.traffic)
+            # The sender of a slow frame needs a sign of life, because its own pings wait behind that frame.
+            if is_idle or (connection.partly_heard_at() or 0) > connection.written_at:
                 connection.say("PING", wire.place("from_", own_address))
-            elif not watch.may_ping and silence > SILENCE_TIMEOUT:
+        for connection, deadline in self._deadlines.items():
+            if deadline.poll_expired(SILENCE_TIMEOUT):
                 connection.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -12,9 +13,12 @@ from . import lease, session, wire
 from .catalog import Catalog, CatalogUpdate
 from .history import Roster
 from .leaders import Leaders
+from .progress import TRANSFER_BYTES_MIN, Deadline
+from .resume import Push, Resume
 from .rollback import Part, Replicated
+from .waiting import RESEND_DELAY
 
-VERSION = 6
+VERSION = 7
 """The protocol version that the client announces."""
 
 EXTENSION_VERSION = 4
@@ -22,6 +26,9 @@ EXTENSION_VERSION = 4
 
 READS_SERVICES_VERSION = 5
 """The first version at which a member can decline urgent pushes of withdrawals."""
+
+FETCH_VERSION = 7
+"""The first version at which a seed holds the view back until the member fetches it."""
 
 RELEASE = "python-0.4.0"
 
@@ -47,6 +54,8 @@ class Check:
     catalog: Catalog
     epoch: int
     """The view's epoch at the start of the check. A linearizable read cannot be older, unless after a restore."""
+    missed: Push | None = None
+    """The push that leads from the view to `roster`, if the seed has already sent it."""
     awaits: Literal["read", "changes", "view"] = "read"
     sent_at: float = field(default_factory=lambda: time.monotonic())
 
@@ -65,7 +74,14 @@ class PushSession(session.Session):
         super().__init__(seed, connection, address, credentials)
         self._own_address = address
         self._tags = tags
-        self._pings_sent_at: deque[float] = deque()
+        self._pings: deque[Deadline] = deque()
+        self._received_at_pong = 0
+        """The bytes that had arrived at the latest `PONG`."""
+        self._requested_at: dict[str, float] = {}
+        """When the latest signed request of each type was sent."""
+        self._changes_request = 0, -math.inf
+        """The epoch and the time of the latest request for missed changes."""
+        self.run_id: int = credentials["life"]
         self._parts: dict[str, list[object]] = {}
         self._parts_bytes = 0
         self._reads_services = True
@@ -75,13 +91,20 @@ class PushSession(session.Session):
         """When the latest answered ping was sent. The seed's process still ran then."""
         self.pushed_at = self.opened_at
         """When the latest push of the view, the leaders or a topic arrived."""
+        self.transferred_at = -math.inf
+        """When the latest `PONG` arrived that followed a transfer."""
         self.is_extended: bool | None = None
         """Whether the seed supports the extension, or None until it has answered."""
         self.version = 0
         """The version of an extended session: the lower of the client's and the seed's."""
         self.cluster: str | None = None
-        self.has_registered = False
-        """Whether a registration was sent."""
+        self.bound_at: float | None = None
+        """When the member sent its registration, its `FETCH` or its `OPEN`."""
+        self.awaits_offer = False
+        """Whether the seed will answer the registration with an `OFFER` instead of the view."""
+        self.resume: Resume | None = None
+        self.lacks_quorum: bool | None = None
+        """Whether the seed had no quorum at its latest answer to a ping, or None before the first."""
         self.trusted_at: float | None = None
         """Since when the seed is known to have the history of the view. Only then do its pushes count."""
         self.is_ready = False
@@ -117,23 +140,68 @@ class PushSession(session.Session):
             self.connection.say("COTERIE_READS_SERVICES", reads=reads_services)
 
     def register(self) -> None:
-        self.has_registered = True
+        if self._registration is None:
+            self.bound_at = time.monotonic()
         if not self.is_extended:
             super().register()
-        elif self._register_sent_at is None:
-            self._register_sent_at = time.monotonic()
+        elif self._registration is None:
+            self._registration = Deadline(self.connection.traffic)
+            self.awaits_offer = self.version >= FETCH_VERSION
+            if self.awaits_offer:
+                self.connection.say("COTERIE_HOLD_VIEW")
             self.connection.say("COTERIE_REGISTER", self._address, tags=self._tags(), **self._credentials)
+
+    def fetch(self, resume: Resume | None) -> None:
+        """Accepts an offer. Requests the changes since the view of `resume`, or else the whole admission."""
+        self.bound_at, self.awaits_offer, self.resume = time.monotonic(), False, resume
+        self.connection.say("COTERIE_FETCH", epoch=None if resume is None else resume.view.epoch)
+
+    def decline_offer(self) -> None:
+        self.bound_at, self.awaits_offer, self._registration = None, False, None
+
+    def request_changes(self, epoch: int) -> None:
+        """Requests the changes after `epoch`, unless their answer may be in transit behind further pushes."""
+        if epoch != self._changes_request[0] or self.alive_at > self._changes_request[1]:
+            self._changes_request = epoch, time.monotonic()
+            self.connection.say("COTERIE_CHANGES_SINCE", epoch=epoch)
+
+    def open(self, incarnation: int, epoch: int) -> None:
+        """Binds the session to an admitted member. The seed then pushes the changes after `epoch`."""
+        self.bound_at, self.incarnation, self.epoch = time.monotonic(), incarnation, epoch
+        if "token" in self._credentials:
+            self.connection.say("COTERIE_AUTHORIZE", self._address, token=self._credentials["token"])
+        self.connection.say("COTERIE_OPEN", self._address, incarnation=incarnation, life=self.run_id, epoch=epoch)
+
+    def request(self, kind: str, fields: wire.Json, proof: str, is_retry: bool) -> None:
+        """Sends a signed request. Drops a retry while the last attempt or its answer may still be in transit."""
+        now = time.monotonic()
+        is_late = bool(self._pings) and now - self._pings[0].started_at > RESEND_DELAY[0]
+        is_unconfirmed = self.alive_at < self._requested_at.get(kind, -math.inf)
+        if not (is_retry and is_unconfirmed and (is_late or self.connection.traffic().unsent)):
+            self._requested_at[kind] = now
+            self.connection.say(kind, fields, proof=proof)
+
+    def is_registering(self) -> bool:
+        return super().is_registering() or self.check is not None
+
+    def downloaded(self) -> int:
+        """Returns the bytes that have arrived since the latest `PONG`, or 0 if they are too few for a transfer."""
+        received = self.connection.traffic().received - self._received_at_pong
+        return received if received >= TRANSFER_BYTES_MIN else 0
 
     def ping(self, wants_lease: bool) -> None:
         self.pinged_at = time.monotonic()
-        self._pings_sent_at.append(self.pinged_at)
+        self._pings.append(Deadline(self.connection.traffic))
         self.connection.say(
             "PING", wire.place("from_", self._own_address), nonce=lease.nonce() if wants_lease else None
         )
 
     def on_pong(self) -> float:
         """Records a `PONG` and returns when its ping was sent. A seed answers pings in order."""
-        self.alive_at = self._pings_sent_at.popleft() if self._pings_sent_at else self.pinged_at
+        self.alive_at = self._pings.popleft().started_at if self._pings else self.pinged_at
+        if self.downloaded():
+            self.transferred_at = time.monotonic()
+        self._received_at_pong = self.connection.traffic().received
         return self.alive_at
 
     def next_ping_at(self) -> float:
@@ -156,9 +224,14 @@ class PushSession(session.Session):
         return {**message, **lists}
 
     def overdue(self) -> str | None:
-        now = time.monotonic()
-        if self._pings_sent_at and now - self._pings_sent_at[0] > session.LIST_TIMEOUT:
+        if self._pings and self._pings[0].poll_expired(session.LIST_TIMEOUT):
             return f"no answer to a ping within {session.LIST_TIMEOUT:g} s"
-        if self.check is not None and now - self.check.sent_at > session.REGISTER_TIMEOUT:
+        if not self.is_extended:
+            return super().overdue()
+        # Everything that the seed sent before `alive_at` has arrived, so the time of a transfer does not count.
+        expired_before = self.alive_at - session.REGISTER_TIMEOUT
+        if self._registration is not None and (self.bound_at or 0) < expired_before:
+            return f"no answer to the registration within {session.REGISTER_TIMEOUT:g} s"
+        if self.check is not None and self.check.sent_at < expired_before:
             return f"no view within {session.REGISTER_TIMEOUT:g} s"
-        return super().overdue()
+        return None

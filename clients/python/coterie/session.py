@@ -1,4 +1,4 @@
-"""A connection to one seed, with a deadline for every request."""
+"""A connection to one seed, with a deadline for every request. A transfer that progresses extends it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections import deque
 
 from . import wire
 from .backlog import Backlog
+from .progress import Deadline
 
 LIST_TIMEOUT = 5.0
 """Seconds in which a seed must answer a request for the member list."""
@@ -24,8 +25,8 @@ class Session:
         self.backlog = Backlog()
         self._address = wire.place("", address)
         self._credentials = credentials
-        self._lists_sent_at: deque[float] = deque()
-        self._register_sent_at: float | None = None
+        self._lists: deque[Deadline] = deque()
+        self._registration: Deadline | None = None
         self._polled_at = 0.0
         self.incarnation: int | None = None
         """This member's incarnation according to the seed, or None until the seed has accepted a registration."""
@@ -38,36 +39,41 @@ class Session:
 
     def register(self) -> None:
         """Sends a registration, unless one is unanswered."""
-        if self._register_sent_at is None:
-            self._register_sent_at = time.monotonic()
+        if self._registration is None:
+            self._registration = Deadline(self.connection.traffic)
             self.connection.say("REGISTER_REQUEST", self._address, **self._credentials)
 
     def on_registered(self, incarnation: int) -> float:
         """Records an accepted registration and returns when it was sent."""
         self.incarnation = incarnation
-        if self._register_sent_at is not None:
-            self.registered_at, self._register_sent_at = self._register_sent_at, None
+        if self._registration is not None:
+            self.registered_at, self._registration = self._registration.started_at, None
         return self.registered_at
 
     def poll(self) -> None:
         """Requests the member list."""
         self._polled_at = time.monotonic()
-        self._lists_sent_at.append(self._polled_at)
+        self._lists.append(Deadline(self.connection.traffic))
         self.connection.say("PEER_LIST_REQUEST", self._address)
 
     def on_list(self) -> float:
         """Records a member list and returns when it was requested. A seed answers these requests in order."""
-        return self._lists_sent_at.popleft() if self._lists_sent_at else time.monotonic()
+        return self._lists.popleft().started_at if self._lists else time.monotonic()
 
     def poll_order(self) -> tuple[int, float]:
         """Returns a sort key that polls seeds in turn, and puts those with unanswered requests last."""
-        return len(self._lists_sent_at), self._polled_at
+        return len(self._lists), self._polled_at
+
+    def is_registering(self) -> bool:
+        return self._registration is not None
+
+    def is_receiving_list(self) -> bool:
+        return bool(self._lists) and self.connection.partly_heard_at() is not None
 
     def overdue(self) -> str | None:
-        """Describes the request that has missed its deadline, if there is one."""
-        now = time.monotonic()
-        if self._register_sent_at is not None and now - self._register_sent_at > REGISTER_TIMEOUT:
+        """Describes the request that has missed its deadline, if there is one. Call it periodically."""
+        if self._registration is not None and self._registration.poll_expired(REGISTER_TIMEOUT):
             return f"no answer to the registration within {REGISTER_TIMEOUT:g} s"
-        if self._lists_sent_at and now - self._lists_sent_at[0] > LIST_TIMEOUT:
+        if self._lists and self._lists[0].poll_expired(LIST_TIMEOUT):
             return f"no member list within {LIST_TIMEOUT:g} s"
         return None

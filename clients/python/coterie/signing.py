@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from . import wire
-from .catalog import Service
+from .catalog import MemberRecords, Service
+from .history import Details
 from .instance_changes import InstanceChanges
 from .instances import HEALTH_VALUES, ServiceInstance
 from .records import Record
@@ -55,14 +56,9 @@ def set_campaigns(member: MemberId, sequence: int, campaigns: Mapping[int, str],
 
 
 def set_services(member: MemberId, sequence: int, services: Mapping[str, Service], is_draining: bool) -> Request:
-    entries = [
-        _text(name) + _number(services[name].port) + bytes([services[name].is_healthy]) for name in sorted(services)
-    ]
     listed = {name: {"port": service.port, "healthy": service.is_healthy} for name, service in services.items()}
     fields = {"sequence": sequence, "services": listed, "draining": is_draining}
-    return _request(
-        "COTERIE_SET_SERVICES", 3, member, fields, _number(sequence) + _list(entries) + bytes([is_draining])
-    )
+    return _request("COTERIE_SET_SERVICES", 3, member, fields, _number(sequence) + _services(services, is_draining))
 
 
 def set_record(member: MemberId, sequence: int, record: Record) -> Request:
@@ -108,6 +104,14 @@ def instance(item: ServiceInstance) -> bytes:
     return head + _list([_text(tag) for tag in item.tags]) + _pairs(item.metadata) + state
 
 
+def member_state(member: MemberId, run_id: int, details: Details, records: MemberRecords) -> bytes:
+    """Returns the bytes that one member contributes to the digest of a view and its catalog."""
+    advertised = records.advertised
+    head = _member(member) + _number(run_id) + _pairs(details.tags) + _number(details.updated)
+    services = _services(advertised.services, advertised.is_draining) + _pairs(advertised._reasons or {})
+    return head + services + instances(list(records.registered.instances.values()))
+
+
 def rumor(rumor_id: str, via: str | None) -> bytes:
     """Returns the signed bytes of a broadcast. Its ID covers the origin, the numbers and the content."""
     return _text(RUMOR_PURPOSE) + bytes.fromhex(rumor_id) + (b"\0" if via is None else b"\1" + _text(via))
@@ -125,6 +129,13 @@ def link(address: str, run_id: int) -> bytes:
 
 def _request(kind: str, variant: int, member: MemberId, fields: wire.Json, body: bytes) -> Request:
     return Request(kind, {**id_fields(member), **fields}, _text(_PURPOSE) + _number(variant) + _member(member) + body)
+
+
+def _services(services: Mapping[str, Service], is_draining: bool) -> bytes:
+    entries = [
+        _text(name) + _number(services[name].port) + bytes([services[name].is_healthy]) for name in sorted(services)
+    ]
+    return _list(entries) + bytes([is_draining])
 
 
 def _member(member: MemberId) -> bytes:

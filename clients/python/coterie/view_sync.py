@@ -1,7 +1,8 @@
 """Keeps the view current through extended sessions, and decides which seeds to believe.
 
-The member registers on every session. The seed's pushes count once the session is *trusted*, which means that the seed
-has the history of the view. All seeds may have been restored from older copies, so a new session gets this check:
+The member registers on one session at a time, so that it downloads the view once. A seed's pushes count once its
+session is *trusted*, which means that the seed has the history of the view. All seeds may have been restored from older
+copies, so the session of a registration gets this check:
 
 1. A linearizable read must not be older than the view.
 2. The seed's changes must lead from the view to the members that its admission listed. If changes cannot lead there,
@@ -9,8 +10,10 @@ has the history of the view. All seeds may have been restored from older copies,
 3. The seed's leaders and topics must continue those that the member had when it sent the read. The member subscribes
    only on a trusted session, so this step follows the trust. The member compares each part before it acts on that part.
 
+From version 7, `resume` rebuilds the admission of a member that has a view, and the check uses that result.
+
 `rollback` has the comparisons. A rollback restarts every seed. A session therefore needs no check if a seed that has
-passed all steps has answered since the session opened.
+passed all steps has answered since the session opened. The member binds such a session with `OPEN`.
 
 The handlers of pushes run in `steps`. No other session's message is handled during their pauses, except a lease's
 renewal. Everything else that invalidates their work closes the session, which abandons it.
@@ -27,16 +30,20 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Protocol
 
-from . import clusters, pushes, wire
+from . import admission, clusters, pushes, wire
 from .catalog import Catalog, CatalogUpdate, records_of, restrict
 from .history import History, Roster
 from .push_session import Check, PushSession
+from .resume import Push, Resume
 from .rollback import Part, Replicated, contradicts, went_back
 from .seed_table import SeedTable
 from .session import Session
 from .signing import id_fields, parse_id
 from .steps import Steps
 from .view import Change, MemberId, View
+
+BIND_INTERVAL = 0.1
+"""Seconds between two checks of the sessions that are not trusted yet. The bytes of a partial frame cause no poll."""
 
 _log = logging.getLogger("coterie")
 
@@ -117,6 +124,7 @@ class ViewSync:
 
     def on_pong(self, session: PushSession, is_ready: bool) -> None:
         sent_at = session.on_pong()
+        session.lacks_quorum = not is_ready
         session.is_ready = is_ready and session.cluster is not None and session.cluster == self.clusters.own
         session.is_settled = is_ready and session.trusted_at is not None and sent_at >= session.trusted_at
         if session.is_ready:
@@ -145,11 +153,21 @@ class ViewSync:
         elif kind == "COTERIE_CATALOG":
             session.services = replace(session.services, advertisements=dict(message["members"]))
         elif kind == "COTERIE_CLUSTER" and message["cluster"] is not None:
+            if session.cluster is None:
+                # The answers to these pings save the check.
+                for other in self.trusted():
+                    other.pinged_at = -math.inf
             session.cluster = wire.text(message["cluster"])
+        elif kind == "COTERIE_OFFER" and session.awaits_offer:
+            self._on_offer(session)
+        elif kind in ("COTERIE_VIEW", "COTERIE_CHANGES") and session.resume is not None:
+            yield from session.resume.on_push(message, session.services)
+        elif kind == "COTERIE_RESUMED" and session.resume is not None:
+            yield from self._on_resumed(session, session.resume, message)
         elif kind == "COTERIE_ADMITTED":
             yield from self._on_admitted(session, message)
         elif kind == "COTERIE_CONFIRMED" and session.check is not None and session.check.awaits == "read":
-            self._on_confirmed(session, session.check, int(message["epoch"]), bool(message["is_member"]))
+            yield from self._on_confirmed(session, session.check, int(message["epoch"]), bool(message["is_member"]))
         elif kind == "COTERIE_VIEW" and session.incarnation is not None:
             yield from self._on_view(session, message, MemberId(self._host.address, session.incarnation))
         elif kind == "COTERIE_CHANGES":
@@ -181,7 +199,7 @@ class ViewSync:
         return self.clusters.own if self._host._view.epoch else None
 
     def poll(self) -> float:
-        """Continues the checks, and registers on the sessions of this member's cluster. Returns when to repeat."""
+        """Continues the checks, and binds the sessions of this member's cluster. Returns when to repeat."""
         self._repeat_overtaken_checks()
         self._compare_pushed()
         named = {session: session.cluster for session in self.sessions() if session.cluster is not None}
@@ -196,16 +214,29 @@ class ViewSync:
                     self._host._problems[session.seed] = f"belongs to cluster {cluster}; check the seed list"
                 # On the next connection, the seed says how its cluster relates to this member's. Closing also drops
                 # a late admission by a cluster that this member chose earlier.
-                if not is_choosing or session.has_registered:
+                if not is_choosing or session.bound_at is not None:
                     session.connection.close()
-            elif not session.has_registered:
-                self.clusters.record_own(session.seed)
-                session.connection.say("COTERIE_CLUSTER", cluster=cluster)
+        due_at = self._poll_bindings([session for session, cluster in named.items() if cluster == self.clusters.own])
+        is_waiting = is_choosing and time.monotonic() < self.clusters.choose_at
+        return min(due_at, self.clusters.choose_at) if is_waiting else due_at
+
+    def _poll_bindings(self, sessions: list[PushSession]) -> float:
+        """Opens the sessions that need no check. Registers on another if none progresses. Returns when to repeat."""
+        history = self._host._history
+        for session in (it for it in sessions if it.bound_at is None):
+            self.clusters.record_own(session.seed)
+            if session.lacks_quorum is False and not history.is_joining and self._is_vouched_for(session):
+                session.connection.say("COTERIE_CLUSTER", cluster=session.cluster)
+                session.open(history.roster.incarnation, history.roster.epoch)
+                self._trust(session)
+            elif not admission.waits_for_others(session, sessions):
+                session.connection.say("COTERIE_CLUSTER", cluster=session.cluster)
                 session.register()
-                # The answers to these pings normally arrive before the admission, and save the check.
-                for other in self.trusted():
-                    other.pinged_at = -math.inf
-        return self.clusters.choose_at if is_choosing and time.monotonic() < self.clusters.choose_at else math.inf
+        admission.cancel_second_downloads(sessions)
+        return time.monotonic() + BIND_INTERVAL if any(it.trusted_at is None for it in sessions) else math.inf
+
+    def _is_vouched_for(self, session: PushSession) -> bool:
+        return session.opened_at <= self._vouched_at and self._can_apply_changes()
 
     def _on_other_cluster(self, seed: str, cluster: str, is_successor: bool) -> None:
         host, own = self._host, self.clusters.own
@@ -225,19 +256,43 @@ class ViewSync:
             host._history.on_diverged()
             host._rejoin("cluster_changed")
 
-    # ---- the check of a new session ----
+    # ---- the admission ----
+
+    def _on_offer(self, session: PushSession) -> None:
+        host, session.lacks_quorum = self._host, False
+        if session.incarnation is not None:
+            # `History.check` has repeated the registration.
+            session.fetch(None)
+        elif admission.waits_for_others(session, [it for it in self.sessions() if not it.awaits_offer]):
+            session.decline_offer()
+        elif self._can_apply_changes() and not host._history.has_diverged:
+            session.fetch(Resume(host.address, host._history.roster, host._view, self.catalog))
+        else:
+            session.fetch(None)
+
+    def _on_resumed(self, session: PushSession, resume: Resume, message: wire.Json) -> Steps[None]:
+        if (roster := (yield from resume.finish(message, session.run_id))) is None:
+            return session.fetch(None)
+        yield from self._check_admission(session, roster, resume.catalog, resume.only_push)
 
     def _on_admitted(self, session: PushSession, message: wire.Json) -> Steps[None]:
-        host, history = self._host, self._host._history
-        own = MemberId(host.address, int(message["incarnation"]))
-        held = history.roster
-        roster = yield from pushes.build_roster(message, own, held)
+        own = MemberId(self._host.address, int(message["incarnation"]))
+        roster = yield from pushes.build_roster(message, own, self._host._history.roster)
         if roster is None:
             raise ValueError(f"the admission of {own} does not list it")
         catalog = yield from session.services.apply(Catalog())
+        yield from self._check_admission(session, roster, catalog, None)
+
+    # ---- the check of a new session ----
+
+    def _check_admission(
+        self, session: PushSession, roster: Roster, catalog: Catalog, missed: Push | None
+    ) -> Steps[None]:
+        host, history = self._host, self._host._history
+        own, held = MemberId(host.address, roster.incarnation), history.roster
         is_contradiction = yield from self._contradicts(roster, catalog)
         session.on_registered(own.incarnation)
-        session.epoch = roster.epoch
+        session.epoch, session.resume, session.awaits_offer = roster.epoch, None, False
         is_new = history.is_joining or own.incarnation != held.incarnation
         # A join that came after the view has an incarnation above the view's epoch.
         has_diverged = (is_new and own.incarnation <= held.epoch) or is_contradiction
@@ -256,17 +311,17 @@ class ViewSync:
             self._take(session, roster, catalog)
             self._trust(session)
         elif is_new and self._listener.known_states():
-            self._read(session, own, Check(roster, catalog, epoch=0))
+            self._read(session, own, Check(roster, catalog, 0, missed))
         elif is_new:
             # The view needs no read, because the join is in the log. The changes say how the missing members ended.
-            self._catch_up(session, Check(roster, catalog, epoch=0))
-        elif session.opened_at <= self._vouched_at and self._can_apply_changes():
+            yield from self._catch_up(session, Check(roster, catalog, 0, missed))
+        elif self._is_vouched_for(session):
             session.uncompared.clear()
             if roster.epoch > held.epoch:
-                session.connection.say("COTERIE_CHANGES_SINCE", epoch=held.epoch)
+                session.request_changes(held.epoch)
             self._trust(session)
         elif session.trusted_at is None:
-            self._read(session, own, Check(roster, catalog, held.epoch))
+            self._read(session, own, Check(roster, catalog, held.epoch, missed))
 
     def _read(self, session: PushSession, own: MemberId, check: Check) -> None:
         session.check, session.uncompared = check, self._listener.known_states()
@@ -305,7 +360,7 @@ class ViewSync:
         """Returns whether a seed's whole view, or the catalog that came with it, belongs to another history."""
         return _differs(roster, catalog, self._host._history.roster, self._host._view, self.catalog)
 
-    def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> None:
+    def _on_confirmed(self, session: PushSession, check: Check, epoch: int, is_member: bool) -> Steps[None]:
         if went_back(check.epoch, epoch) or (not is_member and epoch <= self._host._view.epoch):
             self._on_diverged(session, epoch)
         elif not is_member:
@@ -313,17 +368,22 @@ class ViewSync:
         else:
             if session.opened_at > self._vouched_at:
                 self._listener.on_history_read()
-            self._catch_up(session, check)
+            yield from self._catch_up(session, check)
 
     def _can_apply_changes(self) -> bool:
         """A basic list has no tags, and the lost seeds may have sent changes that a successor cluster never had."""
         return self._host._history.roster.details is not None and self._host._view.cluster == self.clusters.own
 
-    def _catch_up(self, session: PushSession, check: Check) -> None:
+    def _catch_up(self, session: PushSession, check: Check) -> Steps[None]:
         # An admission that is older than the view cannot show whether the changes lead to the seed's members.
         if self._can_apply_changes() and check.roster.epoch >= check.epoch:
-            session.check = replace(check, awaits="changes", sent_at=time.monotonic())
-            session.connection.say("COTERIE_CHANGES_SINCE", epoch=self._host._view.epoch)
+            session.check = replace(check, missed=None, awaits="changes", sent_at=time.monotonic())
+            if check.missed is None:
+                return session.connection.say("COTERIE_CHANGES_SINCE", epoch=self._host._view.epoch)
+            # The member has ignored the pushes that arrived during the read.
+            session.connection.say("COTERIE_CHANGES_SINCE", epoch=check.roster.epoch)
+            session.services = check.missed.services
+            yield from self.on_message(session, check.missed.message)
         else:
             session.check = replace(check, awaits="view", sent_at=time.monotonic())
             session.connection.say("COTERIE_VIEW_REQUEST", linearizable=True)
@@ -331,7 +391,7 @@ class ViewSync:
     def _check_changes(self, session: PushSession, check: Check, message: wire.Json) -> Steps[None]:
         host, history = self._host, self._host._history
         if not self._can_apply_changes():
-            return self._catch_up(session, check)
+            return (yield from self._catch_up(session, check))
         batch = yield from pushes.apply(history.roster, host._view, host.address, message)
         catalog = yield from session.services.apply(self.catalog)
         # The changes carry no services for a member whose later updates changed only its tags.
@@ -358,13 +418,16 @@ class ViewSync:
             self._trust(session)
         else:
             # A basic session has supplied a newer list.
-            self._catch_up(session, check)
+            yield from self._catch_up(session, check)
 
     def _trust(self, session: PushSession) -> None:
         self._host._problems.pop(session.seed, None)
         self._vouch(session, session.registered_at)
         # The answer to this ping follows the leaders and the missed changes.
         session.check, session.trusted_at, session.pinged_at = None, time.monotonic(), -math.inf
+        # The other seeds have probably found the quorum too.
+        for other in (it for it in self.sessions() if it.lacks_quorum):
+            other.pinged_at = -math.inf
         self._adopt_seed_list(session)
 
     def _on_diverged(self, session: PushSession, epoch: int) -> None:
@@ -418,7 +481,7 @@ class ViewSync:
             return
         # A check needs whole records, because the member's own copies may belong to another history.
         if message["previous"] > host._view.epoch or (check is not None and session.services.changes):
-            return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
+            return session.request_changes(host._view.epoch)
         if check is not None:
             yield from self._check_changes(session, check, message)
         session.epoch = max(session.epoch, int(message["epoch"]))
@@ -430,7 +493,7 @@ class ViewSync:
             return host._on_removed()
         services = yield from session.services.expand(self.catalog)
         if services is None:
-            return session.connection.say("COTERIE_CHANGES_SINCE", epoch=host._view.epoch)
+            return session.request_changes(host._view.epoch)
         self._next_catalog = yield from services.apply(self.catalog)
         # A shard may have had another owner within the batch.
         host._replay_shards(batch.deltas)

@@ -9,7 +9,7 @@ import ssl
 import time
 from typing import Any, Iterable, Mapping, Optional, Union
 
-from . import seed_list, sockets
+from . import progress, seed_list, sockets
 
 FRAME_BYTES_MAX = 2 << 20
 WAITING_BYTES_MAX = 8 << 20
@@ -23,6 +23,9 @@ DRAIN_TIME_MAX = 5.0
 
 CLOSE_TIMEOUT = 1.0
 """Seconds that a closed connection gets to send its buffer and to end TLS, before it is aborted."""
+
+SLOW_FRAME_TIME = 0.1
+"""Seconds after a frame from which further bytes show a slow one. It exceeds the resolution of the kernel's clock."""
 
 ADDRESS_LENGTH_MAX = 260
 """The longest host name with a port. It bounds the size of the tables that keep a number of received addresses."""
@@ -155,6 +158,10 @@ class Connection:
         """The length of the latest frame's payload."""
         self._is_within_frame = False
         """Whether only that length has been read. A cancelled `hear` can then be repeated."""
+        self._payload = bytearray()
+        """The part of that frame's payload that has arrived."""
+        self._read_bytes = self._written_bytes = 0
+        self._read_at = self.heard_at
         # Some event loops accept connections without calling the listener's `accept`.
         sockets.track(self)
 
@@ -167,13 +174,22 @@ class Connection:
 
     @classmethod
     async def open(cls, address: str, timeout: float, tls: Optional[ssl.SSLContext] = None) -> Connection:
+        """Connects. TCP and TLS each get `timeout` seconds, because each takes a round trip."""
         host, port = split(address)
+        connected = await asyncio.wait_for(sockets.connect(host, port), timeout)
+        is_owned = True
 
-        async def connect() -> Connection:
-            connected = await sockets.connect(host, port)
+        async def start() -> Connection:
+            nonlocal is_owned
+            is_owned = False
             return cls(*await asyncio.open_connection(sock=connected, ssl=tls, server_hostname=host if tls else None))
 
-        return await asyncio.wait_for(connect(), timeout)
+        try:
+            return await asyncio.wait_for(start(), timeout)
+        finally:
+            # A cancellation can precede the start of the transport, which otherwise closes the socket.
+            if is_owned:
+                connected.close()
 
     def certificate(self) -> Optional[bytes]:
         """What the other end has shown, where it speaks TLS."""
@@ -193,6 +209,7 @@ class Connection:
         if not frames or self.is_closed or self._writer.is_closing():
             return
         self._writer.write(frames)
+        self._written_bytes += len(frames)
         self.written_at = time.monotonic()
         if self.backlog() > WAITING_BYTES_MAX:
             self._abort()
@@ -200,6 +217,20 @@ class Connection:
     def backlog(self) -> int:
         """Returns the bytes that wait to be sent."""
         return 0 if self.is_closed or self._writer.is_closing() else self._writer.transport.get_write_buffer_size()
+
+    def traffic(self) -> progress.Traffic:
+        """Returns the kernel's counters, or else those of the stream, which advance by whole TLS records."""
+        if self.fileno() != -1 and (counted := progress.kernel_traffic(self._socket)):
+            return counted
+        unsent = self.backlog()
+        return progress.Traffic(self._read_bytes, self._read_at, self._written_bytes - unsent, unsent)
+
+    def partly_heard_at(self) -> Optional[float]:
+        """Returns when the latest bytes of a slow frame arrived, or None if there is no such frame."""
+        slow_from = self.heard_at + SLOW_FRAME_TIME
+        if time.monotonic() > slow_from and (received_at := self.traffic().received_at) > slow_from:
+            return received_at
+        return None
 
     async def drain(self) -> bool:
         """Waits while the other end has much to read. Returns False after a timeout or an error."""
@@ -226,7 +257,13 @@ class Connection:
                 self._is_within_frame = True
             if self.frame_bytes > FRAME_BYTES_MAX:
                 return None
-            payload = await self._reader.readexactly(self.frame_bytes)
+            while missing := self.frame_bytes - len(self._payload):
+                if not (part := await self._reader.read(missing)):
+                    return None
+                self._payload += part
+                self._read_bytes += len(part)
+                self._read_at = time.monotonic()
+            payload, self._payload = bytes(self._payload), bytearray()
             self._is_within_frame = False
         except (OSError, EOFError, ValueError) as error:
             _drop_traceback(error)

@@ -2,10 +2,13 @@
 
 import asyncio
 import copy
+import hashlib
 import json
 from dataclasses import dataclass
 
 from simulated_loop import Connection
+
+from coterie import catalog, pushes, signing
 
 HOST = "127.0.0.1"
 SEED_PORTS = 5000
@@ -163,6 +166,15 @@ class Log:
         batch = {"previous": previous, "epoch": self.epoch, "changes": changes}
         return [("CATALOG", {"members": services}), ("CHANGES", batch)]
 
+    def digest(self):
+        total = 0
+        for port, member in self.members.items():
+            services = [catalog.parse_advertisement(self.services[port])[1]] if port in self.services else []
+            details, records = pushes.parse_member(member)[2], catalog.MemberRecords(*services)
+            state = signing.member_state(signing.parse_id(member), member["life"], details, records)
+            total += int.from_bytes(hashlib.sha256(state).digest()[:8], "big")
+        return f"{total % 2**64:016x}"
+
     def seed_list(self):
         return [("SEEDS", {"since": self.seeds_since, "seeds": list(map(seed_address, self.seeds)), "keys": {}})]
 
@@ -189,7 +201,8 @@ class Session:
         self.connection = Connection(seed_address(seed.number), self.on_request)
         self.member = None
         self.sent_epoch = None
-        self.has_topic = False
+        self.has_topic = self.holds_view = False
+        self.offered = None
 
     def send(self, messages):
         for kind, fields in messages:
@@ -209,7 +222,7 @@ class Session:
                 self.sent_epoch = log.epoch
             self.send(log.seed_list() + log.leaders())
             self.send(log.group.push(log.has_leases) if self.has_topic else [])
-            if not log.has(self.member):
+            if not log.has(self.member) and self.member["incarnation"] <= log.epoch:
                 self.close(reason="ended", epoch=log.epoch)
 
     def on_request(self, request):
@@ -217,7 +230,7 @@ class Session:
             return
         kind, log = request["type"].removeprefix("COTERIE_"), self.seed.log
         if kind == "EXTEND":
-            self.send([("EXTENDED", {"version": 4 if "version-4" in self.seed.flags else 5})])
+            self.send([("EXTENDED", {"version": 4 if "version-4" in self.seed.flags else self.seeds.version})])
         elif kind == "PING":
             self.on_ping(request.get("nonce"))
         elif kind == "CLUSTER" and log is not None:
@@ -226,6 +239,13 @@ class Session:
             else:
                 is_successor = request["cluster"] in log.predecessors
                 self.close(reason="recovered" if is_successor else "other_cluster", cluster=log.cluster)
+        elif kind == "HOLD_VIEW":
+            self.holds_view = True
+        elif kind == "FETCH":
+            self.admit(request.get("epoch"))
+        elif kind == "OPEN":
+            self.member, self.sent_epoch = id_of(request), request["epoch"]
+            self.push()
         elif kind == "CHANGES_SINCE":
             self.send(log.changes_since(request["epoch"]))
         elif kind == "SUBSCRIBE":
@@ -281,9 +301,22 @@ class Session:
         if log.members.get(port, {}).get("life") != life:
             log.join(port, life)
             self.seeds.push()
-        self.member, self.sent_epoch = log.members[port], log.epoch
+        self.offered = log.members[port]
+        if self.holds_view:
+            self.send([("OFFER", {})])
+        else:
+            self.admit(None)
+
+    def admit(self, since):
+        log, own = self.seed.log, {"incarnation": self.offered["incarnation"]}
+        self.member, self.sent_epoch = self.offered, log.epoch
         self.send([("REJOINING", {})] if "rejoining" in self.seed.flags else [])
-        self.send(log.view("ADMITTED", incarnation=self.member["incarnation"]) + log.seed_list() + log.leaders())
+        if since is None:
+            self.send(log.view("ADMITTED", **own))
+        else:
+            self.send(log.changes_since(since) if since < log.epoch else [])
+            self.send([("RESUMED", {**own, "epoch": log.epoch, "digest": log.digest()})])
+        self.send(log.seed_list() + log.leaders())
 
 
 class Seeds:
@@ -291,7 +324,7 @@ class Seeds:
 
     def __init__(self):
         self.logs, self.running, self.sessions = {"empty": None}, {}, []
-        self.update_count, self.cluster_version = 0, 5
+        self.update_count, self.cluster_version, self.version = 0, 5, 5
 
     def connect(self, address):
         if address not in self.running:

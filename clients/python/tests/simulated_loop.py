@@ -6,7 +6,7 @@ import selectors
 import traceback
 from unittest import mock
 
-from coterie import wire
+from coterie import progress, wire
 
 
 class Clock(selectors.SelectSelector):
@@ -31,6 +31,10 @@ class Connection:
 
     def remote(self):
         return self.address
+
+    def traffic(self):
+        """Frames take no time here, so there is never a transfer."""
+        return progress.Traffic(0, 0.0, 0, 0)
 
     def say(self, kind, *places, **fields):
         message = {key: value for place in (*places, fields) for key, value in place.items()}

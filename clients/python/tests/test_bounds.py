@@ -60,7 +60,7 @@ class BoundsTest(unittest.TestCase):
         self.assertFalse(parser._kept)
 
     def test_parts_of_each_message_are_bounded(self):
-        session = push_session.PushSession(seed_address(1), None, OWN_ADDRESS, {}, dict)
+        session = push_session.PushSession(seed_address(1), None, OWN_ADDRESS, {"life": 1}, dict)
         for more in [True] * 63 + [False] + [True] * 64:
             session.assemble({"more": more}, 1 << 20)
         with self.assertRaisesRegex(ValueError, "parts of a message exceed"):

@@ -16,8 +16,8 @@ import coterie.aio
 CASES = ROOT / "peer/tests/conformance/cases.txt"
 OWN_ADDRESS = f"{HOST}:6001"
 
-RNG_SEEDS = range(2)
-"""The client's random delays decide the order in which the sessions open."""
+RUNS = ((0, 5), (1, 5), (0, 7))
+"""The seed of the client's random delays, which decide the order in which the sessions open, and the seeds' version."""
 
 
 def read_cases():
@@ -150,10 +150,11 @@ class ConformanceTest(unittest.TestCase):
         cases = read_cases()
         self.assertTrue(cases)
         for name, steps in cases.items():
-            for rng_seed in RNG_SEEDS:
+            for rng_seed, version in RUNS:
                 with (
-                    self.subTest(name, rng_seed=rng_seed),
+                    self.subTest(name, rng_seed=rng_seed, version=version),
                     mock.patch("coterie.history._random", random.Random(rng_seed)),
                 ):
                     seeds = Seeds()
+                    seeds.version = version
                     simulated_loop.run(self.play(steps, seeds), seeds.connect)

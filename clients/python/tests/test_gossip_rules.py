@@ -163,6 +163,16 @@ class RepairTest(unittest.TestCase):
         self.net.run(10)
         self.assertEqual([node.count("rumor") for node in self.net.nodes.values()], [0, 1, 1, 1])
 
+    def test_slow_transfers_cause_no_third_request_and_postpone_the_notice(self):
+        relays = [self.relay, *(self.net.join(self.origin, self.far) for _ in range(3))]
+        self.net.drops = lambda _, receiver, message: receiver is self.far and message["op"] in ("rumor", "served")
+        self.far.core.handle_receiving({it.address for it in relays})
+        self.net.send(self.origin, bytes(core.FLOODED_BYTES_MAX + 1))
+        self.net.run(115)
+        self.assertEqual((sum(it.count("request") for it in relays), self.far.losses), (2, []))
+        self.net.run(15)
+        self.assert_outcome(self.far, [], [("unrepaired", 1)])
+
     def test_new_member_relays_history_without_delivery_or_notice(self):
         self.net.send(self.origin, b"expired")
         self.net.run(130)
@@ -352,7 +362,8 @@ class LinkTargetTest(unittest.TestCase):
     def candidates(self, count, kind="json", syncs=True, up_at=0, heard_at=100):
         table = links.Links()
         for number in range(count):
-            table[f"{kind}{number}"] = links.Link(up_at, None, [mock.Mock(heard_at=heard_at)], syncs)
+            connection = mock.Mock(heard_at=heard_at, partly_heard_at=lambda: None)
+            table[f"{kind}{number}"] = links.Link(up_at, None, [connection], syncs)
         return table.candidates(100, 4, [*table, "json", "rust"], lambda it: it.startswith("rust"), lambda _: None)
 
     def test_repairing_new_and_native_links_count(self):

@@ -254,7 +254,7 @@ class SeedFaultTest(FaultTest):
             await member.register(CANARY, DEADLINE)
         self.kill(seed)
         self.restart(nodes, [argument for argument in seed.args if argument not in ("--max-cluster-version", "4")])
-        await until(lambda: [it for it in member._extension.sync.trusted() if it.version == 6], "a new session")
+        await until(lambda: [it for it in member._extension.sync.trusted() if it.version == 7], "a new session")
         with self.assertRaisesRegex(coterie.UnsupportedError, "rejected the request: .*coterie upgrade"):
             await member.register(CANARY, DEADLINE)
         await self.ask(nodes, "upgrade")

@@ -248,7 +248,7 @@ class AsyncioTest(FaultTest):
         self.kill_seed(nodes)
         self.restart(nodes, without=limit)
         sync = member._extension.sync
-        await until(lambda: [it for it in sync.trusted() if it.version == 6 and it.is_settled], "a newer session")
+        await until(lambda: [it for it in sync.trusted() if it.version == 7 and it.is_settled], "a newer session")
         with self.assertRaisesRegex(coterie.UnsupportedError, "need cluster version 5.* run `coterie upgrade`"):
             await member.shard_group("jobs", 1).join(DEADLINE)
         await self.ask(nodes, "upgrade")

@@ -6,9 +6,11 @@ import unittest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from test_member import ROOT
 
-from coterie import own_instances, signing
-from coterie.catalog import Service
-from coterie.instances import parse_instance
+from coterie import MemberId, ServiceInstance, View, own_instances, signing, steps
+from coterie.catalog import Advertisement, Catalog, MemberRecords, Service
+from coterie.history import Details, Roster
+from coterie.instances import Registration, parse_instance
+from coterie.resume import Resume
 from coterie.run_key import RunKey
 from coterie.shard_group import candidacies
 
@@ -37,6 +39,22 @@ def build(message):
 
 
 class SigningTest(unittest.TestCase):
+    def test_digest_matches_the_vector_of_the_nodes(self):
+        # common/src/message/transfer.rs has the same vector.
+        own, other = MemberId("10.0.0.9:6001", 4), MemberId("[::1]:6001", 3)
+        details = dict.fromkeys((own.address, other.address), Details({"role": "web"}, 8, True))
+        roster = Roster(9, 4, {other.address: (3, 7)}, details)
+
+        def check(port, expected):
+            registered = Registration({"api": ServiceInstance("api", port)})
+            records = MemberRecords(Advertisement({"web": Service(80, True)}), registered)
+            resume = Resume(own.address, roster, View.of(9, [own, other]), Catalog(9, {}, {own: records}))
+            resumed = {"incarnation": 4, "epoch": 9, "digest": "72d40f7b982a6b58"}
+            self.assertEqual((yield from resume.finish(resumed, 7)), expected)
+
+        steps.finish(check(81, roster))
+        steps.finish(check(82, None))
+
     def test_requests_match_vectors(self):
         page = (ROOT / "docs/reference/wire-extension.md").read_text(encoding="utf-8")
         messages = [json.loads(line) for line in page.split("```vectors\n")[1].split("```")[0].splitlines()[1::2]]

@@ -176,6 +176,10 @@ class Gossip:
         """Sends no rumors or summaries to a neighbour until the next `handle_link`."""
         self._links[neighbour].is_congested = True
 
+    def handle_receiving(self, neighbours: set[str]) -> None:
+        """Takes the neighbours from which a slow frame is arriving."""
+        self._fetcher.receiving = neighbours
+
     def handle_link_lost(self, neighbour: str) -> None:
         self._links.pop(neighbour, None)
         self._fetcher.remove(neighbour)
@@ -326,7 +330,7 @@ class Gossip:
         for neighbour, origin, spans in self._fetcher.poll(now):
             listed = [span._asdict() for span in spans]
             self._send(neighbour, frames.sync("request", origin=signing.id_fields(origin), spans=listed))
-        self._effects.extend(self.origins.poll_losses(now, self._fetcher.is_offered))
+        self._effects.extend(self.origins.poll_losses(now, self._fetcher.is_offered, self._fetcher.transfers))
         if now >= self._sweep_at:
             self._sweep_at = now + SWEEP_INTERVAL
             self.cache.evict(now)

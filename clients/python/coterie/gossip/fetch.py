@@ -1,7 +1,8 @@
 """Requests the rumors that neighbours offer and this member lacks.
 
 One neighbour at a time is asked for an origin's rumors, so a large rumor arrives once. An offer is only a hint. A false
-one costs one request, and delays the other neighbours by `REQUEST_TIMEOUT` at most.
+one costs one request, and delays the other neighbours by `REQUEST_TIMEOUT` at most. If the transfer is slow, a second
+neighbour is asked, which may be faster. If both are slow, a third copy would only add to the load.
 """
 
 from __future__ import annotations
@@ -19,6 +20,9 @@ from .sequences import RANGES_MAX, Span
 
 REQUEST_TIMEOUT = 2.0
 """Seconds after which another neighbour is asked too."""
+
+TRANSFERS_MAX = 2
+"""The number of slow transfers for one origin at which no further neighbour is asked."""
 
 SLOW_ANSWER_FACTOR = 8
 """After an answer, other neighbours are preferred for this multiple of its duration."""
@@ -61,6 +65,8 @@ class Fetcher:
         self._origins, self._keys = origins, keys
         self._suppliers: dict[str, _Supplier] = {}
         self.due_at = math.inf
+        self.receiving: set[str] = set()
+        """The neighbours from which a slow frame is arriving."""
 
     def restart(self, neighbour: str) -> None:
         """Adds a neighbour, or repeats the requests to one whose connection may have lost frames."""
@@ -97,6 +103,11 @@ class Fetcher:
         offers = (supplier.offers.get(origin) for supplier in self._suppliers.values())
         return any(offer and offer.span.low <= number <= offer.span.high for offer in offers)
 
+    def transfers(self, origin: MemberId) -> int:
+        """Returns the number of slow frames that may be rumors of `origin`."""
+        linked = self.receiving & self._suppliers.keys()
+        return sum(it == origin.address or origin in self._suppliers[it].requests for it in linked)
+
     def poll(self, now: float) -> Iterator[tuple[str, MemberId, list[Span]]]:
         """Yields the neighbour, the origin and the spans of each request that is due, and records it as sent."""
         if now < self.due_at:
@@ -118,6 +129,8 @@ class Fetcher:
                     not_before, high = offer.wait_for_origin(now, lowest)
                 if now < (not_before := max(not_before, busy.get(origin, now))):
                     self.due_at = min(self.due_at, not_before)
+                elif self.transfers(origin) >= TRANSFERS_MAX:
+                    self.due_at = min(self.due_at, now + REQUEST_TIMEOUT)
                 elif origin not in supplier.requests:
                     busy[origin] = now + REQUEST_TIMEOUT
                     supplier.requests[origin] = now

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from .. import detector, keepalive
+from .. import detector, keepalive, progress
 from ..wire import Connection
 
 BASIC_AFTER = 2.0
 """Seconds in which a new link must begin the exchange. After them, its neighbour counts as basic."""
 
 SILENT_AFTER = 3.0
-"""Seconds after a ping was due at which a link without a frame no longer counts."""
+"""Seconds after a ping was due at which a link without traffic no longer counts."""
 
 BASIC_LINKS_MAX = 8
 """The number of basic links at which only Rust peers are dialled, because another JSON member may be basic too."""
@@ -35,6 +35,7 @@ class Link:
     """The run ID that TLS has proved, or None in an insecure cluster."""
     connections: list[Connection] = field(default_factory=list)
     """Two members that dial each other have two connections. This member writes to the last."""
+    round_trip: detector.RoundTrip = field(default_factory=detector.RoundTrip, kw_only=True)
     syncs: bool = False
     """Whether the neighbour has sent `begin` on a trusted connection that is still open."""
     is_congested: bool = False
@@ -51,7 +52,7 @@ class Link:
 
     def is_silent(self, now: float, idle_time: float | None) -> bool:
         ping_after = keepalive.PING_AFTER if idle_time is None else max(idle_time, detector.NATIVE_IDLE)
-        return all(now - it.heard_at > ping_after + SILENT_AFTER for it in self.connections)
+        return all(now - (it.partly_heard_at() or it.heard_at) > ping_after + SILENT_AFTER for it in self.connections)
 
 
 class Links(dict[str, Link]):
@@ -70,6 +71,11 @@ class Links(dict[str, Link]):
         if link is None or connection in link.connections:
             return link
         return link if link.run_id is not None and self.begun.get(connection) == link.run_id else None
+
+    def receiving(self, now: float) -> set[str]:
+        """Returns the neighbours from which a slow frame is arriving."""
+        times = ((address, it.partly_heard_at()) for it, address in self.claimed.items() if self.of(it) is not None)
+        return {address for address, at in times if at is not None and now - at < progress.PAUSE_MAX}
 
     def awaiting_dial(self, run_id_at: Callable[[str], int | None]) -> list[str]:
         """Returns the members that have proved an inbound connection, and get no gossip yet."""

@@ -24,7 +24,7 @@ REPAIR_TIME = 5.0
 """Seconds that a gap may stay without progress before it is reported."""
 
 REPAIR_TIME_MAX = 30.0
-"""Seconds that a gap may stay at most, so that false offers cannot postpone the notice."""
+"""Seconds that a gap may stay without a transfer, so that false offers cannot postpone the notice."""
 
 
 @dataclass(slots=True)
@@ -140,17 +140,18 @@ class Origin:
             self._wait = now, Span(low, span.high)
         return self._wait is not None
 
-    def check_wait(self, now: float, is_offered: Callable[[MemberId, int], bool]) -> int | None:
+    def check_wait(self, now: float, is_offered: Callable[[MemberId, int], bool], is_arriving: bool) -> int | None:
         """Returns the number of missed messages, or None if the wait continues.
 
-        It continues after progress, or if a neighbour offers the lowest absent number.
+        It continues after progress, while a rumor `is_arriving`, or if a neighbour offers the lowest absent number.
         """
         if self._wait is None:
             return 0
         since, span = self._wait
         owed = Span(max(span.low, self.first_owed()), span.high)
         low = self.seen.first_missing(owed.low)
-        if low <= owed.high and (low > owed.low or is_offered(self.id, low)) and now - since < REPAIR_TIME_MAX:
+        may_arrive = is_arriving or low > owed.low or is_offered(self.id, low)
+        if low <= owed.high and may_arrive and now - since < (RUMOR_AGE_MAX if is_arriving else REPAIR_TIME_MAX):
             self._wait = since, Span(low, span.high)
             return None
         self._wait, self._settled = None, span.high

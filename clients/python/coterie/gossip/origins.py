@@ -157,11 +157,13 @@ class Origins:
 
     # ---- losses and expiry ----
 
-    def poll_losses(self, now: float, is_offered: Callable[[MemberId, int], bool]) -> Iterator[Loss]:
+    def poll_losses(
+        self, now: float, is_offered: Callable[[MemberId, int], bool], transfers: Callable[[MemberId], int]
+    ) -> Iterator[Loss]:
         while self._checks and now >= self._checks[0][0]:
             if (origin := self.all.get(self._checks.popleft()[1])) is None:
                 continue
-            missed = origin.check_wait(now, is_offered)
+            missed = origin.check_wait(now, is_offered, transfers(origin.id) > 0)
             if missed is None or origin.start_wait(now):
                 self._checks.append((now + REPAIR_TIME, origin.id))
             if missed:

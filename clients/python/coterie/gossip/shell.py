@@ -64,7 +64,7 @@ class Broadcasts:
         self._sign: Sign | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._due_at = math.inf
-        self._sent_at = -math.inf
+        self._sent_at = self._receiving_checked_at = -math.inf
         self._has_sent_in_run = False
         """Whether the member has broadcast since it took its run ID. Before the admission, that uses its former ID."""
         self._not_sent_to_basic = 0
@@ -292,6 +292,9 @@ class Broadcasts:
             if link.is_congested and link.connection.backlog() <= DRAINED_BYTES:
                 self._restart(neighbour)
         now = time.monotonic()
+        if now >= self._receiving_checked_at + wire.SLOW_FRAME_TIME:
+            self._receiving_checked_at = now
+            self.core.handle_receiving(self.links.receiving(now))
         batches: dict[str, list[tuple[bytes, bool]]] = {}
         for effect in self.core.poll(now):
             if isinstance(effect, Send):
