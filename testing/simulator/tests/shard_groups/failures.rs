@@ -65,7 +65,7 @@ fn owners_continue_while_the_seeds_cannot_reach_each_other() {
 #[test]
 fn owner_whose_lease_lapses_gets_shards_under_new_tokens() {
     let timeline =
-        Timeline::of(&exclusive([(AT, Fault::Pause(Host::Peer(2), 1_050 * MS)), (AT + 2_000, Fault::Heal)]));
+        Timeline::of(&exclusive([(AT, Fault::Pause(Host::Peer(2), 950 * MS)), (AT + 2_000, Fault::Heal)]));
     assert_eq!((losses(&timeline, LossReason::LeaseLapsed), timeline.marks.get("rejoins")), (1, 0));
     let granted: Vec<u32> = timeline.grants_since(AT).iter().map(|grant| grant.shard).collect();
     assert!(timeline.shards_of(2, AT - 1).iter().all(|shard| granted.contains(shard)), "{granted:?}");
