@@ -1,7 +1,7 @@
 //! Failure-detection timeouts, all scaled from one base value.
 //!
 //! `--failure-timeout` scales every timeout that waits for a silent node. It also scales the Raft heartbeat interval,
-//! because each heartbeat must be answered before the next. Ping intervals, retries and work limits do not scale. One
+//! and with it the election timeouts. Ping intervals, retries and work limits do not scale. One
 //! setting therefore adapts a cluster to a slow network, or speeds up a test.
 
 use std::time::Duration;

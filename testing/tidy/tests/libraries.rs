@@ -50,7 +50,7 @@ fn libraries_stay_in_their_modules() {
                 "common/src/clock.rs",
                 "coterie/src/simulated.rs",
                 "coterie/src/testing.rs",
-                "testing/turmoil/src",
+                "testing/turmoil",
             ],
         ),
     ];

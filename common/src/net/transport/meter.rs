@@ -47,9 +47,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // The simulated network delivers each write at once, so a long one would show no progress.
-        #[cfg(coterie_simulated)]
-        let bytes = &bytes[..bytes.len().min(super::tcp::SEGMENT_BYTES as usize)];
+        let bytes = &bytes[..bytes.len().min(super::tcp::WRITE_BYTES_MAX)];
         let count = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes))?;
         self.meter.written.fetch_add(count as u64, Ordering::Relaxed);
         Poll::Ready(Ok(count))

@@ -35,7 +35,11 @@ pub const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// headers.
 ///
 /// Some tunnels and firewalls silently drop larger packets. Pings would then pass, but a member list never would.
-pub(super) const SEGMENT_BYTES: u32 = 1_220;
+const SEGMENT_BYTES: u32 = 1_220;
+
+/// The maximum size of one write. The simulated network delivers a write at once, so a long one would show no progress.
+pub(super) const WRITE_BYTES_MAX: usize =
+    if cfg!(coterie_simulated) { SEGMENT_BYTES as usize } else { usize::MAX };
 
 /// How long to retry binding an address that the previous process, or its child, still holds.
 const IN_USE_MAX: Duration = Duration::from_secs(1);
