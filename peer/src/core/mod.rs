@@ -102,7 +102,7 @@ pub struct Peer {
     shard_groups: ShardGroups,
     /// Until when a requested stop waits for the application to release its shards.
     stop_deadline: Option<Instant>,
-    /// Until when that stop then waits for the seeds to commit the failures of campaigns and candidacies.
+    /// Until when that stop then waits for the seeds to commit the failures of work, or to send an offered admission.
     report_deadline: Option<Instant>,
     rejoin: Rejoin,
     /// Whether the application reads the catalog.

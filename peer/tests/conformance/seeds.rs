@@ -251,13 +251,13 @@ impl Seeds {
                 self.sessions.get_mut(&slot).unwrap().has_topic = !self.seed(slot).start.has("topics-once");
             }
             SessionMessage::Transfer(TransferMessage::Hold) => {
-                self.sessions.get_mut(&slot).unwrap().holds_view = true
+                self.sessions.get_mut(&slot).unwrap().holds_view = true;
             }
             SessionMessage::Transfer(TransferMessage::Fetch(epoch)) => {
-                self.admit(slot, self.sessions[&slot].offered.unwrap(), epoch)
+                self.admit(slot, self.sessions[&slot].offered.unwrap(), epoch);
             }
             SessionMessage::Transfer(TransferMessage::DigestRequest) => {
-                self.send(slot, [SessionMessage::Transfer(TransferMessage::Digest(digest(&log)))])
+                self.send(slot, [SessionMessage::Transfer(TransferMessage::Digest(digest(&log)))]);
             }
             _ if !self.seed(slot).has_quorum => {}
             SessionMessage::Register(joiner) => self.handle_register(slot, &joiner),

@@ -47,7 +47,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let bytes = &bytes[..bytes.len().min(super::tcp::WRITE_BYTES_MAX)];
+        let bytes = bytes.get(..super::tcp::WRITE_BYTES_MAX).unwrap_or(bytes);
         let count = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes))?;
         self.meter.written.fetch_add(count as u64, Ordering::Relaxed);
         Poll::Ready(Ok(count))

@@ -12,7 +12,8 @@ use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
 
 const KIND: RecordKind = RecordKind::ShardGroups;
 
-/// How long a leave waits for the commit of a failure. It allows for three attempts, or for a new Raft leader.
+/// How long a leave waits for the commit of a failure, or for an offered admission.
+/// It allows for three attempts, or for a new Raft leader.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Peer {
@@ -42,9 +43,11 @@ impl Peer {
             return false;
         }
         let now = self.cx.now;
-        let waits_for_report = self.has_unreported_failures()
+        // An offered join is committed, so an exit would count as a death.
+        let is_offered = self.membership.is_joining() && self.seeds.is_fetching_admission();
+        let waits_for_seeds = (is_offered || self.has_unreported_failures())
             && now < *self.report_deadline.get_or_insert(now + REPORT_TIME_MAX);
-        self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay) && !waits_for_report
+        self.gossip.poll_flush(&self.cx, &self.membership, &self.overlay) && !waits_for_seeds
     }
 
     /// Returns whether a leave would hide a failure, because the seeds take it as an end on purpose.

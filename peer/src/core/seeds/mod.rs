@@ -432,6 +432,11 @@ impl SeedSessions {
         self.registration.in_flight_at() == Some(seed)
     }
 
+    /// Returns whether this peer waits for an admission that a seed has offered.
+    pub(crate) fn is_fetching_admission(&self) -> bool {
+        self.registration.is_fetching()
+    }
+
     /// Delays the next registration after a rejection.
     pub(crate) fn back_off_registration(&mut self, cx: &mut Context) {
         self.registration.handle_rejected(cx.now, cx.rng.random());

@@ -101,9 +101,14 @@ impl RegistrationAttempt {
         self.is_fetch = false;
     }
 
+    /// Returns whether a fetch is in flight.
+    pub(super) fn is_fetching(&self) -> bool {
+        self.is_fetch && self.in_flight.is_some()
+    }
+
     /// Records an offer, and returns whether it answers an attempt while no fetch is in flight.
     pub(super) fn handle_offer(&mut self, seed: SeedSlot) -> bool {
-        if self.is_fetch && self.in_flight.is_some() {
+        if self.is_fetching() {
             self.timed_out.remove(&seed);
             return false;
         }
