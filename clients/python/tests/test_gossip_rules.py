@@ -168,7 +168,8 @@ class RepairTest(unittest.TestCase):
         self.net.drops = lambda _, receiver, message: receiver is self.far and message["op"] in ("rumor", "served")
         self.far.core.handle_receiving({it.address for it in relays})
         self.net.send(self.origin, bytes(core.FLOODED_BYTES_MAX + 1))
-        self.net.run(115)
+        # The largest broadcast takes 1,024 s at the minimum rate.
+        self.net.run(1_019)
         self.assertEqual((sum(it.count("request") for it in relays), self.far.losses), (2, []))
         self.net.run(15)
         self.assert_outcome(self.far, [], [("unrepaired", 1)])

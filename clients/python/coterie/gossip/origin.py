@@ -13,7 +13,9 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from ..progress import RATE_MIN
 from ..view import MemberId
+from ..wire import CONTENT_BYTES_MAX
 from .frames import NUMBER_MAX, Entry, Head, Rumor
 from .sequences import SequenceSet, Span
 
@@ -25,6 +27,9 @@ REPAIR_TIME = 5.0
 
 REPAIR_TIME_MAX = 30.0
 """Seconds that a gap may stay without a transfer, so that false offers cannot postpone the notice."""
+
+TRANSFER_TIME_MAX = CONTENT_BYTES_MAX / RATE_MIN
+"""Seconds for which a transfer can postpone the notice: the time of the largest broadcast at the minimum rate."""
 
 
 @dataclass(slots=True)
@@ -151,7 +156,7 @@ class Origin:
         owed = Span(max(span.low, self.first_owed()), span.high)
         low = self.seen.first_missing(owed.low)
         may_arrive = is_arriving or low > owed.low or is_offered(self.id, low)
-        if low <= owed.high and may_arrive and now - since < (RUMOR_AGE_MAX if is_arriving else REPAIR_TIME_MAX):
+        if low <= owed.high and may_arrive and now - since < (TRANSFER_TIME_MAX if is_arriving else REPAIR_TIME_MAX):
             self._wait = since, Span(low, span.high)
             return None
         self._wait, self._settled = None, span.high
