@@ -620,6 +620,8 @@ class Member(Features):
                 pass
             self._look_now.clear()
             self._check_deadlines()
+            for link in self._links.values():
+                link.poll_upload(time.monotonic())
             if reason := self._history.check(self._registered_sessions()):
                 _log.warning("%s: %s of epoch %d; rejoining", self.address, reason, self._view.epoch)
                 self._rejoin("cluster_changed")

@@ -36,8 +36,12 @@ class Traffic(NamedTuple):
     unsent: int
 
     def moved_since(self, earlier: Traffic) -> int:
-        """Returns the bytes of progress. The kernel of a hung process acknowledges pings, so only a queue counts."""
-        return self.received - earlier.received + (self.delivered - earlier.delivered if earlier.unsent else 0)
+        """Returns the bytes of progress in both directions."""
+        return self.received - earlier.received + self.uploaded_since(earlier)
+
+    def uploaded_since(self, earlier: Traffic) -> int:
+        """Returns the bytes of an upload. The kernel of a hung process acknowledges pings, so only a queue counts."""
+        return self.delivered - earlier.delivered if earlier.unsent else 0
 
 
 def kernel_traffic(connected: socket.socket | None) -> Traffic | None:

@@ -208,6 +208,44 @@ class NeighbourTest(SlowTest):
             self.assertEqual((stream.network.requests["GOSSIP"], self.net.requests["HINT"]), (1, 0))
             self.assertFalse(stream.is_closed)
 
+    def watch_dials(self, member):
+        """Adds a member to dial if the only link stops counting, and returns the mock that records the dials."""
+
+        async def dial(_address):
+            await asyncio.sleep(1)
+
+        patch = mock.patch("coterie.aio.LINKS", 1)
+        patch.start()
+        self.addCleanup(patch.stop)
+        # A basic JSON link would never count.
+        member._is_native = lambda _: True
+        member._dial = mock.AsyncMock(side_effect=dial)
+        self.play("commit a join=7002")
+        return member._dial
+
+    @on_slow_network(7)
+    async def test_link_counts_only_while_its_upload_progresses(self):
+        async with await self.join() as member:
+            stream, dial = await self.link(member), self.watch_dials(member)
+            stream.network.up.rate = 8_000
+            await member.broadcast("y" * 600_000)
+            await asyncio.sleep(30)
+            dial.assert_not_called()
+            stream.network.up.rate = 0
+            await asyncio.sleep(7)
+            dial.assert_called()
+            self.assertFalse(stream.is_closed)
+
+    @on_slow_network(7)
+    async def test_hung_neighbour_is_replaced_although_pings_are_delivered(self):
+        async with await self.join() as member:
+            stream, dial = await self.link(member), self.watch_dials(member)
+            stream.on_request = lambda _: None
+            await asyncio.sleep(7)
+            dial.assert_called()
+            self.assertGreater(stream.network.requests["PING"], 2)
+            self.assertFalse(stream.is_closed)
+
     @on_slow_network(7)
     async def test_trickling_stranger_is_closed(self):
         async with await self.join() as member:

@@ -7,6 +7,7 @@ acceptor's address and run ID in its `begin`. Only the acceptor can read that pr
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -42,6 +43,8 @@ class Link:
     """Whether it gets no gossip until its backlog is sent."""
     is_stalled: bool = False
     """Whether a broadcast has waited in vain for its present backlog."""
+    _traffic: dict[Connection, progress.Traffic] = field(default_factory=dict, init=False)
+    _uploaded_at: float = field(default=-math.inf, init=False)
 
     @property
     def connection(self) -> Connection:
@@ -50,9 +53,16 @@ class Link:
     def is_basic(self, now: float) -> bool:
         return not self.syncs and now >= self.up_at + BASIC_AFTER
 
+    def poll_upload(self, now: float) -> None:
+        """Records the progress of a long upload, during which a Rust peer sends nothing. Call it periodically."""
+        before, self._traffic = self._traffic, {it: it.traffic() for it in self.connections}
+        if any(it in before and traffic.uploaded_since(before[it]) > 0 for it, traffic in self._traffic.items()):
+            self._uploaded_at = now
+
     def is_silent(self, now: float, idle_time: float | None) -> bool:
         ping_after = keepalive.PING_AFTER if idle_time is None else max(idle_time, detector.NATIVE_IDLE)
-        return all(now - (it.partly_heard_at() or it.heard_at) > ping_after + SILENT_AFTER for it in self.connections)
+        active_at = max([self._uploaded_at, *(it.partly_heard_at() or it.heard_at for it in self.connections)])
+        return now - active_at > ping_after + SILENT_AFTER
 
 
 class Links(dict[str, Link]):
