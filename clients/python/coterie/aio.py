@@ -69,6 +69,9 @@ STALE_AFTER = 10.0
 LEAVE_TIMEOUT = 2.0
 """Seconds that the seeds get to commit a leave. The member then stops anyway, and the cluster may record a death."""
 
+ADMISSION_TIMEOUT = 2.0
+"""Seconds that a leave waits for an offered admission. They overlap with the wait for the broadcasts."""
+
 FLUSH_TIMEOUT = 5.0
 """Seconds that a leave waits for a neighbour to confirm the member's broadcasts."""
 
@@ -123,6 +126,10 @@ async def join(
         await member._extension.signal.wait_for(member._is_settled, min(remaining, SETTLE_TIMEOUT))
         for name in replace(options, fast_detection=False).used():
             member._extension.require(f"the argument `{name}`")
+    except DeadlineError:
+        # A download must not extend the caller's timeout.
+        await member._leave(FLUSH_TIMEOUT, admission_timeout=0)
+        raise
     except BaseException:
         await member.leave()
         raise
@@ -235,7 +242,8 @@ class Member(Features):
         A member with shards in shard groups first requests their release and waits for it. After `hand_over_timeout`,
         or if the call is cancelled, it loses the rest and stops without a leave.
 
-        It then waits at most 5 seconds until a neighbour has its broadcasts, and otherwise logs a warning."""
+        It then waits at most 5 seconds until a neighbour has its broadcasts, and otherwise logs a warning.
+        If a seed has offered it an admission, it meanwhile waits at most 2 seconds for that."""
         await self._leave(FLUSH_TIMEOUT)
 
     close = leave
@@ -244,7 +252,7 @@ class Member(Features):
         self._extension.record_exit(failures.uncaught_exception())
         await self._leave(EXIT_FLUSH_TIMEOUT)
 
-    async def _leave(self, flush_timeout: float) -> None:
+    async def _leave(self, flush_timeout: float, admission_timeout: float = ADMISSION_TIMEOUT) -> None:
         if self._lifetime.is_inherited:
             return
         extension = self._extension
@@ -253,7 +261,12 @@ class Member(Features):
                 # The seeds would commit a leave at once. They remove the member after its lease instead.
                 return _log.warning("%s: the program kept shards for %g s; stopping without leaving the cluster",
                                     self.address, extension.options.hand_over_timeout)
+            admission_deadline = time.monotonic() + admission_timeout
             await self._flush(flush_timeout)
+            while self._is_offered() and time.monotonic() < admission_deadline:
+                # `asyncio.run` cancels the sessions' tasks when it ends.
+                self._start_sessions()
+                await extension.signal.wait_for(lambda: not self._is_offered(), 0.05)
             deadline = time.monotonic() + LEAVE_TIMEOUT
             extension.start_leave()
             self._update_shards(self._view, is_complete=True)
@@ -267,6 +280,11 @@ class Member(Features):
                         connection.say("COTERIE_CLOSE")
         finally:
             await self._stop()
+
+    def _is_offered(self) -> bool:
+        """Returns whether the join is committed, but the member still lacks the incarnation that a leave must name."""
+        extension = self._extension
+        return extension.own is None and not extension.is_leaving and extension.sync.offered_run_id == self._life
 
     async def _flush(self, timeout: float) -> None:
         """Waits until a neighbour has this member's broadcasts, because the links close when the leave commits."""

@@ -102,6 +102,8 @@ class ViewSync:
         self.seeds = SeedTable(host._seeds)
         self.clusters = clusters.Clusters(self.seeds)
         self.catalog = Catalog()
+        self.offered_run_id: int | None = None
+        """The latest run to which a seed has offered an admission. Its join is committed."""
         self._next_catalog: Catalog | None = None
         """The catalog of the view that is being published."""
         self._last_trusted: list[PushSession] = []
@@ -260,6 +262,7 @@ class ViewSync:
 
     def _on_offer(self, session: PushSession) -> None:
         host, session.lacks_quorum = self._host, False
+        self.offered_run_id = session.run_id
         if session.incarnation is not None:
             # `History.check` has repeated the registration.
             session.fetch(None)

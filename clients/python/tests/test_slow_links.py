@@ -180,6 +180,68 @@ class SessionTest(SlowTest):
         self.assertIn(self.net.requests["REGISTER"], range(15, 33))
 
 
+class LeaveTest(SlowTest):
+    async def until_fetch(self):
+        self.net.down.delay = 0.4
+        self.net.requests.clear()
+        deadline = time.monotonic() + 10
+        while not self.net.requests["FETCH"]:
+            self.assertLess(time.monotonic(), deadline)
+            await asyncio.sleep(0.01)
+
+    async def rejoin_until_fetch(self):
+        member = await self.join()
+        self.play("commit a die=6001")
+        await self.until_fetch()
+        return member
+
+    async def assert_leave_takes(self, member, seconds):
+        started_at = time.monotonic()
+        await member.leave()
+        self.assertAlmostEqual(time.monotonic() - started_at, seconds, delta=0.2)
+
+    @on_slow_network(7)
+    async def test_member_leaves_after_an_offered_admission(self):
+        member = await self.rejoin_until_fetch()
+        await member.leave()
+        self.assertGreater(self.net.requests["LEAVE"], 0)
+
+    @on_slow_network(7)
+    async def test_end_of_the_event_loop_leaves_after_an_offered_admission(self):
+        member = await self.rejoin_until_fetch()
+        self.net.down.delay = 0.1
+        for task in (tasks := list(member._tasks)):
+            task.cancel()
+        await asyncio.wait(tasks)
+        self.assertGreater(self.net.requests["LEAVE"], 0)
+
+    @on_slow_network(7)
+    async def test_cancelled_join_leaves_after_an_offered_admission(self):
+        joining = asyncio.create_task(self.join())
+        await self.until_fetch()
+        joining.cancel()
+        with self.assertRaises(asyncio.CancelledError):
+            await joining
+        self.assertGreater(self.net.requests["LEAVE"], 0)
+
+    @on_slow_network(7)
+    async def test_leave_waits_two_seconds_for_the_admission_once(self):
+        member = await self.join()
+        with mock.patch.object(Session, "admit"):
+            self.play("commit a die=6001")
+            await self.until_fetch()
+            await self.assert_leave_takes(member, 2)
+            await self.assert_leave_takes(member, 0)
+
+    @on_slow_network(7)
+    async def test_removed_member_without_an_offer_stops_at_once(self):
+        member = await self.join()
+        with mock.patch.object(Session, "register"):
+            self.play("commit a die=6001")
+            await asyncio.sleep(2)
+            await self.assert_leave_takes(member, 0)
+
+
 class NeighbourTest(SlowTest):
     async def link(self, member):
         """Opens a link from a neighbour that has short timeouts, on a network of its own."""
