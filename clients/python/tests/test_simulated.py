@@ -26,7 +26,7 @@ def simulated(test):
     return run
 
 
-class SimulatedTest(unittest.TestCase):
+class ModelSeedsTest(unittest.TestCase):
     def setUp(self):
         self.seeds = Seeds()
         logging.disable(logging.WARNING)
@@ -37,6 +37,8 @@ class SimulatedTest(unittest.TestCase):
             verb, *words = step.split()
             self.seeds.run(verb, words, dict(word.split("=") for word in words if "=" in word))
 
+
+class SimulatedTest(ModelSeedsTest):
     def join(self, seeds="1", **options):
         return coterie.aio.join(OWN_ADDRESS, seeds=map(seed_address, seeds.split(",")), **options)
 

@@ -3,7 +3,6 @@
 import asyncio
 import functools
 import json
-import logging
 import time
 import unittest
 from unittest import mock
@@ -17,6 +16,7 @@ from scripted_instance_seeds import InstanceSeeds
 from slow_network import SlowNetwork, Stream
 from test_conformance import OWN_ADDRESS
 from test_instance_rules import web
+from test_simulated import ModelSeedsTest
 
 import coterie.aio
 from coterie import wire
@@ -45,16 +45,7 @@ def on_slow_network(*versions, model=Seeds):
     return decorate
 
 
-class SlowTest(unittest.TestCase):
-    def setUp(self):
-        logging.disable(logging.WARNING)
-        self.addCleanup(logging.disable, logging.NOTSET)
-
-    def play(self, *steps):
-        for step in steps:
-            verb, *words = step.split()
-            self.seeds.run(verb, words, dict(word.split("=") for word in words if "=" in word))
-
+class SlowTest(ModelSeedsTest):
     def fill(self):
         self.play(f"commit a join=7002 tag=7002:{'x' * VIEW_BYTES}")
 
