@@ -47,9 +47,9 @@ class ThrottledProxy(Proxy):
 
 
 class ThrottledCluster(FaultTest):
-    async def start_cluster(self, is_secure, providers):
+    async def start_cluster(self, is_secure, providers, options=()):
         """Fills the catalog. All later connections to the seeds pass the throttle."""
-        nodes = self.cluster = self.nodes(3, is_secure, ("--lease", "10s") if is_secure else ())
+        nodes = self.cluster = self.nodes(3, is_secure, ("--lease", "10s", *options) if is_secure else options)
         self.seeds, self.token = nodes.seeds, nodes.token if is_secure else None
         self.catalog_bytes = providers * INSTANCES * INSTANCE_BYTES
         for _ in range(providers):
@@ -76,11 +76,13 @@ class ThrottledTest(ThrottledCluster):
     async def test_catalog_is_downloaded_once_for_a_join_a_reconnect_and_a_rejoin(self):
         # On a stalled machine, the member would rightly ask a second seed.
         self.set("admission.FIRST_PATIENCE", DEADLINE / 2)
-        await self.start_cluster(is_secure=True, providers=3)
+        # If the seeds marked or removed a stalled provider, they would push its instances again.
+        options = ("--failure-timeout", "10s")
+        await self.start_cluster(is_secure=True, providers=3, options=options)
         # This instance has fields that JSON lacks, so the digest must omit them.
         (directory := Path(self.cluster.directory.name) / "services").mkdir()
         (directory / "api.json").write_text('{"service": {"name": "Api", "port": 81, "check": {"ttl": "1h"}}}')
-        self.cluster.peer("--services-dir", str(directory))
+        self.cluster.peer("--services-dir", str(directory), *options)
         await until(lambda: self.provider.catalog().endpoints("api"), "the instance of the Rust peer")
         member = await self.join(self.seeds, token=self.token)
         await self.settle(member)
