@@ -56,12 +56,14 @@ fn assert_witness_exits(cluster: &mut TestCluster, id: &str) {
 fn diverged_cluster() -> (TestCluster, String) {
     let mut cluster = TestCluster::form_with_long_timeouts(3, 0, &[]);
     let copy = |cluster: &TestCluster, seed: usize| cluster.path().join(format!("copy-{seed}"));
-    for seed in OTHERS {
+    for seed in cluster.seeds() {
         ready_status(&cluster, seed, 0);
-        cluster.stop(seed);
+    }
+    // Both copies are of one moment. A later copy would know that the earlier one has lost a vote or an entry.
+    OTHERS.into_iter().for_each(|seed| cluster.kill(seed));
+    for seed in OTHERS {
         copy_dir(&cluster.data_dir(seed), &copy(&cluster, seed));
         cluster.start(seed);
-        ready_status(&cluster, seed, 0);
     }
     let peer = cluster.add_peer();
     let lost = ready_status(&cluster, WITNESS, 1);
