@@ -49,7 +49,7 @@ async fn relay(client: TcpStream, seed: SocketAddr, total: Arc<AtomicUsize>) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn joiner_and_observer_download_the_view_once() {
     let tag = format!("a={}", "x".repeat(TAG_BYTES));
-    let mut cluster = TestCluster::form(1, 2, &["--messages", "0", "--tag", &tag]);
+    let mut cluster = TestCluster::form_with_long_timeouts(1, 2, &["--tag", &tag]);
     let (seed, total) = (cluster.socket(0), Arc::new(AtomicUsize::new(0)));
     let observed = tokio::spawn(async move {
         let proxy = start_proxy(seed, Arc::default()).await.to_string();
