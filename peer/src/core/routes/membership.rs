@@ -246,13 +246,16 @@ impl Peer {
             return self.handle_registration(seed, Registration::Rejected(rejection), None);
         }
         let view = self.membership.view();
-        if !view.is_empty() {
+        let can_fetch = self.seeds.version_of(seed) >= Version::SEVENTH;
+        // The changes may be on their way from a slow seed. Otherwise the fetch brings them.
+        let skips_changes = can_fetch && self.seeds.awaits_late_admission();
+        if !view.is_empty() && !skips_changes {
             // A rejoining peer first learns how the members of its old view ended.
             let missed = SessionMessage::ChangesSince(view.epoch);
             self.send_pass(seed);
             self.seeds.send(&mut self.cx, seed, Message::Session(missed));
         }
-        if self.seeds.version_of(seed) >= Version::SEVENTH {
+        if can_fetch {
             self.seeds.send(
                 &mut self.cx,
                 seed,

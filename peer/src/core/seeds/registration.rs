@@ -84,6 +84,11 @@ impl RegistrationAttempt {
         Some(seed)
     }
 
+    /// Returns whether a seed has timed out and may still answer.
+    pub(super) fn awaits_late_answer(&self) -> bool {
+        !self.timed_out.is_empty()
+    }
+
     /// Returns whether another attempt is due, regardless of whether a session is open.
     pub(super) fn may_begin(&self, now: Instant) -> bool {
         self.in_flight.is_none() && now >= self.not_before

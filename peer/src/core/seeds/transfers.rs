@@ -36,6 +36,11 @@ impl SeedSessions {
         now < self.slots.get(seed).upload_until
     }
 
+    /// Returns whether a seed has timed out on a registration and may still answer it.
+    pub(crate) fn awaits_late_admission(&self) -> bool {
+        self.registration.awaits_late_answer()
+    }
+
     /// Records a seed's offer of the admission, and returns whether to fetch it.
     #[must_use]
     pub(crate) fn handle_offer(&mut self, seed: SeedSlot) -> bool {
