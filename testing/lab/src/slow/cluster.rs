@@ -2,7 +2,7 @@
 //!
 //! Consul's servers count as seeds here, and its client agents as peers.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
@@ -245,6 +245,11 @@ impl Cluster {
 
     /// Returns the names of the members that the seeds have declared dead so far.
     pub(super) fn removed(&self) -> io::Result<Vec<String>> {
+        Ok(self.removals()?.into_keys().collect())
+    }
+
+    /// Returns how often the seeds have declared each member dead. Consul's count is that of one leader.
+    pub(super) fn removals(&self) -> io::Result<BTreeMap<String, usize>> {
         let dead_in = |line: &str| match self.system {
             System::Consul => Some(line.split_once("marking health critical: member=")?.1.to_owned()),
             System::Coterie | System::CoterieSecure => {
@@ -252,11 +257,15 @@ impl Cluster {
                 Some(node_name(Role::Peer, event.get("dead")))
             }
         };
-        let mut names = BTreeSet::new();
+        let mut counts = BTreeMap::new();
         for seed in SEEDS {
-            names.extend(self.log(seed)?.lines().filter_map(dead_in));
+            let names: Vec<String> = self.log(seed)?.lines().filter_map(dead_in).collect();
+            for name in &names {
+                let count = counts.entry(name.clone()).or_default();
+                *count = names.iter().filter(|other| *other == name).count().max(*count);
+            }
         }
-        Ok(names.into_iter().collect())
+        Ok(counts)
     }
 }
 

@@ -64,7 +64,11 @@ fn run_steps(cluster: &mut Cluster, result: &mut Measurement) -> io::Result<()> 
     };
     let delay = Delay::distance(&mut cluster.lab, &distant, round_trip)?;
     let settling = Timer::start(SETTLE_TIME);
-    result.values.insert(Quantity::RoundTrip, time_round_trip(cluster, distant[0])?);
+    let measured = time_round_trip(cluster, distant[0])?;
+    result.values.insert(Quantity::RoundTrip, measured);
+    if measured < 0.8 * round_trip.as_secs_f64() {
+        return Err(io::Error::other(format!("the round trip is {measured:.4} s instead of {round_trip:?}")));
+    }
     result.is_staged = true;
     sleep_thread(settling.remaining());
 

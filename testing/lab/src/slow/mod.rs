@@ -98,8 +98,10 @@ pub fn run(args: &SlowArgs) -> Result<(), Failure> {
             quantities.filter_map(|&it| Some((it, targets::limit(&all, point, it)?))).collect();
         let values = [("verdict", json!(verdict)), ("targets", json!(limits)), ("measured", json!(result))];
         results.add(&point.to_string(), format_args!("{point:<34} {verdict:?}"), &values);
+        let has_failed_reference =
+            verdict == Verdict::Unjudged && all.contains_key(&Point { system: System::Consul, ..point });
         if matches!(verdict, Verdict::Failed | Verdict::Unstaged)
-            || (verdict == Verdict::Slow && !args.allow_slow)
+            || ((verdict == Verdict::Slow || has_failed_reference) && !args.allow_slow)
         {
             missed.push(point.to_string());
         }

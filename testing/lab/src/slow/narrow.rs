@@ -68,6 +68,13 @@ pub(super) fn measure_site(cluster: &mut Cluster, result: &mut Measurement) -> i
         wait_for_peers(cluster, &peers, "missed", timer)
     });
     result.values.insert(Quantity::ReturnReceived, megabytes(cluster.lab.received_bytes(SITE)? - before));
+    for (name, count) in cluster.removals()? {
+        // The cut explains one removal of each peer at the site.
+        let explained = usize::from(peers.iter().any(|peer| cluster.nodes[*peer].name == name));
+        if count > explained && !result.removed.contains(&name) {
+            result.removed.push(name);
+        }
+    }
     returned.map(drop)
 }
 
