@@ -2,6 +2,7 @@
 #![allow(unsafe_code, reason = "these calls are only available through libc")]
 
 use std::os::fd::{AsRawFd, RawFd};
+use std::time::Duration;
 
 use socket2::Socket;
 
@@ -14,17 +15,33 @@ const TCP_RTO_MAX_MS: libc::c_int = 44;
 /// 20 s at 20% packet loss. Coterie's connections carry little data, and all of it is time-critical.
 pub(super) fn cap_retransmission_timeout(socket: &Socket) {
     // This is the lowest value that the kernel accepts.
-    let millis: libc::c_int = 1_000;
-    // SAFETY: the borrow keeps the socket open, and the pointer and length describe `millis`, which outlives the call.
+    set_millis(socket.as_raw_fd(), TCP_RTO_MAX_MS, Duration::from_secs(1));
+}
+
+/// Sets a TCP option that takes milliseconds. The socket keeps its value if the call fails.
+pub(super) fn set_millis(socket: RawFd, option: libc::c_int, time: Duration) {
+    let millis = libc::c_int::try_from(time.as_millis()).unwrap_or(libc::c_int::MAX);
+    let length = size_of_val(&millis) as libc::socklen_t;
+    // SAFETY: the pointer and length describe `millis`, which outlives the call.
+    let _ =
+        unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const millis).cast(), length) };
+}
+
+/// Returns a socket's `TCP_USER_TIMEOUT`, or `None` if it has none or the call fails.
+pub(super) fn user_timeout(socket: RawFd) -> Option<Duration> {
+    let mut millis: libc::c_uint = 0;
+    let mut length = size_of_val(&millis) as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes to `millis`, and both outlive the call.
     let _ = unsafe {
-        libc::setsockopt(
-            socket.as_raw_fd(),
+        libc::getsockopt(
+            socket,
             libc::IPPROTO_TCP,
-            TCP_RTO_MAX_MS,
-            (&raw const millis).cast(),
-            size_of_val(&millis) as libc::socklen_t,
+            libc::TCP_USER_TIMEOUT,
+            (&raw mut millis).cast(),
+            &raw mut length,
         )
     };
+    (millis > 0).then(|| Duration::from_millis(millis.into()))
 }
 
 /// Returns the length of a TCP socket's send queue, or 0 if the call fails.

@@ -98,6 +98,25 @@ impl SendQueue {
         }
         0
     }
+
+    /// Returns the time that [`set_ack_timeout`] has set, if any.
+    pub fn ack_timeout(self) -> Option<Duration> {
+        #[cfg(target_os = "linux")]
+        if let Some(descriptor) = self.descriptor {
+            return linux::user_timeout(descriptor);
+        }
+        None
+    }
+
+    /// Changes that time.
+    pub fn set_ack_timeout(self, after: Duration) {
+        #[cfg(target_os = "linux")]
+        if let Some(descriptor) = self.descriptor {
+            linux::set_millis(descriptor, libc::TCP_USER_TIMEOUT, after);
+        }
+        #[cfg(not(target_os = "linux"))]
+        let _ = after;
+    }
 }
 
 /// Lowers the CPU priority of this thread and of the processes that it starts. Only Linux has per-thread priorities.

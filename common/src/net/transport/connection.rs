@@ -646,6 +646,29 @@ mod tests {
         assert!(matches!(events.recv().await, Some(((), ConnectionEvent::Progress(it))) if !it.is_inbound));
     }
 
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn kernel_timeout_grows_only_during_progress() {
+        use crate::net::tcp::{ACK_TIMEOUT, notice_vanishing, send_queue};
+
+        let (mut remote, own) = pair().await;
+        notice_vanishing(&own, ACK_TIMEOUT);
+        let queue = send_queue(&own);
+        let (inbox, _events) = mpsc::channel(1);
+        let outbox = spawn((), &Authenticator::default(), own, inbox);
+        outbox.send(vec![0; OUTBOX_BYTES_MAX].into(), false).unwrap();
+        let mut unread = OUTBOX_BYTES_MAX;
+        while queue.ack_timeout() <= Some(2 * ACK_TIMEOUT + Duration::from_millis(200)) {
+            assert!(unread > 0, "the timeout did not grow");
+            unread -= remote.read(&mut vec![0; 16 << 10]).await.unwrap();
+            sleep(Duration::from_millis(50)).await;
+        }
+        remote.read_exact(&mut vec![0; unread]).await.unwrap();
+        tokio::time::pause();
+        sleep(ACK_TIMEOUT + Duration::from_secs(1)).await;
+        assert_eq!(queue.ack_timeout(), Some(ACK_TIMEOUT));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn blocked_write_closes_connection() {
         let (mut remote, own) = pair().await;

@@ -13,15 +13,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::meter::Meter;
 use super::stream::WriteHalf;
+use crate::clock::Clock;
 use crate::fragment::{Fragment, split};
 use crate::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
 use crate::net::platform::SendQueue;
 use crate::transfer::{Lag, PROGRESS_INTERVAL, Progress};
-use crate::{Address, Message, Wire, codec};
+use crate::{Address, Instant, Message, Wire, codec};
 
 /// The batch size of one write, and the backlog at which urgent frames overtake others.
 pub(super) const WRITE_BYTES: usize = 64 << 10;
@@ -286,11 +287,37 @@ pub(super) async fn write<K: Copy>(
     let abort = Arc::clone(&lanes.abort);
     let delivery = Delivery { meter, queue, unwritten: Arc::clone(&lanes.unwritten), begun: Notify::new() };
     let inbox = &inbox;
-    let report = move |progress| drop(inbox.try_send((key, ConnectionEvent::Progress(progress))));
+    let progressed = &Notify::new();
+    let report = move |progress| {
+        progressed.notify_one();
+        drop(inbox.try_send((key, ConnectionEvent::Progress(progress))));
+    };
     tokio::select! {
         () = write_all(key, write, lanes, inbox, &delivery.begun) => {}
         () = delivery.follow(report) => {}
+        () = extend_ack_timeout(queue, progressed) => {}
         () = abort.notified() => {}
+    }
+}
+
+/// Makes the kernel's timeout count from the last progress. Never returns.
+///
+/// Linux counts from the first retransmission of a loss recovery. On a congested link, one recovery can outlast that
+/// timeout while it delivers data.
+async fn extend_ack_timeout(queue: SendQueue, progressed: &Notify) {
+    loop {
+        progressed.notified().await;
+        let Some(usual) = queue.ack_timeout() else { continue };
+        let clock = Clock::start();
+        loop {
+            // The recovery may have begun one timeout before the first progress.
+            queue.set_ack_timeout(clock.now().since(Instant::START) + 2 * usual);
+            // The box keeps the timer out of the memory of idle connections.
+            if Box::pin(timeout(usual, progressed.notified())).await.is_err() {
+                break;
+            }
+        }
+        queue.set_ack_timeout(usual);
     }
 }
 
