@@ -126,7 +126,7 @@ impl Consensus {
 
     /// Starts an election if `term` is still current. The check avoids deposing the leader of a newer term.
     ///
-    /// Distant seeds leave it to the election timer. They would all campaign before they heard of each other.
+    /// Distant seeds leave it to the election timer. They would all campaign before any vote request arrived.
     pub async fn start_election(&self, term: u64) {
         let round_trip = self.links.quorum_round_trip(self.server.last_leader()).unwrap_or_default();
         if self.metrics().current_term == term && round_trip <= self.links.options.election.0 {

@@ -106,7 +106,7 @@ impl ElectionTimer {
         let mut has_yielded = false;
         loop {
             let due_at = |since| {
-                // Without a leader, an election is under way. Its winner is heard only after some round trips.
+                // Without a leader, an election is under way. Its winner's heartbeat arrives only after some round trips.
                 let silent_at = self.server.leader_silent_at(&standing.vote);
                 silent_at.map_or_else(|| since + 3 * self.round_trip(), |at| at.max(since)) + timeout
             };
@@ -126,7 +126,7 @@ impl ElectionTimer {
                 () = sleep_until(clock.timer(due_at(since))) => {
                     let (now, due_at) = (clock.now(), due_at(since));
                     if now < due_at {
-                        // The leader was heard meanwhile.
+                        // A message from the leader has arrived meanwhile.
                         if !self.server.is_leader_silent(&standing.vote) {
                             rounds.clear();
                             has_yielded = false;
@@ -182,7 +182,7 @@ impl ElectionTimer {
         true
     }
 
-    /// Starts an election, unless this seed has voted or heard its leader since the pre-vote began.
+    /// Starts an election, unless this seed has voted or received a message from its leader since the pre-vote began.
     async fn elect(&self, vote: Vote) {
         // The metrics show a vote only after it is persisted.
         let current = self.raft.with_raft_state(|state| *state.vote_ref()).await;

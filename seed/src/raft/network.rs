@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Fails if no quorum has answered for a whole lease. The leader then sends only pings, so that the followers that
-    /// still hear it can elect another seed. It continues in its term if a quorum answers first.
+    /// it still reaches can elect another seed. It continues in its term if a quorum answers first.
     fn check_quorum(&self) -> Result<(), RPCError<Types>> {
         let has_quorum = self.links.has_quorum(self.links.options.lease());
         if has_quorum { Ok(()) } else { Err(unreachable("no quorum answers this leader".to_owned())) }
@@ -111,7 +111,7 @@ impl RaftNetworkV2<Types> for Client {
     type SnapshotData = Vec<u8>;
 
     /// Sends a heartbeat. openraft sends the next one only after the answer, so this repeats it in each interval until
-    /// then. A distant or busy follower thus hears its leader as often as a near one.
+    /// then. A distant or busy follower thus receives heartbeats as often as a near one.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,

@@ -19,7 +19,7 @@ use super::divergence::{Divergence, contradicts, entry_digest, has_other_entry};
 use super::encoding::encode_row;
 use super::encoding::rpc::{AppendReply, Reply, Request};
 use super::links::Links;
-use super::silence::{Heard, Silence};
+use super::silence::{Contact, Silence};
 use super::store::{Store, position};
 use super::{LogId, Notice, Raft, Snapshot, SnapshotMeta, Types, Vote};
 
@@ -88,13 +88,13 @@ impl Server {
 
     /// Returns the leader of the highest term that this process knows, which may be this seed.
     pub(super) fn last_leader(&self) -> Option<SeedId> {
-        self.silence().latest.map(|heard| heard.leader)
+        self.silence().latest.map(|contact| contact.leader)
     }
 
     /// Records that this seed has won `term`.
     pub(super) fn record_leader_is_me(&self, term: u64) {
-        let heard = Heard { term, leader: self.links.me, at: self.links.clock.now() };
-        self.silence().record(&self.links.options, heard);
+        let contact = Contact { term, leader: self.links.me, at: self.links.clock.now() };
+        self.silence().record(&self.links.options, contact);
     }
 
     /// Records that a part of a long request from `seed` has arrived.
@@ -105,9 +105,10 @@ impl Server {
     /// Returns the time from which the leader is silent, or `None` if no leader has followed this seed's `vote`.
     pub(super) fn leader_silent_at(&self, vote: &Vote) -> Option<Instant> {
         let silence = self.silence();
-        let heard = silence.latest.filter(|heard| heard.term >= vote.leader_id.term);
-        let leader =
-            heard.map(|heard| heard.leader).or(vote.committed.then_some(SeedId(vote.leader_id.voted_for)))?;
+        let contact = silence.latest.filter(|contact| contact.term >= vote.leader_id.term);
+        let leader = contact
+            .map(|contact| contact.leader)
+            .or(vote.committed.then_some(SeedId(vote.leader_id.voted_for)))?;
         Some(silence.begins_at(&self.links.options, self.links.round_trip(leader)))
     }
 
@@ -126,7 +127,7 @@ impl Server {
             return Err(DIVERGED.to_owned());
         }
         let is_new_contact =
-            self.silence().record(&self.links.options, Heard { term, leader, at: self.links.clock.now() });
+            self.silence().record(&self.links.options, Contact { term, leader, at: self.links.clock.now() });
         if let Some(committed) = committed.filter(|_| is_new_contact) {
             // Keep an older entry, because the later ones may come from this leader.
             self.uncompared.send_modify(|it| *it = Some((vote, it.map_or(committed, |(_, older)| older))));

@@ -84,7 +84,7 @@ impl Peer {
         }
     }
 
-    /// Counts the progress of a long message as a sign of life, because pings and pongs wait behind that message.
+    /// Counts the progress of a long message as a received frame, because pings and pongs wait behind that message.
     pub(super) fn handle_link_progress(&mut self, connection: ConnectionId, progress: Progress) {
         let Some(&Link { id, wire, .. }) = self.overlay.link_on(connection) else { return };
         self.failure.restart_detector(self.cx.now, id);

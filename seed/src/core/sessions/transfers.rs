@@ -20,7 +20,7 @@ const SLOW_LINKS_MAX: usize = 8;
 const SLOW_LINK_KEPT_FOR: Duration = Duration::from_secs(60);
 
 impl Sessions {
-    /// Counts the progress of a transfer as a sign of life.
+    /// Counts the progress of a transfer as a received frame.
     pub(crate) fn handle_progress(&mut self, cx: &mut Context, id: SessionId, progress: Progress) {
         let Some(session) = self.all.get_mut(&id) else { return };
         session.last_frame_at = cx.now;

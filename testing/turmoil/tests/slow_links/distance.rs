@@ -86,7 +86,7 @@ fn transfer_prefers_a_seed_near_a_quorum() {
     assert!(followers[..3].contains(&cluster.leader_at(followers[0]).unwrap()));
 }
 
-/// The only quorum needs a follower that still hears the leader.
+/// The only quorum needs a follower that the leader still reaches.
 #[test]
 fn leader_of_a_minority_gives_way() {
     let mut cluster = Cluster::new(1, 5);
