@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{SessionMessage, TransferMessage};
 use coterie_simulator::check::checker::Checker;
 use coterie_simulator::check::invariant::Invariant;
 use coterie_simulator::check::observed::Observed;
@@ -30,6 +30,7 @@ const WINDOW: Duration = Duration::from_millis(250);
 #[derive(Default)]
 struct Requests {
     reads: Vec<Instant>,
+    /// The requests for the list or its digest.
     lists: Vec<Instant>,
 }
 
@@ -44,7 +45,9 @@ impl Invariant for Recorder {
         let Observed::Requested { request, .. } = observed else { return Ok(()) };
         match request {
             SessionMessage::Confirm(_) => self.0.borrow_mut().reads.push(now),
-            SessionMessage::ListRequest { .. } => self.0.borrow_mut().lists.push(now),
+            SessionMessage::ListRequest { .. } | SessionMessage::Transfer(TransferMessage::DigestRequest) => {
+                self.0.borrow_mut().lists.push(now);
+            }
             _ => {}
         }
         Ok(())

@@ -72,7 +72,9 @@ fn death_vote_blocks_lease_grant() {
 fn lease_counts_from_the_request() {
     let slow = |number| {
         let peer = Host::Peer(0);
-        let faults = vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 4_000, Fault::PowerOff(peer))];
+        // Once the seeds have measured the delay, their longer probes hide the bug.
+        let faults =
+            vec![(AT, Fault::Slow(peer, 350 * MS)), (AT + 1_000 + 10 * number, Fault::PowerOff(peer))];
         Plan::new(number, swarm(4_000 * MS), faults)
     };
     assert_matters(0..100, slow, InjectedBug::LeaseStartsAtGrant);
