@@ -39,7 +39,8 @@ fn check_death_and_rejoin(hosts: &mut Hosts, but: usize) {
     hosts.wait_for_death(mark, hosts.address(victim), &hosts.all_but(&[victim, but]));
     let deaths = hosts.seen()[mark..].iter().filter(|(at, e)| *at != but && e.event == "DEAD_CONFIRMED");
     let latest = deaths.map(|(_, e)| e.after(killed)).max();
-    assert!(latest.is_some_and(|took| took < RECOVERY_TIME_MAX), "the death was confirmed after {latest:?}");
+    let log = hosts.seen()[mark..].iter().map(|(_, e)| e.line.as_str()).collect::<Vec<_>>().join("\n");
+    assert!(latest.is_some_and(|took| took < RECOVERY_TIME_MAX), "the death took {latest:?}:\n{log}");
     let mark = hosts.mark();
     let started = wall();
     hosts.start(victim);
