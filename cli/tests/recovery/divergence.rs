@@ -7,7 +7,7 @@ use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 use redb::{ReadableTable, TableDefinition};
 
 use super::directories::{copy_dir, raise_start_count};
-use crate::common::{DEADLINE, TestCluster, run, wait_for_success, wait_until};
+use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, wait_for_success, wait_until};
 
 /// The seed that keeps the entries that the others lose.
 const WITNESS: usize = 0;
@@ -105,9 +105,10 @@ fn diverged_seed_stays_stopped_and_recovers_without_a_quorum() {
     OTHERS.into_iter().for_each(|seed| cluster.kill(seed));
     assert_witness_exits(&mut cluster, &id);
     cluster.cluster.layout.seed_args = vec!["--force-new-cluster".to_owned(), id];
+    let mark = cluster.mark();
     cluster.start(WITNESS);
-    // The peer is paused, so only the kept entry can make it a member.
-    ready_status(&cluster, WITNESS, 1);
+    // The peer is paused, so only the kept entry can have made it a member.
+    cluster.wait_for_death(mark, cluster.address(cluster.peers()[0]), &[WITNESS]);
 }
 
 /// A seed of an earlier release can have diverged long ago. Its latest entries then equal the leader's.

@@ -660,7 +660,7 @@ mod tests {
         let mut unread = OUTBOX_BYTES_MAX;
         while queue.ack_timeout() <= Some(2 * ACK_TIMEOUT + Duration::from_millis(200)) {
             assert!(unread > 0, "the timeout did not grow");
-            unread -= remote.read(&mut vec![0; 16 << 10]).await.unwrap();
+            unread -= remote.read_exact(&mut vec![0; 16 << 10]).await.unwrap();
             sleep(Duration::from_millis(50)).await;
         }
         remote.read_exact(&mut vec![0; unread]).await.unwrap();
