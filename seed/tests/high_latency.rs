@@ -1,5 +1,6 @@
 //! Tests of three seeds with a one-way delay of 200 ms, as between continents.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use coterie_common::net::{Authenticator, EventLogOptions, tcp};
 use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Instant, RunId};
 use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
-use coterie_test_support::DEADLINE;
+use coterie_test_support::{DEADLINE, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -120,6 +121,22 @@ async fn distant_seeds_commit_after_idle_period() {
     register_until_admitted(&seeds[1].0, 2).await;
 }
 
+async fn status_of(seed: Address) -> Option<SeedStatus> {
+    Observer::open(&Authenticator::default(), &seed.to_string()).await.ok()?.status().await.ok()
+}
+
+/// Waits until `seed` is ready in one term at both ends of a lease. On a busy machine, each leader hands over once, just
+/// after its first entries. That election could not finish without answers.
+async fn wait_for_lasting_leader(seed: Address) {
+    let term = async || status_of(seed).await.filter(|it| it.leader.is_some()).map(|it| it.term);
+    eventually("a lasting leader", async || {
+        let before = term().await.ok_or("the seed is not ready")?;
+        sleep(Duration::from_millis(3_300)).await;
+        (term().await == Some(before)).then_some(()).ok_or("the leader has changed")
+    })
+    .await;
+}
+
 /// Starts seeds, and then delays their answers to each other by `delay`. Returns the first status with a warning that
 /// contains `expected`.
 async fn status_after_delay(delay: Duration, expected: &str) -> SeedStatus {
@@ -127,20 +144,18 @@ async fn status_after_delay(delay: Duration, expected: &str) -> SeedStatus {
     let (delays, back) = watch::channel(Duration::ZERO);
     let seeds = seeds(&directory, back).await;
     register_until_admitted(&seeds[0].0, 1).await;
+    wait_for_lasting_leader(seeds[0].1).await;
     delays.send_replace(delay);
-    let clock = Clock::start();
+    let (clock, mut others) = (Clock::start(), BTreeSet::new());
     loop {
         for (_, address) in &seeds {
-            let Ok(mut session) = Observer::open(&Authenticator::default(), &address.to_string()).await
-            else {
-                continue;
-            };
-            let Ok(status) = session.status().await else { continue };
+            let Some(status) = status_of(*address).await else { continue };
             if status.warnings.iter().any(|(warning, _)| warning.contains(expected)) {
                 return status;
             }
+            others.extend(status.warnings.into_iter().map(|(warning, _)| (*address, status.term, warning)));
         }
-        assert!(clock.now() < Instant::START + DEADLINE, "no seed reports the health warning");
+        assert!(clock.now() < Instant::START + DEADLINE, "the seeds report only {others:#?}");
         sleep(Duration::from_millis(50)).await;
     }
 }
