@@ -248,7 +248,7 @@ impl Peer {
         let view = self.membership.view();
         let can_fetch = self.seeds.version_of(seed) >= Version::SEVENTH;
         // The changes may be on their way from a slow seed. Otherwise the fetch brings them.
-        let skips_changes = can_fetch && self.seeds.awaits_late_admission();
+        let skips_changes = can_fetch && self.seeds.expects_late_admission();
         if !view.is_empty() && !skips_changes {
             // A rejoining peer first learns how the members of its old view ended.
             let missed = SessionMessage::ChangesSince(view.epoch);

@@ -85,7 +85,7 @@ impl RegistrationAttempt {
     }
 
     /// Returns whether a seed has timed out and may still answer.
-    pub(super) fn awaits_late_answer(&self) -> bool {
+    pub(super) fn expects_late_answer(&self) -> bool {
         !self.timed_out.is_empty()
     }
 

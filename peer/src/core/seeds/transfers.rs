@@ -37,8 +37,8 @@ impl SeedSessions {
     }
 
     /// Returns whether a seed has timed out on a registration and may still answer it.
-    pub(crate) fn awaits_late_admission(&self) -> bool {
-        self.registration.awaits_late_answer()
+    pub(crate) fn expects_late_admission(&self) -> bool {
+        self.registration.expects_late_answer()
     }
 
     /// Records a seed's offer of the admission, and returns whether to fetch it.
