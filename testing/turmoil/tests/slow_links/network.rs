@@ -25,6 +25,9 @@ enum Place {
     Reset,
 }
 
+/// The packets of one flow, with their sizes and their delays.
+type Backlog = VecDeque<(Place, u64, Duration)>;
+
 /// A group of hosts behind one link.
 #[derive(Default)]
 pub(crate) struct Site {
@@ -35,8 +38,8 @@ pub(crate) struct Site {
     /// The bytes that have passed that limit.
     pub(crate) received: u64,
     busy_until: Duration,
-    /// The flows that wait for room in the queue, each with its packets, their sizes and their delays.
-    waiting: VecDeque<(Flow, VecDeque<(Place, u64, Duration)>)>,
+    /// The flows that wait for room in the queue.
+    waiting: VecDeque<(Flow, Backlog)>,
 }
 
 #[derive(Default)]
