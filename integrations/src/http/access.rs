@@ -26,6 +26,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use subtle::ConstantTimeEq;
 
 use crate::http::problem::Problem;
 use crate::http::reload::OptionFile;
@@ -128,13 +129,8 @@ pub(super) fn has_token(request: &Parts, token: &str) -> bool {
     let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
     let bearer =
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, sent)| sent);
-    [bearer, header(TOKEN_HEADER)].into_iter().flatten().any(|sent| {
-        token.lines().any(|secret| {
-            let difference =
-                sent.bytes().zip(secret.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
-            sent.len() == secret.len() && difference == 0
-        })
-    })
+    let is_secret = |sent: &str| token.lines().any(|secret| sent.as_bytes().ct_eq(secret.as_bytes()).into());
+    [bearer, header(TOKEN_HEADER)].into_iter().flatten().any(is_secret)
 }
 
 /// Checks a write. The error says what the client must supply.

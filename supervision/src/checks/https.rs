@@ -110,7 +110,7 @@ impl ServerCertVerifier for TrustedCertificate {
         match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             // webpki reports this error only for a certificate within its period of validity.
             Err(Error::InvalidCertificate(CertificateError::Other(cause)))
-                if format!("{cause:?}").contains("CaUsedAsEndEntity") =>
+                if matches!(cause.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
             {
                 if !self.trusted.iter().any(|trusted| trusted == certificate) {
                     return Err(CertificateError::UnknownIssuer.into());
