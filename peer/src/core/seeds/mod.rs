@@ -186,7 +186,8 @@ impl SeedSessions {
     /// Handles a session that broke or failed to open. Any registration on it ends.
     pub(crate) fn handle_lost(&mut self, cx: &mut Context, seed: SeedSlot, reason: String) {
         self.reasons.record(seed, reason);
-        if self.is_registering_at(seed) && self.slots.get(seed).has_unfinished_transfer() {
+        let is_transfer = self.registration.is_fetching() || self.slots.get(seed).has_unfinished_transfer();
+        if self.is_registering_at(seed) && is_transfer {
             // The next seed would send the same bytes over the same link.
             self.back_off_registration(cx);
         }

@@ -90,9 +90,14 @@ impl Seed {
             message,
             SessionMessage::Open { .. }
                 | SessionMessage::ChangesSince(_)
-                | SessionMessage::Transfer(TransferMessage::Fetch(_) | TransferMessage::DigestRequest)
+                | SessionMessage::Transfer(TransferMessage::DigestRequest)
         );
-        if (is_full_request || is_delta_request) && !self.sessions.allow_view(self.cx.now, id) {
+        let is_allowed = match message {
+            SessionMessage::Transfer(TransferMessage::Fetch(_)) => self.sessions.allow_fetch(self.cx.now, id),
+            _ if is_full_request || is_delta_request => self.sessions.allow_view(self.cx.now, id),
+            _ => true,
+        };
+        if !is_allowed {
             return Some(format!(
                 "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
             ));

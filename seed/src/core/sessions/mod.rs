@@ -339,6 +339,12 @@ impl Sessions {
         self.session(id).rates.views.try_acquire(now, VIEWS_PER_SECOND.get())
     }
 
+    /// Counts a fetch and returns whether it is within the session's limit. Other views do not count, so a member that
+    /// has requested many can still rejoin.
+    pub(crate) fn allow_fetch(&mut self, now: Instant, id: SessionId) -> bool {
+        self.session(id).rates.fetches.try_acquire(now, VIEWS_PER_SECOND.get())
+    }
+
     /// Returns whether the session may receive all members now. A member always may, and non-members share one rate
     /// limit.
     pub(crate) fn allow_full_list(&mut self, now: Instant, id: SessionId, members: usize) -> bool {

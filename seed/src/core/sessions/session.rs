@@ -91,6 +91,8 @@ pub(super) struct Rates {
     pub(super) requests: RateLimiter,
     /// Lists and whole views.
     pub(super) views: RateLimiter,
+    /// Fetches of an admission.
+    pub(super) fetches: RateLimiter,
     /// Whole topics.
     pub(super) topics: RateLimiter,
 }
