@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use crate::seed_lists::request_parts;
+use crate::long_lists::request_parts;
 
 /// The known facts about a node's program.
 #[derive(Clone, Debug, PartialEq, Eq)]

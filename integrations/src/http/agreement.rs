@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::seed_lists::request_parts;
+use crate::long_lists::request_parts;
 use crate::versions::request_reports;
 
 /// A comparison of the views that the nodes hold.

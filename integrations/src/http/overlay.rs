@@ -12,7 +12,7 @@ use coterie_common::net::observer::Observer;
 
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::seed_lists::request_parts;
+use crate::long_lists::request_parts;
 
 /// Get the gossip overlay
 ///

@@ -7,12 +7,12 @@
 //! that order.
 
 mod elections;
-mod history;
 mod instances;
 mod membership;
 mod neighbours;
 mod records;
 mod relocation;
+mod rollback;
 mod scope;
 mod seeds;
 mod services;

@@ -10,10 +10,10 @@
 mod clusters;
 mod digest_progress;
 mod digests;
-mod history;
 mod lease;
 mod reasons;
 mod registration;
+mod rollback;
 mod session;
 mod slots;
 mod transfers;
@@ -29,11 +29,11 @@ use rand::{Rng, RngExt};
 use clusters::Clusters;
 pub(crate) use clusters::{ClusterSwitch, SeedCluster};
 use digests::DigestCache;
-use history::HistoryCheck;
-pub(crate) use history::{Comparison, Part, PartEpochs, Rollback};
 use lease::LeaseGrants;
 use reasons::SessionErrors;
 use registration::RegistrationAttempt;
+use rollback::HistoryCheck;
+pub(crate) use rollback::{Comparison, Part, PartEpochs, Rollback};
 use session::SessionState;
 use slots::{Overdue, SeedSlots};
 

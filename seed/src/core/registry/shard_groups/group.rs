@@ -9,7 +9,7 @@
 mod declines;
 mod moves;
 mod planner;
-mod released_planner;
+mod planner_v5;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -202,7 +202,7 @@ impl Group {
         is_changed |= if entry.version >= Version::SIXTH {
             planner::plan(self, name, entry)
         } else {
-            released_planner::plan(self, index, at)
+            planner_v5::plan(self, index, at)
         };
         self.candidates.values_mut().for_each(|candidate| candidate.claims_remainder = false);
         if is_changed {

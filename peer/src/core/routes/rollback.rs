@@ -1,4 +1,4 @@
-//! Recovery when the seeds have a different history from this peer's view. `seeds/history` explains the check.
+//! Recovery when the seeds have a different history from this peer's view. `seeds/rollback` explains the check.
 
 use std::sync::Arc;
 
