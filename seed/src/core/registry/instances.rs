@@ -13,9 +13,9 @@ use coterie_common::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::known_tokens::Bounds;
 use super::limits::Limits;
 use super::record_store::RecordStore;
+use super::tokens::known_tokens::Bounds;
 
 /// The replicated state of the registered instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -11,25 +11,17 @@
 //! Each epoch names exactly one view, as in virtual synchrony (Birman and Joseph, 1987). Here the epoch is a log index,
 //! and no node waits for others to install a view.
 
-mod admissions;
-mod bars;
 mod capacity;
 mod check;
 mod elections;
 mod encoding;
 mod history;
 mod instances;
-mod known_tokens;
 mod limits;
 mod marks;
 mod reachability;
 mod record_store;
 mod records;
-mod renewals;
-mod renewed_tokens;
-mod reusable;
-mod revocations;
-mod scopes;
 mod sections;
 mod seed_set;
 mod services;
@@ -64,14 +56,15 @@ pub(super) use seed_set::SeedSet;
 pub use shard_groups::ShardGroups;
 pub use succession::{restored_from, successor_index, successor_of};
 
-use admissions::Admissions;
-use bars::Bars;
 use capacity::ViewSize;
 use elections::Elections;
-use known_tokens::KnownTokens;
 use record_store::EntryContext;
-use reusable::ReusableTokens;
 use services::Services;
+use tokens::admissions::Admissions;
+use tokens::bars::Bars;
+use tokens::known_tokens::KnownTokens;
+use tokens::reusable::ReusableTokens;
+use tokens::revocations;
 use tombstones::{Tombstone, Tombstones};
 use voters::Voters;
 
@@ -108,7 +101,7 @@ pub struct Registry {
     reusable_tokens: ReusableTokens,
     bars: Bars,
     known_tokens: KnownTokens,
-    renewed_tokens: renewed_tokens::RenewedTokens,
+    renewed_tokens: tokens::renewed_tokens::RenewedTokens,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
     deaths: VecDeque<Death>,

@@ -9,10 +9,10 @@ use coterie_common::record::{Record, RecordKind, RecordUpdate, Topic, TopicChang
 use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection};
 
 use super::instances::{Instances, Usage};
-use super::known_tokens::Bounds;
 use super::record_store::{EntryContext, RecordStore};
 use super::sections::{section, take_section};
 use super::shard_groups::{ShardGroups, ShardMove};
+use super::tokens::known_tokens::Bounds;
 
 /// The name of the snapshot's section with the sequence numbers.
 const SEQUENCES: &str = "record sequences";

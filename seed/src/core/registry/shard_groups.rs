@@ -16,8 +16,8 @@ use coterie_common::shards::member_hash;
 use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Rejection, Scope, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::known_tokens::Bounds;
 use super::record_store::{EntryContext, RecordStore};
+use super::tokens::known_tokens::Bounds;
 use group::{Declines, Group};
 
 pub(super) use group::ShardMove;

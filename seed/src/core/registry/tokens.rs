@@ -3,6 +3,15 @@
 //!
 //! The checks that take a time depend on one seed's clock, so each seed runs them when it votes or answers a client.
 
+pub(super) mod admissions;
+pub(super) mod bars;
+pub(super) mod known_tokens;
+mod renewals;
+pub(super) mod renewed_tokens;
+pub(super) mod reusable;
+pub(super) mod revocations;
+mod scopes;
+
 use std::collections::BTreeMap;
 
 use coterie_common::message::{Credentials, Joiner};

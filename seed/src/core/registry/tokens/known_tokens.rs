@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// The tokens, and the members that they have admitted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct KnownTokens {
+pub(crate) struct KnownTokens {
     tokens: BTreeMap<TokenId, KnownToken>,
     /// The token of each current member that joined with one.
     members: BTreeMap<Address, TokenId>,
@@ -23,21 +23,21 @@ pub(super) struct KnownTokens {
     /// The size of the restrictions of the other tokens, in bytes.
     scope_bytes: usize,
     /// The numbers of the campaigns that each member's last update had beyond its scope or quota. No set is empty.
-    pub(super) refused_campaigns: BTreeMap<Address, BTreeSet<u64>>,
+    pub(crate) refused_campaigns: BTreeMap<Address, BTreeSet<u64>>,
 }
 
 /// A token without its signature.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct KnownToken {
-    pub(super) signer: PublicKey,
-    pub(super) uses: u32,
-    pub(super) restriction: Option<Arc<Restriction>>,
+pub(crate) struct KnownToken {
+    pub(crate) signer: PublicKey,
+    pub(crate) uses: u32,
+    pub(crate) restriction: Option<Arc<Restriction>>,
     /// The number of members. For a scoped token, also the sum of their holdings.
-    pub(super) usage: Amounts,
+    pub(crate) usage: Amounts,
 }
 
 impl KnownToken {
-    pub(super) fn scope(&self) -> Option<&Arc<Scope>> {
+    pub(crate) fn scope(&self) -> Option<&Arc<Scope>> {
         self.restriction.as_ref()?.scope()
     }
 
@@ -48,59 +48,59 @@ impl KnownToken {
 
 /// The scope of one member, and what the members of its token hold.
 #[derive(Clone, Copy)]
-pub(super) struct Bounds<'a> {
-    pub(super) scope: &'a Arc<Scope>,
-    pub(super) usage: &'a Amounts,
+pub(crate) struct Bounds<'a> {
+    pub(crate) scope: &'a Arc<Scope>,
+    pub(crate) usage: &'a Amounts,
     token: TokenId,
     members: &'a BTreeMap<Address, TokenId>,
 }
 
 impl Bounds<'_> {
     /// Returns whether the member at `address` has the same token.
-    pub(super) fn includes(&self, address: Address) -> bool {
+    pub(crate) fn includes(&self, address: Address) -> bool {
         self.members.get(&address) == Some(&self.token)
     }
 
     /// Returns how much of `quota` the members do not hold.
-    pub(super) fn remaining(&self, quota: Quota) -> usize {
+    pub(crate) fn remaining(&self, quota: Quota) -> usize {
         self.scope.quotas[quota].saturating_sub(self.usage[quota])
     }
 }
 
 impl KnownTokens {
     /// The name of the snapshot's section.
-    pub(super) const SECTION: &str = "tokens";
+    pub(crate) const SECTION: &str = "tokens";
 
-    pub(super) fn get(&self, token: TokenId) -> Option<&KnownToken> {
+    pub(crate) fn get(&self, token: TokenId) -> Option<&KnownToken> {
         self.tokens.get(&token)
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = TokenId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = TokenId> {
         self.tokens.keys().copied()
     }
 
     /// Returns the token of each member that has a record.
-    pub(super) fn members(&self) -> &BTreeMap<Address, TokenId> {
+    pub(crate) fn members(&self) -> &BTreeMap<Address, TokenId> {
         &self.members
     }
 
-    pub(super) fn has_scoped_members(&self) -> bool {
+    pub(crate) fn has_scoped_members(&self) -> bool {
         self.scope_bytes > 0
     }
 
     /// Returns the bounds of the member at `address`, if it has a scope.
-    pub(super) fn bounds(&self, address: Address) -> Option<Bounds<'_>> {
+    pub(crate) fn bounds(&self, address: Address) -> Option<Bounds<'_>> {
         self.bounds_of(*self.members.get(&address)?)
     }
 
     /// Returns the bounds of the members of `token`, if it has a scope.
-    pub(super) fn bounds_of(&self, token: TokenId) -> Option<Bounds<'_>> {
+    pub(crate) fn bounds_of(&self, token: TokenId) -> Option<Bounds<'_>> {
         let known = self.tokens.get(&token)?;
         Some(Bounds { scope: known.scope()?, usage: &known.usage, token, members: &self.members })
     }
 
     /// Checks that the registry can hold the scope of `token`.
-    pub(super) fn check_capacity(&self, id: TokenId, token: &Token) -> Result<(), Rejection> {
+    pub(crate) fn check_capacity(&self, id: TokenId, token: &Token) -> Result<(), Rejection> {
         let has_members = self.tokens.contains_key(&id) && !self.idle.contains(&id);
         let size = token.restriction.as_deref().map_or(0, Restriction::size);
         if has_members || self.scope_bytes + size <= ALL_SCOPE_BYTES_MAX {
@@ -114,7 +114,7 @@ impl KnownTokens {
     }
 
     /// Records that `token` has admitted a member that has `holdings`, at `address`, which has no other member.
-    pub(super) fn add_member(&mut self, token: &Token, address: Address, holdings: &Amounts) {
+    pub(crate) fn add_member(&mut self, token: &Token, address: Address, holdings: &Amounts) {
         let id = token.id();
         let known = self.tokens.entry(id).or_insert_with(|| KnownToken {
             signer: token.seed,
@@ -132,7 +132,7 @@ impl KnownTokens {
     }
 
     /// Forgets the member at `address`, which has `holdings`.
-    pub(super) fn remove_member(&mut self, address: Address, holdings: &Amounts) {
+    pub(crate) fn remove_member(&mut self, address: Address, holdings: &Amounts) {
         self.replace_holdings(address, holdings, &Amounts::default());
         self.refused_campaigns.remove(&address);
         let Some(id) = self.members.remove(&address) else { return };
@@ -150,7 +150,7 @@ impl KnownTokens {
     }
 
     /// Records a change of what the member at `address` holds. It does nothing for a member without a scope.
-    pub(super) fn replace_holdings(&mut self, address: Address, old: &Amounts, new: &Amounts) {
+    pub(crate) fn replace_holdings(&mut self, address: Address, old: &Amounts, new: &Amounts) {
         let known = self.members.get(&address).and_then(|id| self.tokens.get_mut(id));
         if let Some(known) = known.filter(|known| known.scope().is_some()) {
             known.usage.replace(old, new);
@@ -158,7 +158,7 @@ impl KnownTokens {
     }
 
     /// Checks the totals. `holdings_of` returns `None` for an address without a member.
-    pub(super) fn check(&self, holdings_of: impl Fn(Address) -> Option<Amounts>) -> Result<(), String> {
+    pub(crate) fn check(&self, holdings_of: impl Fn(Address) -> Option<Amounts>) -> Result<(), String> {
         let mut actual: BTreeMap<TokenId, Amounts> = self.ids().map(|id| (id, Amounts::default())).collect();
         for (address, id) in &self.members {
             let (Some(holdings), Some(usage)) = (holdings_of(*address), actual.get_mut(id)) else {

@@ -16,8 +16,8 @@ use coterie_common::{
     Tags, Version, tag_bytes,
 };
 
-use super::Registry;
 use super::known_tokens::Bounds;
+use crate::core::registry::Registry;
 
 impl Registry {
     /// Returns the scope of a current member, if it has one.
@@ -76,7 +76,7 @@ impl Registry {
     // ---- usage ----
 
     /// Returns what the member at `address` holds of the quotas that are sums over members.
-    pub(super) fn holdings_at(&self, address: Address) -> Option<Amounts> {
+    pub(in crate::core::registry) fn holdings_at(&self, address: Address) -> Option<Amounts> {
         let member = self.at(address)?;
         let advertised = self.services_of(member.id).map_or(0, |(_, it)| it.advertisement.services.len());
         let (registered, bytes) = self.records.instances().usage_of(member.id);
@@ -94,7 +94,7 @@ impl Registry {
     }
 
     /// Runs `change`, and charges the changed holdings of the members at `addresses` to their tokens.
-    pub(super) fn charging<T>(
+    pub(in crate::core::registry) fn charging<T>(
         &mut self,
         addresses: impl IntoIterator<Item = Address>,
         change: impl FnOnce(&mut Self) -> T,
@@ -110,13 +110,13 @@ impl Registry {
     }
 
     /// Frees what the member at `address` holds of its token's quotas. It must precede the removal of its records.
-    pub(super) fn release_quotas(&mut self, address: Address) {
+    pub(in crate::core::registry) fn release_quotas(&mut self, address: Address) {
         let holdings = self.scoped_holdings_at(address).unwrap_or_default();
         self.known_tokens.remove_member(address, &holdings);
     }
 
     /// Returns what the members within `bounds` hold of every quota.
-    pub(super) fn usage(&self, bounds: Bounds<'_>) -> Amounts {
+    pub(in crate::core::registry) fn usage(&self, bounds: Bounds<'_>) -> Amounts {
         let mut usage = *bounds.usage;
         usage[Quota::Elections] = self.elections_within(bounds).count();
         (usage[Quota::ShardGroups], usage[Quota::Shards]) = self.records.shard_groups().usage(bounds);
@@ -134,7 +134,11 @@ impl Registry {
     // ---- updates ----
 
     /// Checks that `member` may replace its tags with `tags`.
-    pub(super) fn check_tag_update(&self, member: &Member, tags: &Tags) -> Result<(), Rejection> {
+    pub(in crate::core::registry) fn check_tag_update(
+        &self,
+        member: &Member,
+        tags: &Tags,
+    ) -> Result<(), Rejection> {
         let Some(Bounds { scope, usage, .. }) = self.known_tokens.bounds(member.id.address) else {
             return Ok(());
         };
@@ -144,7 +148,7 @@ impl Registry {
     }
 
     /// Applies the campaigns of `update` that its member's token allows, and records the others.
-    pub(super) fn update_campaigns(
+    pub(in crate::core::registry) fn update_campaigns(
         &mut self,
         index: u64,
         update: &CampaignUpdate,
@@ -200,7 +204,7 @@ impl Registry {
     }
 
     /// Removes the services that the member's token does not allow from `update`. Those that it has already stay.
-    pub(super) fn drop_refused_services(&self, update: &mut ServiceUpdate) {
+    pub(in crate::core::registry) fn drop_refused_services(&self, update: &mut ServiceUpdate) {
         let Some(bounds) = self.known_tokens.bounds(update.member.address) else { return };
         let old = self.services_of(update.member).map(|(_, old)| &old.advertisement.services);
         let services = &mut update.advertisement.services;
@@ -275,7 +279,7 @@ impl Registry {
     }
 
     /// Checks that no member holds anything beyond its scope, and that no token exceeds a quota.
-    pub(super) fn check_scopes(&self) -> Result<(), String> {
+    pub(in crate::core::registry) fn check_scopes(&self) -> Result<(), String> {
         self.known_tokens.check(|address| self.holdings_at(address))?;
         let describe =
             |member: MemberId| move |rejection: Rejection| format!("{member}: {}", rejection.detail);

@@ -6,8 +6,8 @@
 use coterie_common::message::{Joiner, Renewal, RenewalVotes, SeedId};
 use coterie_common::{RejectReason, Rejection, Signature, Timestamp};
 
-use super::{Registry, rejected};
 use crate::core::entry::Applied;
+use crate::core::registry::{Registry, rejected};
 
 impl Registry {
     /// Checks that a current member has signed `renewal`, and that its token would admit the member's address at time
@@ -45,7 +45,11 @@ impl Registry {
         self.cluster.zip(key).is_some_and(|(cluster, key)| renewal.is_vote_of(cluster, key, vote))
     }
 
-    pub(super) fn apply_renewal(&mut self, renewal: &Renewal, votes: &RenewalVotes) -> Applied {
+    pub(in crate::core::registry) fn apply_renewal(
+        &mut self,
+        renewal: &Renewal,
+        votes: &RenewalVotes,
+    ) -> Applied {
         if let Err(rejection) = self.check_renewal(renewal, None) {
             return Applied::Rejected(rejection);
         }

@@ -13,7 +13,7 @@ use super::admissions::Admissions;
 
 /// The barred addresses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Bars {
+pub(crate) struct Bars {
     /// The latest addresses that no token admits, each with the end of its bar, oldest first.
     addresses: VecDeque<(Address, Timestamp)>,
     /// The recorded admissions that no longer readmit their address. Their uses stay taken, or the revoked member could
@@ -23,7 +23,7 @@ pub(super) struct Bars {
 
 impl Bars {
     /// Bars `address` from time `at`, and withdraws its `admissions`.
-    pub(super) fn add(&mut self, address: Address, at: Timestamp, admissions: &Admissions) {
+    pub(crate) fn add(&mut self, address: Address, at: Timestamp, admissions: &Admissions) {
         self.addresses.push_back((address, at.after(ADDRESS_BAR_TIME)));
         if self.addresses.len() > BARS_KEPT {
             self.addresses.pop_front();
@@ -33,17 +33,17 @@ impl Bars {
     }
 
     /// Returns when the latest bar on `address` ends or ended.
-    pub(super) fn end_for(&self, address: Address) -> Option<Timestamp> {
+    pub(crate) fn end_for(&self, address: Address) -> Option<Timestamp> {
         self.addresses.iter().rev().find(|(other, _)| *other == address).map(|(_, until)| *until)
     }
 
     /// Returns whether `token` must not readmit `address`.
-    pub(super) fn is_withdrawn(&self, token: TokenId, address: Address) -> bool {
+    pub(crate) fn is_withdrawn(&self, token: TokenId, address: Address) -> bool {
         self.withdrawn.contains(&(token, address))
     }
 
     /// Checks that the records are within their limits.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.addresses.len() > BARS_KEPT || self.withdrawn.len() > ADMISSIONS_KEPT {
             Err(format!("too many barred addresses ({})", self.addresses.len().max(self.withdrawn.len())))
         } else {

@@ -16,7 +16,7 @@ const SECTION: &str = "renewed tokens";
 
 /// The renewals of current and former members.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct RenewedTokens {
+pub(crate) struct RenewedTokens {
     records: BTreeMap<Address, Record>,
     /// The tokens that have a record.
     tokens: BTreeMap<TokenId, RenewedToken>,
@@ -37,10 +37,10 @@ struct Record {
 
 /// A token without its signature.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct RenewedToken {
-    pub(super) signer: PublicKey,
-    pub(super) uses: u32,
-    pub(super) restriction: Option<Arc<Restriction>>,
+pub(crate) struct RenewedToken {
+    pub(crate) signer: PublicKey,
+    pub(crate) uses: u32,
+    pub(crate) restriction: Option<Arc<Restriction>>,
     /// The number of its records.
     records: u32,
     /// The number of those that belong to current members.
@@ -53,47 +53,47 @@ fn size_of_scope(restriction: Option<&Restriction>) -> usize {
 
 impl RenewedTokens {
     /// Returns the snapshot's section. There is none without a renewal, so snapshots of version 5 keep their bytes.
-    pub(super) fn section(&self) -> Option<(String, Vec<u8>)> {
+    pub(crate) fn section(&self) -> Option<(String, Vec<u8>)> {
         (*self != Self::default()).then(|| (SECTION.to_owned(), to_bytes(self)))
     }
 
     /// Removes the section from those of a snapshot, and decodes it.
-    pub(super) fn take_from(sections: &mut BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
+    pub(crate) fn take_from(sections: &mut BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
         let Some(bytes) = sections.remove(SECTION) else { return Ok(Self::default()) };
         from_trusted_bytes(&bytes).map_err(|error| error.to_string())
     }
 
-    pub(super) fn get(&self, token: TokenId) -> Option<&RenewedToken> {
+    pub(crate) fn get(&self, token: TokenId) -> Option<&RenewedToken> {
         self.tokens.get(&token)
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = TokenId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = TokenId> {
         self.tokens.keys().copied()
     }
 
     /// Returns the token that readmits `address`.
-    pub(super) fn token_at(&self, address: Address) -> Option<TokenId> {
+    pub(crate) fn token_at(&self, address: Address) -> Option<TokenId> {
         self.records.get(&address).map(|record| record.token)
     }
 
     /// Returns the number of addresses that `token` readmits.
-    pub(super) fn used(&self, token: TokenId) -> u32 {
+    pub(crate) fn used(&self, token: TokenId) -> u32 {
         self.get(token).map_or(0, |it| it.records)
     }
 
     /// Returns each current member that has a record, with its token.
-    pub(super) fn members(&self) -> impl Iterator<Item = (Address, TokenId)> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = (Address, TokenId)> {
         let current = self.records.iter().filter(|(_, record)| record.removed_at.is_none());
         current.map(|(address, record)| (*address, record.token))
     }
 
     /// Returns the sequence number of the last renewal of the member at `address`.
-    pub(super) fn sequence(&self, address: Address) -> Option<u64> {
+    pub(crate) fn sequence(&self, address: Address) -> Option<u64> {
         self.sequences.get(&address).copied()
     }
 
     /// Checks that `token` has the recorded rights, because a recorded ID needs no valid signature.
-    pub(super) fn check_unchanged(&self, token: &Token) -> Result<(), Rejection> {
+    pub(crate) fn check_unchanged(&self, token: &Token) -> Result<(), Rejection> {
         if self.get(token.id()).is_some_and(|known| known.restriction != token.restriction) {
             return Err(Rejection::new(RejectReason::NotAllowed, "the token differs from the recorded one"));
         }
@@ -101,7 +101,7 @@ impl RenewedTokens {
     }
 
     /// Checks that the scope of `token` fits beside those that current members have presented.
-    pub(super) fn check_capacity(&self, token: &Token) -> Result<(), Rejection> {
+    pub(crate) fn check_capacity(&self, token: &Token) -> Result<(), Rejection> {
         let size = size_of_scope(token.restriction.as_deref());
         let fits = |held: usize| held + size <= ALL_SCOPE_BYTES_MAX;
         let held = self.tokens.values().filter(|it| it.members > 0);
@@ -119,7 +119,7 @@ impl RenewedTokens {
     }
 
     /// Replaces the record of the member at `address`. Without a `token`, the member needs no record.
-    pub(super) fn renew(&mut self, address: Address, sequence: u64, token: Option<&Token>) {
+    pub(crate) fn renew(&mut self, address: Address, sequence: u64, token: Option<&Token>) {
         self.forget_address(address);
         self.sequences.insert(address, sequence);
         let Some(token) = token else { return };
@@ -157,7 +157,7 @@ impl RenewedTokens {
     }
 
     /// Records that the entry at `index` has removed the member at `address`.
-    pub(super) fn remove_member(&mut self, index: u64, address: Address) {
+    pub(crate) fn remove_member(&mut self, index: u64, address: Address) {
         self.sequences.remove(&address);
         let Some(record) = self.records.get_mut(&address) else { return };
         record.removed_at = Some(index);
@@ -166,7 +166,7 @@ impl RenewedTokens {
     }
 
     /// Drops the record of `address`, and frees its use.
-    pub(super) fn forget_address(&mut self, address: Address) {
+    pub(crate) fn forget_address(&mut self, address: Address) {
         let Some(Record { token, removed_at }) = self.records.remove(&address) else { return };
         let Some(known) = self.tokens.get_mut(&token) else { return };
         known.records -= 1;
@@ -181,14 +181,14 @@ impl RenewedTokens {
     }
 
     /// Drops every record of `token`.
-    pub(super) fn forget_token(&mut self, token: TokenId) {
+    pub(crate) fn forget_token(&mut self, token: TokenId) {
         let records = self.records.iter().filter(|(_, record)| record.token == token);
         let addresses: Vec<Address> = records.map(|(address, _)| *address).collect();
         addresses.into_iter().for_each(|address| self.forget_address(address));
     }
 
     /// Checks the totals and the limits, and that exactly the records of members are current.
-    pub(super) fn check(&self, is_member: impl Fn(Address) -> bool) -> Result<(), String> {
+    pub(crate) fn check(&self, is_member: impl Fn(Address) -> bool) -> Result<(), String> {
         let mut counts = BTreeMap::<TokenId, (u32, u32)>::new();
         let mut former = BTreeSet::new();
         for (address, record) in &self.records {

@@ -6,11 +6,11 @@ use coterie_common::limits::REVOCATIONS_KEPT;
 use coterie_common::message::{Revocation, Revoked, SeedId};
 use coterie_common::{Change, Ending, Epoch, Event, RejectReason, Timestamp};
 
-use super::{Registry, rejected};
 use crate::core::entry::Applied;
+use crate::core::registry::{Registry, rejected};
 
 /// Records one seed's support for a revocation, and executes the revocation if that completes a majority.
-pub(super) fn apply(
+pub(in crate::core::registry) fn apply(
     registry: &mut Registry,
     index: u64,
     at: Timestamp,
@@ -45,7 +45,7 @@ pub(super) fn apply(
 }
 
 /// Returns the largest number of pending revocations that a single seed supports.
-pub(super) fn max_per_seed(registry: &Registry) -> usize {
+pub(in crate::core::registry) fn max_per_seed(registry: &Registry) -> usize {
     let mut counts = BTreeMap::<SeedId, usize>::new();
     for seed in registry.revocations.iter().flat_map(|(_, supporters)| supporters) {
         *counts.entry(*seed).or_default() += 1;

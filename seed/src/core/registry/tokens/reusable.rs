@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The members that joined with a reusable token, and the addresses that such members had.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct ReusableTokens {
+pub(crate) struct ReusableTokens {
     /// The token of each current member. These records are never evicted.
     members: BTreeMap<Address, TokenId>,
     /// The index of the entry that removed each former member. Ordered by the token's expiry.
@@ -21,12 +21,12 @@ pub(super) struct ReusableTokens {
 
 impl ReusableTokens {
     /// Returns whether `token` is known to have admitted `address`.
-    pub(super) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
+    pub(crate) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
         self.members.get(&address) == Some(&token) || self.former.contains_key(&(token, address))
     }
 
     /// Records that `token` has admitted `address`, which has no other member.
-    pub(super) fn add(&mut self, token: TokenId, address: Address) {
+    pub(crate) fn add(&mut self, token: TokenId, address: Address) {
         self.members.insert(address, token);
         if self.former.remove(&(token, address)).is_some() {
             return;
@@ -44,35 +44,35 @@ impl ReusableTokens {
     }
 
     /// Records that the entry at `index` has removed the member at `address`.
-    pub(super) fn remove_member(&mut self, index: u64, address: Address) {
+    pub(crate) fn remove_member(&mut self, index: u64, address: Address) {
         if let Some(token) = self.members.remove(&address) {
             self.former.insert((token, address), index);
         }
     }
 
     /// Forgets `address` for every token. Returns the token of its current member.
-    pub(super) fn forget_address(&mut self, address: Address) -> Option<TokenId> {
+    pub(crate) fn forget_address(&mut self, address: Address) -> Option<TokenId> {
         self.former.retain(|(_, other), _| *other != address);
         self.members.remove(&address)
     }
 
     /// Forgets the former addresses of `token`.
-    pub(super) fn forget_former(&mut self, token: TokenId) {
+    pub(crate) fn forget_former(&mut self, token: TokenId) {
         self.former.retain(|(other, _), _| *other != token);
     }
 
     /// Returns the token of each current member that joined with a reusable one.
-    pub(super) fn members(&self) -> &BTreeMap<Address, TokenId> {
+    pub(crate) fn members(&self) -> &BTreeMap<Address, TokenId> {
         &self.members
     }
 
     /// Returns the tokens that have a record.
-    pub(super) fn tokens(&self) -> BTreeSet<TokenId> {
+    pub(crate) fn tokens(&self) -> BTreeSet<TokenId> {
         self.members.values().chain(self.former.keys().map(|(token, _)| token)).copied().collect()
     }
 
     /// Checks that only members are recorded as current, and that the records are within their limit.
-    pub(super) fn check(&self, is_member: impl Fn(Address) -> bool) -> Result<(), String> {
+    pub(crate) fn check(&self, is_member: impl Fn(Address) -> bool) -> Result<(), String> {
         if let Some(address) = self.members.keys().find(|address| !is_member(**address)) {
             Err(format!("{address} is recorded as a member with a reusable token, but is not a member"))
         } else if !self.former.is_empty() && self.members.len() + self.former.len() > REUSABLE_ADDRESSES_KEPT

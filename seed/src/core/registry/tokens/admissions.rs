@@ -19,7 +19,7 @@ fn reject(detail: &str) -> Result<(), Rejection> {
 
 /// The tokens that have been used or revoked.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Admissions {
+pub(crate) struct Admissions {
     /// Ordered by expiry, so that the token that expires first is evicted first.
     tokens: BTreeMap<TokenId, UsedToken>,
     /// The total number of stored addresses and revocations. At most `ADMISSIONS_KEPT`.
@@ -42,37 +42,37 @@ impl UsedToken {
 
 impl Admissions {
     /// Returns whether `token` has admitted `address` before.
-    pub(super) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
+    pub(crate) fn has_admitted(&self, token: TokenId, address: Address) -> bool {
         self.tokens.get(&token).is_some_and(|used| used.admitted.contains(&address))
     }
 
     /// Returns whether `token` is revoked.
-    pub(super) fn is_revoked(&self, token: TokenId) -> bool {
+    pub(crate) fn is_revoked(&self, token: TokenId) -> bool {
         self.tokens.get(&token).is_some_and(|used| used.is_revoked)
     }
 
     /// Returns the tokens that have a record.
-    pub(super) fn tokens(&self) -> impl Iterator<Item = TokenId> {
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = TokenId> {
         self.tokens.keys().copied()
     }
 
     /// Returns the number of addresses that `token` has admitted.
-    pub(super) fn used(&self, token: TokenId) -> u32 {
+    pub(crate) fn used(&self, token: TokenId) -> u32 {
         self.tokens.get(&token).map_or(0, |used| u32::try_from(used.admitted.len()).unwrap_or(u32::MAX))
     }
 
     /// Returns each admitted address with its token, ordered by the token's expiry.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = (Address, TokenId)> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (Address, TokenId)> {
         self.tokens.iter().flat_map(|(token, used)| used.admitted.iter().map(|address| (*address, *token)))
     }
 
     /// Returns the tokens that have admitted `address`.
-    pub(super) fn tokens_of(&self, address: Address) -> impl Iterator<Item = TokenId> {
+    pub(crate) fn tokens_of(&self, address: Address) -> impl Iterator<Item = TokenId> {
         self.tokens.iter().filter(move |(_, used)| used.admitted.contains(&address)).map(|(token, _)| *token)
     }
 
     /// Checks that a seed signed `token`, and that it is neither expired nor revoked.
-    pub(super) fn check_valid(
+    pub(crate) fn check_valid(
         &self,
         seeds: &BTreeMap<SeedId, SeedRecord>,
         token: &Token,
@@ -89,7 +89,7 @@ impl Admissions {
 
     /// Checks that `token` has already admitted `address`, or has uses left and is not revoked. Renewals have taken
     /// `renewed` further uses.
-    pub(super) fn check_uses(&self, token: &Token, address: Address, renewed: u32) -> Result<(), Rejection> {
+    pub(crate) fn check_uses(&self, token: &Token, address: Address, renewed: u32) -> Result<(), Rejection> {
         let id = token.id();
         let used = self.used(id).saturating_add(renewed);
         let is_unused = renewed == 0 && !self.tokens.contains_key(&id);
@@ -105,18 +105,18 @@ impl Admissions {
     }
 
     /// Records that `token` has admitted `address`.
-    pub(super) fn add(&mut self, token: &Token, address: Address) {
+    pub(crate) fn add(&mut self, token: &Token, address: Address) {
         self.change(token.id(), |used| used.admitted.insert(address));
     }
 
     /// Stops `token` from admitting new addresses.
-    pub(super) fn revoke(&mut self, token: TokenId) {
+    pub(crate) fn revoke(&mut self, token: TokenId) {
         self.change(token, |used| used.is_revoked = true);
     }
 
     /// Revokes every token that admitted `address`. Those tokens also stop readmitting `address` and the other ports of
     /// its host, except for the current `members`.
-    pub(super) fn ban(&mut self, address: Address, members: &BTreeSet<Address>) {
+    pub(crate) fn ban(&mut self, address: Address, members: &BTreeSet<Address>) {
         let is_banned =
             |other: &Address| other.ip() == address.ip() && (*other == address || !members.contains(other));
         for token in self.tokens_of(address).collect::<Vec<_>>() {
@@ -126,7 +126,7 @@ impl Admissions {
     }
 
     /// Checks that the stored count is correct and within the limit.
-    pub(super) fn check_count(&self) -> Result<(), String> {
+    pub(crate) fn check_count(&self) -> Result<(), String> {
         let count: usize = self.tokens.values().map(UsedToken::count).sum();
         if count == self.count && count <= ADMISSIONS_KEPT {
             Ok(())

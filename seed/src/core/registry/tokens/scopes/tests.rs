@@ -11,8 +11,8 @@ use coterie_common::{
 
 use super::*;
 use crate::core::entry::{Applied, Body, DeathRecord};
-use crate::core::registry::known_tokens::KnownTokens;
 use crate::core::registry::test_cluster::{BALLOT, Cluster, address};
+use crate::core::registry::tokens::known_tokens::KnownTokens;
 use crate::core::registry::{restored_from, successor_of};
 
 fn tags(pairs: &[(&str, &str)]) -> Tags {
