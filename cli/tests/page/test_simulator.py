@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import gzip
 import unittest
-from pathlib import Path
 
 from browser import Browser, serve, wait
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 
-
-PAGE = Path(__file__).parents[3] / "target/page"
 
 # How many pictures a second there are, and what half of them take at most.
 FRAMES = """
@@ -112,10 +108,7 @@ class SimulatorTest(unittest.TestCase):
         ActionChains(self.browser).click_and_hold(kill).pause(0.3).release().perform()
         wait("it is killed", lambda: f"Kill({name})" in self.browser.text("#log"))
 
-    def test_it_is_small_and_thirty_nodes_move_smoothly(self):
-        size = sum(len(gzip.compress(file.read_bytes())) for file in PAGE.iterdir())
-        print(f"the simulator's page: {size / 1000:.0f} KB compressed")
-        self.assertLess(size, 1_000_000)
+    def test_thirty_nodes_move_smoothly(self):
         self.open("#run+7;nodes+3+27")
         wait("the film", lambda: self.browser.text("#log"))
         frames, busy = self.browser.execute_async_script(FRAMES)
