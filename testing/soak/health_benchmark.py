@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import usage
-from clusters import Consul
+from consul_clusters import Consul
 from nodes import Node, Nodes, registration
 from processes import wait_until
 from programs import NotOk, Programs, wait_for

@@ -9,7 +9,7 @@ import time
 from urllib.parse import quote
 
 import definitions
-from clusters import Agent
+from consul_clusters import Agent
 from programs import DEADLINE, HOST, wait_for
 
 PASSING = {"TTL": "1h", "Status": "passing"}

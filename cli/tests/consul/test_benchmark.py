@@ -4,7 +4,7 @@ import json
 import subprocess
 import unittest
 
-from clusters import COTERIE
+from consul_clusters import COTERIE
 from programs import ENVIRONMENT
 
 

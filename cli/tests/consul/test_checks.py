@@ -4,7 +4,7 @@ import concurrent.futures
 import unittest.mock
 
 import grpc
-from clusters import Agent, ClusterTest
+from consul_clusters import Agent, ClusterTest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from programs import ENVIRONMENT, HOST, wait_for
 

@@ -4,7 +4,7 @@ import json
 import subprocess
 import unittest
 
-from clusters import AGAINST_CONSUL, ClusterTest
+from consul_clusters import AGAINST_CONSUL, ClusterTest
 from programs import DEADLINE, ENVIRONMENT, HOST
 
 

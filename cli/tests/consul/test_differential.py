@@ -3,7 +3,7 @@
 import concurrent.futures
 import unittest
 
-from clusters import Consul, Coterie
+from consul_clusters import Consul, Coterie
 from differences import ABSENT, INTENDED, Difference
 from programs import Programs
 from scenario import observe

@@ -9,7 +9,7 @@ import sys
 import threading
 import unittest
 
-from clusters import AGAINST_CONSUL, TOKEN, Agent, ClusterTest
+from consul_clusters import AGAINST_CONSUL, TOKEN, Agent, ClusterTest
 from programs import DEADLINE, request
 from test_traefik import TAGS, start_traefik
 

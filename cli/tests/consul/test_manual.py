@@ -5,7 +5,7 @@ import shlex
 import unittest
 from pathlib import Path
 
-from clusters import COTERIE
+from consul_clusters import COTERIE
 from programs import HOST, Programs, request, wait_for
 
 PAGE = Path(__file__).parents[3] / "docs/integrate/from-consul.md"

@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from clusters import ClusterTest
+from consul_clusters import ClusterTest
 from programs import BACKEND, HOST, request
 
 SECOND = 1_000_000_000

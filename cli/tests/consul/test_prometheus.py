@@ -1,6 +1,6 @@
 """Prometheus scrapes the targets that `consul_sd_configs` finds."""
 
-from clusters import ClusterTest
+from consul_clusters import ClusterTest
 from programs import HOST, request
 
 

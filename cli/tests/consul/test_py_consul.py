@@ -6,7 +6,7 @@ import unittest
 import unittest.mock
 
 import consul
-from clusters import AGAINST_CONSUL, ClusterTest
+from consul_clusters import AGAINST_CONSUL, ClusterTest
 from programs import DEADLINE, ENVIRONMENT, HOST
 
 

@@ -9,7 +9,7 @@ import test_prometheus
 import test_py_consul
 import test_traefik
 import test_vault
-from clusters import AGAINST_CONSUL, TOKEN, Agent
+from consul_clusters import AGAINST_CONSUL, TOKEN, Agent
 from programs import HOST
 
 

@@ -1,6 +1,6 @@
 """Traefik routes requests to the instances that its Consul catalog provider finds."""
 
-from clusters import ClusterTest
+from consul_clusters import ClusterTest
 from programs import HOST, request
 
 TAGS = ["traefik.enable=true", "traefik.http.routers.web.rule=Host(`web.test`) && PathPrefix(`/`)"]

@@ -1,6 +1,6 @@
 """Vault registers itself, and reports through a TTL check and a tag whether it is unsealed and active."""
 
-from clusters import ClusterTest
+from consul_clusters import ClusterTest
 from programs import HOST, request
 
 

@@ -1,7 +1,4 @@
-"""Processes, ports and waits for the Python test suites.
-
-This file is testing/support/python/processes.py. Each suite has a symbolic link to it, so none needs a search path.
-"""
+"""Processes, ports and waits for the Python test suites."""
 
 import socket
 import subprocess

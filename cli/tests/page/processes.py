@@ -1,1 +1,0 @@
-../../../testing/support/python/processes.py

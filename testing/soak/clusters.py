@@ -1,1 +1,0 @@
-../../cli/tests/consul/clusters.py

@@ -1,1 +1,0 @@
-../support/python/processes.py
