@@ -1,13 +1,11 @@
-"""Runs the command blocks of docs/operate/kubernetes.md. COTERIE_PROGRAM names the program."""
+"""Runs the command blocks of docs/operate/kubernetes.md."""
 
 import os
 import re
 import shlex
-from pathlib import Path
 
 from kubernetes_api import LONG_SECONDS, ROOT, run
-
-PROGRAM = Path(os.environ.get("COTERIE_PROGRAM", ROOT / "target/debug/coterie")).resolve()
+from processes import PROGRAM
 
 
 def blocks_of(page):

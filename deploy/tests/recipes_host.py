@@ -10,11 +10,9 @@ import textwrap
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from processes import DEADLINE_SECONDS, run, spawn, wait_until
+from processes import DEADLINE_SECONDS, PROGRAM, ROOT, run, spawn, wait_until
 
-ROOT = Path(__file__).resolve().parents[2]
 SYSTEM = ROOT / "target/recipes-root"
-PROGRAM = Path(os.environ.get("COTERIE_PROGRAM", ROOT / "target/debug/coterie")).resolve()
 # The host's address, as in the manual's examples.
 IP = "10.0.0.7"
 SEED = "10.0.0.1"

@@ -1,4 +1,4 @@
-"""The Windows program under Wine. `.ci/wine` builds it and sets the two variables."""
+"""The Windows program under Wine. `.ci/wine` builds it and sets the variable."""
 
 import json
 import os
@@ -6,10 +6,10 @@ import re
 from contextlib import ExitStack
 
 import pytest
-from processes import kill, reserved_port, run, spawn, wait_until
+from processes import PROGRAM, kill, reserved_port, run, spawn, wait_until
 
 WINDOWS = ["wine", os.environ["COTERIE_TEST_WINDOWS_PROGRAM"]]
-LINUX = [os.environ["COTERIE_TEST_PROGRAM"]]
+LINUX = [PROGRAM]
 
 
 def test_up_confirms_a_kill_and_its_seeds_restart_from_disk(tmp_path):

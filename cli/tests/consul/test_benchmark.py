@@ -4,13 +4,13 @@ import json
 import subprocess
 import unittest
 
-from consul_clusters import COTERIE
+from processes import PROGRAM
 from programs import ENVIRONMENT
 
 
 class Benchmark(unittest.TestCase):
     def test_every_case_is_measured_beside_consul(self):
-        command = [COTERIE, "bench", "consul", "--rounds", "4", "--compare", "2", "--json"]
+        command = [PROGRAM, "bench", "consul", "--rounds", "4", "--compare", "2", "--json"]
         output = subprocess.check_output(command, env=ENVIRONMENT, timeout=600)
         results = {result["name"]: result for result in json.loads(output)["results"]}
         for case, consul_rounds in (("kill", 2), ("register", 4)):

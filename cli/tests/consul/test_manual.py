@@ -5,7 +5,7 @@ import shlex
 import unittest
 from pathlib import Path
 
-from consul_clusters import COTERIE
+from processes import PROGRAM
 from programs import HOST, Programs, request, wait_for
 
 PAGE = Path(__file__).parents[3] / "docs/integrate/from-consul.md"
@@ -20,7 +20,7 @@ class Manual(unittest.TestCase):
         blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
         seed, peer, register, catalog, curl, dig = (shlex.split(line) for line in "".join(blocks).splitlines())
         for node in (seed, peer):
-            programs.start(node[1], COTERIE, *node[1:])
+            programs.start(node[1], PROGRAM, *node[1:])
         wait_for("the peer", lambda: len(request(int(ports["8500"]), "GET", "/v1/catalog/nodes").json()), 1)
 
         agent = f"-http-addr={HOST}:{ports['8500']}"

@@ -1,8 +1,8 @@
 """The page that a seed shows, in a real browser, of a real cluster.
 
-`target/python/bin/python -m unittest discover -s cli/tests/page`, after `cargo build`; wants Debian's packages `chromium`
+`target/python/bin/pytest cli/tests/page`, after `cargo build`; wants Debian's packages `chromium`
 and `chromium-driver`, `selenium`, and `axe-playwright-python`, of which only the rules for readable pages are used. With
-SCREENSHOTS=DIR it leaves pictures there. `COTERIE_TEST_PROGRAM` names another `coterie` program than the debug build.
+SCREENSHOTS=DIR it leaves pictures there. `COTERIE_TESTED_PROGRAM` names another `coterie` program than the debug build.
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 from browser import Browser, reserve_port, wait
-
-PROGRAM = Path(os.environ.get("COTERIE_TEST_PROGRAM") or Path(__file__).parents[3] / "target/debug/coterie").absolute()
+from processes import PROGRAM
 
 # With the default, a short stall causes an election or a false death. A kill is detected without a timeout.
 LONG_TIMEOUTS = ("--network", "wan")

@@ -8,11 +8,9 @@ import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 
-from processes import DEADLINE_SECONDS, kill, reserved_port, spawn, wait_until
+from processes import DEADLINE_SECONDS, PROGRAM, ROOT, kill, reserved_port, spawn, wait_until
 
-ROOT = Path(__file__).resolve().parents[3]
 EXAMPLES = ROOT / "clients/examples"
-PROGRAM = ROOT / "target/debug/coterie"
 # `.ci/full languages` builds the Go and Java examples into this directory.
 BUILT = ROOT / "target/languages"
 

@@ -25,7 +25,7 @@ import coterie  # noqa: E402
 import coterie.aio  # noqa: E402
 from coterie import wire  # noqa: E402
 
-PROGRAM = os.environ.get("COTERIE", str(ROOT / "target/debug/coterie"))
+PROGRAM = os.path.abspath(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie")
 DEADLINE = 30.0
 
 

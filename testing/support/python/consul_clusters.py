@@ -1,18 +1,16 @@
 """A cluster of Coterie or of Consul with the same shape: one server, and the agents `one` and `two`.
 
 With `COTERIE_TEST_AGAINST=consul`, the tests of real programs run against Consul. That shows whether a failure is a
-fault of the test. `COTERIE_TEST_PROGRAM` names another `coterie` program than the debug build.
+fault of the test.
 """
 
 import dataclasses
 import os
 import subprocess
 import unittest
-from pathlib import Path
 
+from processes import PROGRAM
 from programs import HOST, Programs, request, wait_for
-
-COTERIE = Path(os.environ.get("COTERIE_TEST_PROGRAM") or Path(__file__).parents[3] / "target/debug/coterie").absolute()
 
 AGAINST_CONSUL = os.environ.get("COTERIE_TEST_AGAINST") == "consul"
 
@@ -84,13 +82,13 @@ class Coterie(Cluster):
     def start_server(self):
         self.programs.write("seeds.csv", f"{HOST},{self.server_port}\n")
         if self.token:
-            self.programs.run(COTERIE, "keygen", "--config", "seeds.csv")
+            self.programs.run(PROGRAM, "keygen", "--config", "seeds.csv")
             self.create_join_token("join.token")
         self.server.process = self.start_node("seed", (HOST, self.server_port), self.server)
 
     def create_join_token(self, file):
         key = f"seed_{HOST}_{self.server_port}.key"
-        self.programs.run(COTERIE, "token", "--key-file", key, "--reusable", "--to", file)
+        self.programs.run(PROGRAM, "token", "--key-file", key, "--reusable", "--to", file)
 
     def start_agent(self, agent):
         return self.start_peer(agent, "--tag", f"zone={ZONES[agent.name]}")
@@ -110,7 +108,7 @@ class Coterie(Cluster):
             options += ("--http-token", self.programs.write(f"{agent.name}.token", self.token))
         return self.programs.start(
             f"coterie-{agent.name}",
-            *(COTERIE, role, *at, "--config", "seeds.csv", "--log-file", "none"),
+            *(PROGRAM, role, *at, "--config", "seeds.csv", "--log-file", "none"),
             *("--consul", agent.port, "--dns", agent.dns_port, "--dns-domain", "consul"),
             # The programs under test can take every core for seconds.
             *("--failure-timeout", "10s", *options),

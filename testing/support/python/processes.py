@@ -1,5 +1,6 @@
 """Processes, ports and waits for the Python test suites."""
 
+import os
 import socket
 import subprocess
 import time
@@ -9,6 +10,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+
+ROOT = Path(__file__).resolve().parents[3]
+PROGRAM = Path(os.environ.get("COTERIE_TESTED_PROGRAM") or ROOT / "target/debug/coterie").resolve()
 
 # Long enough for a busy machine. Only a failing test waits for all of it.
 DEADLINE_SECONDS = 60
