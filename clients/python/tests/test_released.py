@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+from contextlib import ExitStack
 from pathlib import Path
 
 from test_member import ROOT, Nodes, first
@@ -22,9 +23,9 @@ DEADLINE_SECONDS = 120
 class ReleasedTest(unittest.TestCase):
     def run_program(self, release, client):
         for is_secure in (False, True):
-            with self.subTest(release=release, is_secure=is_secure):
+            with self.subTest(release=release, is_secure=is_secure), ExitStack() as stack:
                 nodes = Nodes(seeds=3, is_closed=is_secure, seed_options=SEED_OPTIONS[release])
-                self.addCleanup(nodes.stop)
+                stack.callback(nodes.stop)
                 nodes.peer()
                 seed_list = Path(nodes.directory.name) / "python-seeds.txt"
                 seed_list.write_text("\n".join(nodes.seeds))
