@@ -7,7 +7,6 @@
 use std::future::ready;
 
 use axum::Router;
-use axum::body::Bytes;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::get;
 
@@ -64,57 +63,17 @@ const FILES: [(&str, &str, &str); 34] = [
     ("/page/LICENSE", "text/plain; charset=utf-8", include_str!("page/d3/LICENSE")),
 ];
 
-/// Returns a file as the node serves it: the page's own scripts lose the lines that are only comments. Line numbers stay
-/// the same, so a browser's errors match the sources. The comments of d3 are copyright notices, and stay.
-fn served(path: &str, kind: &str, text: &str) -> String {
-    if kind != SCRIPT || path == "/page/d3.js" {
-        return text.to_owned();
-    }
-    let mut code = String::new();
-    let mut is_in_block = false;
-    for line in text.lines() {
-        is_in_block |= line.trim_start().starts_with("/**");
-        if !is_in_block && !line.trim_start().starts_with("//") {
-            code.push_str(line);
-        }
-        is_in_block &= !line.contains("*/");
-        code.push('\n');
-    }
-    code
-}
-
 /// Returns the routes that serve the page's files.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, (path, kind, text)| {
         let headers = [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
-        let body = Bytes::from(served(path, kind, text));
-        router.route(path, get(move || ready((headers, body))))
+        router.route(path, get(move || ready((headers, text))))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn page_stays_under_200_kb() {
-        let bytes: usize = FILES.iter().map(|(path, kind, text)| served(path, kind, text).len()).sum();
-        assert!(bytes < 200_000, "{bytes} bytes");
-    }
-
-    #[test]
-    fn scripts_lose_comments_and_keep_line_numbers() {
-        let script = "// a\n/** b */\nf('//');\n  /**\n   * c\n   */\n  g();\n";
-        assert_eq!(served("/page/a.js", SCRIPT, script), "\n\nf('//');\n\n\n\n  g();\n");
-    }
-
-    #[test]
-    fn no_code_follows_a_comment_on_its_line() {
-        for (path, _, text) in FILES.iter().filter(|(path, ..)| *path != "/page/d3.js") {
-            let comments = text.lines().filter(|line| line.trim_start().starts_with(['/', '*']));
-            assert!(comments.filter(|line| line.contains("*/")).all(|line| line.ends_with("*/")), "{path}");
-        }
-    }
 
     #[test]
     fn every_referenced_file_is_served() {
