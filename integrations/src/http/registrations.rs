@@ -19,6 +19,7 @@ use crate::registrations::Registrations;
 use crate::registrations::check::Check;
 use crate::registrations::definition::{Definition, HealthJson};
 use crate::registrations::error::RegistrationError;
+use crate::registrations::id::RegistrationId::Instance;
 use crate::registrations::table::{OtherChecks, Registration, Report};
 
 /// The ID in a route's path.
@@ -174,7 +175,7 @@ pub(crate) async fn registration(
     State(shared): State<HttpState>,
     id: Id,
 ) -> Result<Json<RegistrationJson>, Problem> {
-    Ok(Json(store(&shared)?.get(&id?)?.into()))
+    Ok(Json(store(&shared)?.get(&Instance(id?.0))?.into()))
 }
 
 /// Register an instance
@@ -199,7 +200,7 @@ pub(crate) async fn register(
     let id = id?;
     // The store also accepts the names and the size of Consul's API.
     definition.to_instance(&id, Health::Healthy).check().map_err(RegistrationError::from)?;
-    store.register(&id, definition, OtherChecks::Remove).await?;
+    store.register(&Instance(id.0), definition, OtherChecks::Remove).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -213,7 +214,7 @@ pub(crate) async fn register(
     responses((status = 204, description = "The catalog no longer has the instance"), Problem)
 )]
 pub(crate) async fn deregister(State(shared): State<HttpState>, id: Id) -> Result<StatusCode, Problem> {
-    store(&shared)?.deregister(&id?).await?;
+    store(&shared)?.deregister(&Instance(id?.0)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -243,7 +244,10 @@ pub(crate) async fn report(
     let HealthReportJson { health, output } = given.unwrap_or_default();
     let (id, query) = (id?, query?);
     store
-        .report(&id, Report { check: query.check.as_deref(), health, output: &output, is_saved: false })
+        .report(
+            &Instance(id.0),
+            Report { check: query.check.as_deref(), health, output: &output, is_saved: false },
+        )
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -266,7 +270,7 @@ pub(crate) async fn drain_instance(
     Requester(claim): Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&id?, Some(query?.0.reason), &claim).await?;
+    store(&shared)?.set_drain(&Instance(id?.0), Some(query?.0.reason), &claim).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -284,6 +288,6 @@ pub(crate) async fn end_instance_drain(
     id: Id,
     Requester(claim): Requester,
 ) -> Result<StatusCode, Problem> {
-    store(&shared)?.set_drain(&id?, None, &claim).await?;
+    store(&shared)?.set_drain(&Instance(id?.0), None, &claim).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -9,9 +9,7 @@ use coterie_common::{ConsulFields, Health, ServiceInstance};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-/// The ID of the registration that stands for the whole node. It has the node's checks and its persistent drain, and
-/// publishes no instance. No instance can have this ID.
-pub(crate) const NODE: &str = "";
+use super::id::RegistrationId;
 
 /// An instance of a service, and its checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -152,8 +150,8 @@ pub(crate) struct Declaration {
     pub(crate) definition: Definition,
 }
 
-/// All declarations of a peer, by the ID of the instance or by [`NODE`].
-pub(crate) type Declarations = BTreeMap<String, Declaration>;
+/// All declarations of a peer.
+pub(crate) type Declarations = BTreeMap<RegistrationId, Declaration>;
 
 /// The health of a check or an instance. A degraded instance still takes requests.
 #[derive(Serialize, ToSchema)]

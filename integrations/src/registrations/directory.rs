@@ -14,7 +14,7 @@ use coterie_common::net::process::reloads;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::definition::{Declarations, NODE};
+use super::definition::Declarations;
 use super::store::Registrations;
 
 /// The time between two reads of the directory.
@@ -75,7 +75,7 @@ impl ServicesDirectory {
     /// Returns the numbers of files, instances and checks, as a sentence.
     pub fn summary(&self) -> String {
         let all = &self.parsed.declarations;
-        let instances = all.keys().filter(|id| *id != NODE).count();
+        let instances = all.keys().filter(|id| !id.is_node()).count();
         let checks: usize = all.values().map(|it| it.definition.checks.len()).sum();
         let files = self.listing.files.len();
         format!("{} is valid (files: {files}, instances: {instances}, checks: {checks})", self.path.display())

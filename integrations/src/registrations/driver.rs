@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout_at};
 use super::InstanceHost;
 use super::capacity::stale_warning;
 use super::check::{Cause, CheckResult, Probe, Target};
-use super::definition::NODE;
 use super::directory::ServicesDirectory;
 use super::file::{RegistrationsFile, SaveProgress};
+use super::id::RegistrationId::{self, Node};
 use super::store::Registrations;
 use super::table::Table;
 
@@ -100,7 +100,7 @@ async fn follow_node_drain(store: Registrations) {
     while changes.wait_for(|()| store.table().has_node_drain()).await.is_ok() {
         host.drain_ended().await;
         let forget = |table: &mut Table, _| {
-            host.advertisement().is_draining || table.set_drain(NODE, None, None).is_ok()
+            host.advertisement().is_draining || table.set_drain(&Node, None, None).is_ok()
         };
         // The table rejects the change only while the peer stops.
         if !store.edit(forget) {
@@ -165,13 +165,13 @@ fn update_tasks(store: &Registrations, table: &Table, tasks: &mut BTreeMap<u64, 
     former.values().for_each(AbortHandle::abort);
 }
 
-async fn await_decision(store: Registrations, id: String, serial: u64) {
-    let result = store.0.host.committed(id.clone()).await;
+async fn await_decision(store: Registrations, id: RegistrationId, serial: u64) {
+    let result = store.0.host.committed(id.as_str().to_owned()).await;
     store.edit(|table, _| table.handle_decision(&id, serial, result));
 }
 
 /// Repeats a probe until the task is aborted. Two runs never overlap.
-async fn keep_probing(store: Registrations, id: String, serial: u64, probe: Arc<Probe>) {
+async fn keep_probing(store: Registrations, id: RegistrationId, serial: u64, probe: Arc<Probe>) {
     let mut results = ProbeResults::new(&probe);
     let mut start_retry = Backoff::new(START_RETRY.min(probe.interval), probe.interval);
     let mut last = None;

@@ -13,7 +13,8 @@ use coterie_common::{ConsulFields, Health, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::definition::{CheckDefinition, Definition, NODE};
+use super::definition::{CheckDefinition, Definition};
+use super::id::RegistrationId::{self, Node};
 
 /// The versions of the format. The second is written only if the file has something that release 0.2.0 would refuse.
 const FIRST_FORMAT: u64 = 1;
@@ -37,7 +38,7 @@ struct Content {
 
 impl Content {
     fn of(mut instances: Vec<SavedInstance>) -> Self {
-        let node = instances.extract_if(.., |it| it.id == NODE).next();
+        let node = instances.extract_if(.., |it| it.id.is_node()).next();
         let node = node.map(|it| SavedNode {
             checks: it.registration.checks,
             drain_reason: it.drain_reason,
@@ -49,7 +50,7 @@ impl Content {
             !it.reports.is_empty()
                 || it.is_declared
                 || it.registration.checks.iter().any(|it| it.grpc.is_some())
-                || it.registration.to_instance(&it.id, Health::Healthy).version() > Version::FIFTH
+                || it.registration.to_instance(it.id.as_str(), Health::Healthy).version() > Version::FIFTH
         };
         let format =
             if node.is_some() || instances.iter().any(is_new) { LATEST_FORMAT } else { FIRST_FORMAT };
@@ -59,7 +60,7 @@ impl Content {
     /// Returns the registrations. That of the node comes first, so that no instance is published without its checks.
     fn into_registrations(self) -> Vec<SavedInstance> {
         let node = self.node.map(|SavedNode { checks, drain_reason, reports }| SavedInstance {
-            id: NODE.to_owned(),
+            id: Node,
             registration: Definition { checks, ..Definition::default() },
             drain_reason,
             reports,
@@ -93,7 +94,7 @@ pub(super) struct SavedReport {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedInstance {
-    pub(super) id: String,
+    pub(super) id: RegistrationId,
     pub(super) registration: Definition,
     /// The fields of the registration that only Consul's API sets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -254,8 +255,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
         serde_json::from_str(text).map_err(|error| format!("the file is damaged: {error}"))?;
     let mut ids = BTreeSet::new();
     match content.instances.iter().find(|instance| !ids.insert(&instance.id)) {
-        Some(repeated) => Err(format!("two instances have the ID {:?}", repeated.id)),
-        None if content.instances.iter().any(|it| it.id == NODE) => {
+        Some(repeated) => Err(format!("two instances have the ID {:?}", repeated.id.as_str())),
+        None if content.instances.iter().any(|it| it.id.as_str().is_empty()) => {
             Err("an instance has an empty ID".to_owned())
         }
         None => Ok(content.into_registrations()),

@@ -12,7 +12,7 @@ pub fn registration(input: &[u8]) {
         validate_definition("web", definition);
     }
     for saved in file::parse(&String::from_utf8_lossy(input)).unwrap_or_default() {
-        validate_definition(&saved.id, saved.registration);
+        validate_definition(saved.id.as_str(), saved.registration);
     }
 }
 

@@ -15,6 +15,7 @@ mod driver;
 pub(crate) mod error;
 mod file;
 pub(crate) mod fuzz;
+pub(crate) mod id;
 mod store;
 pub(crate) mod table;
 #[cfg(test)]

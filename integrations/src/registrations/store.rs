@@ -11,9 +11,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::InstanceHost;
-use super::definition::{Declarations, Definition, NODE};
+use super::definition::{Declarations, Definition};
 use super::error::{RegistrationError, WAIT_TIME_MAX};
 use super::file::{RegistrationsFile, SaveProgress};
+use super::id::RegistrationId::{self, Node};
 use super::table::{OtherChecks, Registration, Report, Table};
 use crate::Metric;
 
@@ -50,19 +51,19 @@ impl Registrations {
         if let Some(file) = &mut file {
             for saved in file.take_instances() {
                 let id = saved.id.clone();
-                let subject = if id == NODE { "node".to_owned() } else { format!("instance {id:?}") };
-                let failure =
-                    |error: RegistrationError| Failure::usage(file.error(format!("{subject}: {error}")));
+                let failure = |error: RegistrationError| Failure::usage(file.error(format!("{id}: {error}")));
                 let restore = if declarations.is_some() { Table::restore_or_defer } else { Table::restore };
                 restore(&mut table, clock.now(), wall(), saved).map_err(failure)?;
                 is_outdated = declarations.is_some();
-                if id == NODE && table.has_node_drain() {
+                if id.is_node() && table.has_node_drain() {
                     host.start_draining().map_err(|error| failure(error.into()))?;
                 }
             }
         }
         let progress = SaveProgress { revision: table.revision, error: None, failures: 0 };
-        table.revision += u64::from(is_outdated);
+        if is_outdated {
+            table.revision += 1;
+        }
         let saved = file.is_some().then(|| watch::Sender::new(progress));
         let changes = watch::Sender::new(());
         Ok(Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved })))
@@ -131,9 +132,9 @@ impl Registrations {
         self.table().instances().cloned().collect()
     }
 
-    pub(crate) fn get(&self, id: &str) -> Result<Registration, RegistrationError> {
+    pub(crate) fn get(&self, id: &RegistrationId) -> Result<Registration, RegistrationError> {
         let found = self.table().registrations.get(id).cloned();
-        found.ok_or_else(|| RegistrationError::UnknownInstance(id.to_owned()))
+        found.ok_or_else(|| RegistrationError::UnknownInstance(id.as_str().to_owned()))
     }
 
     /// Returns a receiver that wakes at least for each change.
@@ -146,21 +147,20 @@ impl Registrations {
     /// Adds or replaces an instance. If the seeds refuse it, the peer returns to the previous state.
     pub(crate) async fn register(
         &self,
-        id: &str,
+        id: &RegistrationId,
         definition: Definition,
         others: OtherChecks,
     ) -> Result<(), RegistrationError> {
         let mut decision = self.edit(|table, now| table.register(now, id, definition, others))?;
         self.complete(async move {
             let decided = decision.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-            let removed =
-                || RegistrationError::Refused(format!("instance {id:?} was deregistered before its commit"));
+            let removed = || RegistrationError::Refused(format!("{id} was deregistered before its commit"));
             decided.unwrap_or_else(|| Err(removed()))
         })
         .await
     }
 
-    pub(crate) async fn deregister(&self, id: &str) -> Result<(), RegistrationError> {
+    pub(crate) async fn deregister(&self, id: &RegistrationId) -> Result<(), RegistrationError> {
         match self.change(id, |table, _| table.deregister(id)).await {
             // This may repeat a request that could not be saved.
             unknown @ Err(RegistrationError::UnknownInstance(_)) => self.complete(async { unknown }).await,
@@ -171,7 +171,7 @@ impl Registrations {
     /// Starts an instance's maintenance mode, or ends it if `reason` is `None`. `claim` names the requester in the history.
     pub(crate) async fn set_drain(
         &self,
-        id: &str,
+        id: &RegistrationId,
         reason: Option<String>,
         claim: &str,
     ) -> Result<(), RegistrationError> {
@@ -180,10 +180,10 @@ impl Registrations {
 
     /// Makes the peer's drain outlast a restart, or not if `reason` is `None`. Every end of the drain ends that too.
     pub(crate) async fn set_node_drain(&self, reason: Option<String>) -> Result<(), RegistrationError> {
-        if reason.is_none() && !self.table().registrations.contains_key(NODE) {
+        if reason.is_none() && !self.table().registrations.contains_key(&Node) {
             return Ok(());
         }
-        self.edit(|table, _| table.set_drain(NODE, reason, None))?;
+        self.edit(|table, _| table.set_drain(&Node, reason, None))?;
         self.complete(async { Ok(()) }).await
     }
 
@@ -193,9 +193,13 @@ impl Registrations {
     }
 
     /// Records a report for a TTL check. It succeeds without a quorum too.
-    pub(crate) async fn report(&self, id: &str, report: Report<'_>) -> Result<(), RegistrationError> {
+    pub(crate) async fn report(
+        &self,
+        id: &RegistrationId,
+        report: Report<'_>,
+    ) -> Result<(), RegistrationError> {
         if self.edit(|table, now| table.report(now, id, report))? {
-            let _ = timeout(REPORT_WAIT_TIME_MAX, self.0.host.committed(id.to_owned())).await;
+            let _ = timeout(REPORT_WAIT_TIME_MAX, self.0.host.committed(id.as_str().to_owned())).await;
         }
         Ok(())
     }
@@ -203,11 +207,11 @@ impl Registrations {
     /// Changes the instance `id` in a way that the seeds do not refuse.
     async fn change(
         &self,
-        id: &str,
+        id: &RegistrationId,
         change: impl FnOnce(&mut Table, Instant) -> Result<(), RegistrationError>,
     ) -> Result<(), RegistrationError> {
         self.edit(change)?;
-        let committed = self.0.host.committed(id.to_owned());
+        let committed = self.0.host.committed(id.as_str().to_owned());
         // A refusal concerns the instance's definition. The seeds have taken its new health, or do not list it.
         self.complete(async move {
             match committed.await.map_err(RegistrationError::from) {
@@ -258,22 +262,26 @@ impl Registrations {
         &*self.0.host
     }
 
-    /// Returns the ID of the instance that has the check `check`.
-    pub(crate) fn owner_of(&self, check: &str) -> Option<String> {
+    /// Returns the owner of the check `check`.
+    pub(crate) fn owner_of(&self, check: &str) -> Option<RegistrationId> {
         self.table().owners.get(check).cloned()
     }
 
     /// Adds or replaces one check of an instance.
     pub(crate) async fn add_check(
         &self,
-        id: &str,
+        id: &RegistrationId,
         check: super::definition::CheckDefinition,
     ) -> Result<(), RegistrationError> {
         self.change(id, |table, now| table.add_check(now, id, check)).await
     }
 
     /// Removes one check of an instance.
-    pub(crate) async fn remove_check(&self, id: &str, check: &str) -> Result<(), RegistrationError> {
+    pub(crate) async fn remove_check(
+        &self,
+        id: &RegistrationId,
+        check: &str,
+    ) -> Result<(), RegistrationError> {
         self.change(id, |table, _| table.remove_check(id, check)).await
     }
 }

@@ -16,11 +16,12 @@ use tokio::sync::watch;
 
 use super::InstanceHost;
 use super::check::{Check, CheckResult};
-use super::definition::{CheckDefinition, Definition, NODE, Time};
+use super::definition::{CheckDefinition, Definition, Time};
 use super::error::RegistrationError::{
     self, Invalid, NotAllowed, Refused, Stopping, UnknownCheck, UnknownInstance,
 };
 use super::file::SavedInstance;
+use super::id::RegistrationId::{self, Instance, Node};
 use super::unlogged::UnloggedEvents;
 
 /// The number of bytes of a check's output that a log event shows.
@@ -62,7 +63,7 @@ pub(crate) struct Report<'a> {
 /// A registered instance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registration {
-    pub(crate) id: String,
+    pub(crate) id: RegistrationId,
     /// The definition, without its checks.
     pub(crate) definition: Arc<Definition>,
     pub(crate) checks: Vec<Check>,
@@ -79,7 +80,8 @@ pub(crate) struct Registration {
 impl Registration {
     /// Returns the instance that the peer publishes.
     pub(crate) fn instance(&self) -> ServiceInstance {
-        let mut instance = self.definition.to_instance(&self.id, self.own_health().max(self.node_health));
+        let mut instance =
+            self.definition.to_instance(self.id.as_str(), self.own_health().max(self.node_health));
         instance.is_draining = self.drain_reason.is_some();
         instance.reason.clone_from(&self.reason);
         instance
@@ -119,14 +121,14 @@ pub(super) struct Undecided {
 #[derive(Debug)]
 pub(super) struct Table {
     host: Arc<dyn InstanceHost>,
-    pub(super) registrations: BTreeMap<String, Registration>,
+    pub(super) registrations: BTreeMap<RegistrationId, Registration>,
     /// The next deadline of each registration, with its ID.
-    deadlines: BTreeSet<(Instant, String)>,
-    /// The ID of each check's instance, by the ID of the check.
-    pub(super) owners: BTreeMap<String, String>,
-    pub(super) undecided: BTreeMap<String, Undecided>,
+    deadlines: BTreeSet<(Instant, RegistrationId)>,
+    /// The owner of each check, by the ID of the check.
+    pub(super) owners: BTreeMap<String, RegistrationId>,
+    pub(super) undecided: BTreeMap<RegistrationId, Undecided>,
     /// The saved registrations that conflicted with `--services-dir` at the start, each with the cause.
-    pub(super) deferred: BTreeMap<String, (SavedInstance, String)>,
+    pub(super) deferred: BTreeMap<RegistrationId, (SavedInstance, String)>,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
     /// When the reports that the file lacks must be written.
@@ -166,11 +168,11 @@ impl Table {
     pub(super) fn register(
         &mut self,
         now: Instant,
-        id: &str,
+        id: &RegistrationId,
         definition: Definition,
         others: OtherChecks,
     ) -> Result<watch::Receiver<Decision>, RegistrationError> {
-        if id == NODE {
+        if id.as_str().is_empty() {
             return Err(Invalid("an instance needs an ID".to_owned()));
         }
         self.check_is_not_declared(id)?;
@@ -180,12 +182,12 @@ impl Table {
         self.put(id, Some(new))?;
         let serial = self.next_serial();
         let first = || Undecided { serial, fallback: old, decision: watch::Sender::new(None) };
-        let undecided = self.undecided.entry(id.to_owned()).or_insert_with(first);
+        let undecided = self.undecided.entry(id.clone()).or_insert_with(first);
         undecided.serial = serial;
         Ok(undecided.decision.subscribe())
     }
 
-    pub(super) fn deregister(&mut self, id: &str) -> Result<(), RegistrationError> {
+    pub(super) fn deregister(&mut self, id: &RegistrationId) -> Result<(), RegistrationError> {
         if self.deferred.remove(id).is_some() {
             self.revision += 1;
             return Ok(());
@@ -200,7 +202,7 @@ impl Table {
     pub(super) fn add_check(
         &mut self,
         now: Instant,
-        id: &str,
+        id: &RegistrationId,
         mut check: CheckDefinition,
     ) -> Result<(), RegistrationError> {
         let mut new = self.get(id)?;
@@ -215,7 +217,7 @@ impl Table {
 
     /// Removes one check of an instance.
     #[cfg_attr(not(any(test, feature = "consul")), expect(dead_code, reason = "the native API replaces all"))]
-    pub(super) fn remove_check(&mut self, id: &str, check: &str) -> Result<(), RegistrationError> {
+    pub(super) fn remove_check(&mut self, id: &RegistrationId, check: &str) -> Result<(), RegistrationError> {
         let mut new = self.get(id)?;
         new.check_is_not_declared(check)?;
         new.checks.retain(|it| it.id() != check);
@@ -225,7 +227,7 @@ impl Table {
     /// Starts an instance's maintenance mode, or ends it if `reason` is `None`.
     pub(super) fn set_drain(
         &mut self,
-        id: &str,
+        id: &RegistrationId,
         reason: Option<String>,
         claim: Option<&str>,
     ) -> Result<(), RegistrationError> {
@@ -238,7 +240,7 @@ impl Table {
     pub(super) fn report(
         &mut self,
         now: Instant,
-        id: &str,
+        id: &RegistrationId,
         report: Report<'_>,
     ) -> Result<bool, RegistrationError> {
         let Report { check, health, output, is_saved } = report;
@@ -257,14 +259,12 @@ impl Table {
                 found.is_report_saved = is_saved;
             }
             (Some(_), Some(_), _) => {
-                return Err(Invalid(format!(
-                    "instance {id:?} has several TTL checks; name one with ?check=ID"
-                )));
+                return Err(Invalid(format!("{id} has several TTL checks; name one with ?check=ID")));
             }
             (None, _, Some(check)) => {
-                return Err(UnknownCheck(format!("instance {id:?} has no TTL check {check:?}")));
+                return Err(UnknownCheck(format!("{id} has no TTL check {check:?}")));
             }
-            (None, _, None) => return Err(UnknownCheck(format!("instance {id:?} has no TTL check"))),
+            (None, _, None) => return Err(UnknownCheck(format!("{id} has no TTL check"))),
         }
         let is_changed = new.own_health() != before;
         self.put_health(id, new);
@@ -274,16 +274,22 @@ impl Table {
     /// Marks every instance unhealthy, and rejects all further changes. The file keeps the registrations.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
-        for (id, registration) in self.registrations.iter().filter(|(id, _)| *id != NODE) {
+        for (id, registration) in self.registrations.iter().filter(|(id, _)| !id.is_node()) {
             // This fails only if the peer has stopped.
-            let _ = self.host.set_instance(id, Some(stopped(registration.instance())), None);
+            let _ = self.host.set_instance(id.as_str(), Some(stopped(registration.instance())), None);
         }
     }
 
     // ---- inputs from the driver ----
 
     /// Records the result of the probe with `serial`, unless that probe was replaced.
-    pub(super) fn handle_probe(&mut self, now: Instant, id: &str, serial: u64, result: &CheckResult) {
+    pub(super) fn handle_probe(
+        &mut self,
+        now: Instant,
+        id: &RegistrationId,
+        serial: u64,
+        result: &CheckResult,
+    ) {
         let Some(mut new) = self.registrations.get(id).cloned() else { return };
         let Some(check) = new.checks.iter_mut().find(|check| check.serial == serial) else { return };
         check.set_result(now, result);
@@ -291,7 +297,12 @@ impl Table {
     }
 
     /// Handles the seeds' decision about the registration with `serial`. A refusal rolls it back.
-    pub(super) fn handle_decision(&mut self, id: &str, serial: u64, result: Result<(), ServiceError>) {
+    pub(super) fn handle_decision(
+        &mut self,
+        id: &RegistrationId,
+        serial: u64,
+        result: Result<(), ServiceError>,
+    ) {
         if self.undecided.get(id).is_none_or(|it| it.serial != serial) {
             return;
         }
@@ -333,7 +344,9 @@ impl Table {
         for mut registration in due.cloned().collect::<Vec<_>>() {
             let id = registration.id.clone();
             if registration.checks.iter().any(|check| now >= check.deregistration_deadline()) {
-                self.expired += u64::from(self.remove(&id, Removal::Failing).is_ok());
+                if self.remove(&id, Removal::Failing).is_ok() {
+                    self.expired += 1;
+                }
             } else {
                 registration.checks.iter_mut().for_each(|check| check.poll_ttl(now));
                 self.put_health(&id, registration);
@@ -343,8 +356,10 @@ impl Table {
 
     /// Makes a write due if the file lacks a report.
     pub(super) fn save_reports(&mut self) {
-        self.revision +=
-            u64::from(std::mem::replace(&mut self.save_reports_at, Instant::NEVER) < Instant::NEVER);
+        if self.save_reports_at != Instant::NEVER {
+            self.save_reports_at = Instant::NEVER;
+            self.revision += 1;
+        }
     }
 
     /// Returns when `poll` is next due.
@@ -364,26 +379,27 @@ impl Table {
 
     /// Returns the registrations of instances, ordered by ID.
     pub(super) fn instances(&self) -> impl Iterator<Item = &Registration> {
-        self.registrations.values().filter(|it| it.id != NODE)
+        self.registrations.values().filter(|it| !it.id.is_node())
     }
 
     /// Returns whether the node has a drain that outlasts a restart.
     pub(super) fn has_node_drain(&self) -> bool {
-        self.registrations.get(NODE).is_some_and(|node| node.drain_reason.is_some())
+        self.registrations.get(&Node).is_some_and(|node| node.drain_reason.is_some())
     }
 
     // ---- helpers ----
 
     /// Returns a copy of a registration. That of the node always exists.
-    fn get(&self, id: &str) -> Result<Registration, RegistrationError> {
+    fn get(&self, id: &RegistrationId) -> Result<Registration, RegistrationError> {
         self.check_is_not_configured(id)?;
-        let found = self.registrations.get(id).cloned().or_else(|| (id == NODE).then(Registration::default));
-        found.ok_or_else(|| UnknownInstance(id.to_owned()))
+        let found = self.registrations.get(id).cloned().or_else(|| id.is_node().then(Registration::default));
+        found.ok_or_else(|| UnknownInstance(id.as_str().to_owned()))
     }
 
     /// Fails if `id` belongs to the peer's command line.
-    fn check_is_not_configured(&self, id: &str) -> Result<(), RegistrationError> {
+    fn check_is_not_configured(&self, id: &RegistrationId) -> Result<(), RegistrationError> {
         if !self.registrations.contains_key(id)
+            && let Instance(id) = id
             && (self.host.advertisement().services.contains_key(id) || self.host.instances().contains_key(id))
         {
             return Err(Refused(format!(
@@ -403,18 +419,18 @@ impl Table {
     fn build(
         &mut self,
         now: Instant,
-        id: &str,
+        id: &RegistrationId,
         mut definition: Definition,
         keeps: impl Fn(&Check) -> bool,
     ) -> Result<Registration, RegistrationError> {
-        if id != NODE {
+        if let Instance(id) = id {
             // The weight of a healthy instance is the one that can be invalid.
             definition.to_instance(id, Health::Healthy).check_for_catalog()?;
         }
         self.check_is_not_configured(id)?;
         let mut checks = std::mem::take(&mut definition.checks);
         for (position, check) in (1..).zip(&mut checks).filter(|(_, check)| check.id.is_empty()) {
-            check.id = format!("{id}:{position}");
+            check.id = format!("{}:{position}", id.as_str());
         }
         let old = self.registrations.get(id);
         let mut kept = old.map(|old| old.checks.clone()).unwrap_or_default();
@@ -437,7 +453,7 @@ impl Table {
         });
         let drain_reason = old.and_then(|old| old.drain_reason.clone());
         let mut new = Registration {
-            id: id.to_owned(),
+            id: id.clone(),
             definition: Arc::new(definition),
             checks: kept,
             drain_reason,
@@ -460,7 +476,8 @@ impl Table {
         let mut given = BTreeSet::new();
         for mut definition in checks {
             // The node cannot be deregistered, and no program would register a declared instance again.
-            let is_permanent = registration.id == NODE || registration.is_declared || definition.is_declared;
+            let is_permanent =
+                registration.id.is_node() || registration.is_declared || definition.is_declared;
             definition.deregister_after.take_if(|_| is_permanent);
             let restarts_ttl = definition.restarts_ttl;
             let mut check = Check::new(definition, self.next_serial(), now).map_err(Invalid)?;
@@ -486,7 +503,7 @@ impl Table {
         check_among(&self.registrations, registration)
     }
 
-    fn remove(&mut self, id: &str, removal: Removal) -> Result<(), RegistrationError> {
+    fn remove(&mut self, id: &RegistrationId, removal: Removal) -> Result<(), RegistrationError> {
         let (cause, claim) = match removal {
             Removal::Request => ("request", "a client has deregistered it"),
             Removal::Failing => ("failing", "a check has failed for longer than its deregister_after"),
@@ -504,12 +521,12 @@ impl Table {
     }
 
     fn node_health(&self) -> Health {
-        self.registrations.get(NODE).map_or(Health::Healthy, Registration::own_health)
+        self.registrations.get(&Node).map_or(Health::Healthy, Registration::own_health)
     }
 
     /// Returns the health and the reason of each check of the node that is not healthy.
     fn node_results(&self) -> Vec<(Health, String)> {
-        let checks = self.registrations.get(NODE).into_iter().flat_map(|node| &node.checks);
+        let checks = self.registrations.get(&Node).into_iter().flat_map(|node| &node.checks);
         checks.filter(|it| it.health != Health::Healthy).map(|it| (it.health, it.reason())).collect()
     }
 
@@ -517,7 +534,7 @@ impl Table {
     fn with_node(&self, mut new: Registration) -> Registration {
         new.node_health = self.node_health();
         let health = new.own_health().max(new.node_health);
-        let of_node = self.registrations.get(NODE).into_iter().flat_map(|node| &node.checks);
+        let of_node = self.registrations.get(&Node).into_iter().flat_map(|node| &node.checks);
         let worst =
             new.checks.iter().chain(of_node).filter(|it| it.health == health && health != Health::Healthy);
         let reasons: Vec<String> = worst.map(Check::reason).collect();
@@ -527,35 +544,37 @@ impl Table {
     }
 
     /// Stores new results of an instance's checks.
-    fn put_health(&mut self, id: &str, new: Registration) {
+    fn put_health(&mut self, id: &RegistrationId, new: Registration) {
         let new = self.with_node(new);
         // The weight of a degraded instance can take more bytes, and exceed the member's limit. The health matters more.
         if self.put(id, Some(new.clone())).is_err() && !self.is_stopped {
-            let _ = self.host.set_instance(id, Some(new.instance().with_weight(1)), None);
+            let _ = self.host.set_instance(id.as_str(), Some(new.instance().with_weight(1)), None);
             self.store(id, Some(new));
         }
     }
 
     /// Publishes, logs and stores the new state of an instance. After an error, nothing has changed.
-    fn put(&mut self, id: &str, new: Option<Registration>) -> Result<(), RegistrationError> {
+    fn put(&mut self, id: &RegistrationId, new: Option<Registration>) -> Result<(), RegistrationError> {
         self.put_with_claim(id, new, None)
     }
 
     /// Like `put`. `claim` is the cause that the history shows.
     fn put_with_claim(
         &mut self,
-        id: &str,
+        id: &RegistrationId,
         new: Option<Registration>,
         claim: Option<&str>,
     ) -> Result<(), RegistrationError> {
         if self.is_stopped {
             return Err(Stopping);
         }
-        let node_results = if id == NODE { self.node_results() } else { Vec::new() };
+        let node_results = if id.is_node() { self.node_results() } else { Vec::new() };
         let new = new.map(|new| self.with_node(new));
         let old = self.registrations.get(id);
         let instance = new.as_ref().map(Registration::instance);
-        if id != NODE && instance != old.map(Registration::instance) {
+        if let Instance(id) = id
+            && instance != old.map(Registration::instance)
+        {
             self.host.set_instance(id, instance, claim)?;
         }
         let Some(new) = new else {
@@ -565,11 +584,13 @@ impl Table {
         };
         let is_redefined = old.is_none_or(|old| !old.has_definitions_of(&new));
         let is_drain_changed = old.and_then(|old| old.drain_reason.as_ref()) != new.drain_reason.as_ref();
-        self.revision += u64::from(is_redefined || is_drain_changed);
-        if is_redefined && id != NODE {
+        if is_redefined || is_drain_changed {
+            self.revision += 1;
+        }
+        if is_redefined && !id.is_node() {
             self.events.push(new.event("INSTANCE_REGISTERED").with("checks", new.checks.len()));
         }
-        if is_drain_changed && id != NODE {
+        if is_drain_changed && !id.is_node() {
             let event = new.event("INSTANCE_DRAINING").show("draining", new.drain_reason.is_some());
             self.events.push(event.with("reason", new.drain_reason.as_deref().unwrap_or_default()));
         }
@@ -586,7 +607,7 @@ impl Table {
             }
         }
         self.store(id, Some(new));
-        if id == NODE && self.node_results() != node_results {
+        if id.is_node() && self.node_results() != node_results {
             for registration in self.instances().cloned().collect::<Vec<_>>() {
                 self.put_health(&registration.id.clone(), registration);
             }
@@ -595,7 +616,7 @@ impl Table {
     }
 
     /// Replaces or removes a registration and its entries in the indexes.
-    fn store(&mut self, id: &str, new: Option<Registration>) {
+    fn store(&mut self, id: &RegistrationId, new: Option<Registration>) {
         if let Some(old) = self.registrations.remove(id) {
             // A check may have moved to another instance.
             for check in &old.checks {
@@ -607,9 +628,9 @@ impl Table {
         }
         if let Some(new) = new {
             self.deferred.remove(id);
-            self.owners.extend(new.checks.iter().map(|check| (check.id().to_owned(), id.to_owned())));
-            self.deadlines.insert((deadline_of(&new), id.to_owned()));
-            self.registrations.insert(id.to_owned(), new);
+            self.owners.extend(new.checks.iter().map(|check| (check.id().to_owned(), id.clone())));
+            self.deadlines.insert((deadline_of(&new), id.clone()));
+            self.registrations.insert(id.clone(), new);
         }
     }
 }
@@ -622,16 +643,14 @@ fn stopped(instance: ServiceInstance) -> ServiceInstance {
 
 /// Checks the number and the IDs of the checks of `registration` against the others in `all`.
 fn check_among(
-    all: &BTreeMap<String, Registration>,
+    all: &BTreeMap<RegistrationId, Registration>,
     registration: &Registration,
 ) -> Result<(), RegistrationError> {
     let mut count = registration.checks.len();
     for other in all.values().filter(|other| other.id != registration.id) {
         count += other.checks.len();
         if let Some(taken) = other.checks.iter().find(|check| registration.check(check.id()).is_some()) {
-            let owner =
-                if other.id == NODE { "the node".to_owned() } else { format!("instance {:?}", other.id) };
-            let id = taken.id();
+            let (owner, id) = (&other.id, taken.id());
             return Err(Refused(format!("{owner} already has a check with the ID {id:?}; use another ID")));
         }
     }

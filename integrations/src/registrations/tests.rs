@@ -13,9 +13,10 @@ use serde_json::{Value, from_value, json};
 use super::InstanceHost;
 use super::capacity::stale_warning;
 use super::check::{Cause, Check, CheckResult};
-use super::definition::{CheckDefinition, Declaration, Declarations, Definition, NODE};
+use super::definition::{CheckDefinition, Declaration, Declarations, Definition};
 use super::driver::ProbeResults;
 use super::error::RegistrationError;
+use super::id::RegistrationId::{self, Node};
 use super::table::{OtherChecks, Report, Table};
 use crate::NodeFuture;
 
@@ -63,6 +64,10 @@ impl InstanceHost for Host {
     }
 }
 
+fn id(text: &str) -> RegistrationId {
+    text.into()
+}
+
 struct Peer {
     table: Table,
     host: Arc<Host>,
@@ -76,7 +81,9 @@ impl Peer {
     }
 
     fn register(&mut self, id: &str, definition: Value) -> Result<(), RegistrationError> {
-        self.table.register(self.now, id, from_value(definition).unwrap(), OtherChecks::Remove).map(drop)
+        self.table
+            .register(self.now, &id.into(), from_value(definition).unwrap(), OtherChecks::Remove)
+            .map(drop)
     }
 
     /// Registers `web` with `checks`.
@@ -85,11 +92,11 @@ impl Peer {
     }
 
     fn report(&mut self, check: Option<&str>, health: Health) -> Result<bool, RegistrationError> {
-        self.table.report(self.now, "web", Report { check, health, output: "", is_saved: false })
+        self.table.report(self.now, &id("web"), Report { check, health, output: "", is_saved: false })
     }
 
     /// Reports as a client of Consul's port does.
-    fn report_saved(&mut self, id: &str, health: Health) {
+    fn report_saved(&mut self, id: &RegistrationId, health: Health) {
         self.table
             .report(self.now, id, Report { check: None, health, output: "text", is_saved: true })
             .unwrap();
@@ -97,10 +104,10 @@ impl Peer {
 
     /// Records a result of the first check of `web`.
     fn probe(&mut self, health: Health, has_failed: bool) {
-        let serial = self.table.registrations["web"].checks[0].serial;
+        let serial = self.table.registrations[&id("web")].checks[0].serial;
         self.table.handle_probe(
             self.now,
-            "web",
+            &id("web"),
             serial,
             &CheckResult { has_failed, ..CheckResult::new(health, "") },
         );
@@ -117,8 +124,8 @@ impl Peer {
     }
 
     fn decide(&mut self, result: Result<(), ServiceError>) {
-        let serial = self.table.undecided["web"].serial;
-        self.table.handle_decision("web", serial, result);
+        let serial = self.table.undecided[&id("web")].serial;
+        self.table.handle_decision(&id("web"), serial, result);
     }
 
     fn wait(&mut self, seconds: u64) {
@@ -193,27 +200,34 @@ fn only_an_unbroken_failure_deregisters() {
 fn separate_check_and_drain_survive_a_registration() {
     let mut peer = Peer::new();
     peer.web(&json!([])).unwrap();
-    peer.table.add_check(peer.now, "web", from_value(json!({"id": "sealed", "ttl": "5s"})).unwrap()).unwrap();
-    peer.table.set_drain("web", Some(String::new()), None).unwrap();
+    peer.table
+        .add_check(peer.now, &id("web"), from_value(json!({"id": "sealed", "ttl": "5s"})).unwrap())
+        .unwrap();
+    peer.table.set_drain(&id("web"), Some(String::new()), None).unwrap();
     let retagged = from_value(json!({"service": "web", "tags": ["standby"]})).unwrap();
-    peer.table.register(peer.now, "web", retagged, OtherChecks::Keep).unwrap();
+    peer.table.register(peer.now, &id("web"), retagged, OtherChecks::Keep).unwrap();
     let last = peer.published().pop().unwrap().unwrap();
     assert!(last.health == Unhealthy && last.is_draining && last.tags == ["standby"], "{last:?}");
-    peer.table.remove_check("web", "sealed").unwrap();
+    peer.table.remove_check(&id("web"), "sealed").unwrap();
     assert_eq!(peer.healths(), [Some(Healthy)]);
 }
 
 #[test]
 fn probe_keeps_its_result_unless_its_target_changes() {
     let mut peer = Peer::new();
-    let serial = |peer: &Peer| peer.table.registrations["web"].checks[0].serial;
+    let serial = |peer: &Peer| peer.table.registrations[&id("web")].checks[0].serial;
     peer.web(&json!([{"tcp": "127.0.0.1:1"}])).unwrap();
     let first = serial(&peer);
-    peer.table.handle_probe(peer.now, "web", first, &CheckResult::new(Healthy, ""));
+    peer.table.handle_probe(peer.now, &id("web"), first, &CheckResult::new(Healthy, ""));
     peer.web(&json!([{"tcp": "127.0.0.1:1", "notes": "new"}])).unwrap();
     assert_eq!(serial(&peer), first);
     peer.web(&json!([{"tcp": "127.0.0.1:1", "interval": "9s"}])).unwrap();
-    peer.table.handle_probe(peer.now, "web", first, &CheckResult::new(Unhealthy, "from the replaced probe"));
+    peer.table.handle_probe(
+        peer.now,
+        &id("web"),
+        first,
+        &CheckResult::new(Unhealthy, "from the replaced probe"),
+    );
     assert_eq!(peer.healths(), [Some(Unhealthy), Some(Healthy)]);
     peer.web(&json!([{"tcp": "127.0.0.1:2", "initial_health": "unhealthy"}])).unwrap();
     assert_eq!(peer.healths(), [Some(Unhealthy)]);
@@ -238,10 +252,10 @@ fn refusal_returns_to_the_last_accepted_definition() {
     peer.register("web", at(1)).unwrap();
     peer.decide(Ok(()));
     peer.register("web", at(2)).unwrap();
-    let replaced = peer.table.undecided["web"].serial;
+    let replaced = peer.table.undecided[&id("web")].serial;
     let decision =
-        peer.table.register(peer.now, "web", from_value(at(3)).unwrap(), OtherChecks::Remove).unwrap();
-    peer.table.handle_decision("web", replaced, Ok(()));
+        peer.table.register(peer.now, &id("web"), from_value(at(3)).unwrap(), OtherChecks::Remove).unwrap();
+    peer.table.handle_decision(&id("web"), replaced, Ok(()));
     peer.wait(59);
     peer.report(None, Healthy).unwrap();
     peer.wait(10);
@@ -260,9 +274,9 @@ fn indexes_forget_replaced_checks_and_removed_instances() {
     for (id, ttl) in [("first", "1s"), ("second", "9s")] {
         peer.web(&json!([{"id": id, "ttl": ttl, "initial_health": "healthy"}])).unwrap();
     }
-    assert_eq!(peer.table.owners, BTreeMap::from([("second".to_owned(), "web".to_owned())]));
+    assert_eq!(peer.table.owners, BTreeMap::from([("second".to_owned(), id("web"))]));
     assert_eq!(peer.table.deadline(), peer.now + Duration::from_secs(9));
-    peer.table.deregister("web").unwrap();
+    peer.table.deregister(&id("web")).unwrap();
     assert_eq!((peer.table.owners.len(), peer.table.deadline()), (0, Instant::NEVER));
 }
 
@@ -278,7 +292,7 @@ fn tasks_change_with_checks_and_decisions_but_not_with_health() {
         assert!(changes_tasks(|peer| peer.web(&json!([{"ttl": "1s"}, {"tcp": "127.0.0.1:1"}])).unwrap()));
     }
     assert!(changes_tasks(|peer| peer.decide(Ok(()))));
-    assert!(changes_tasks(|peer| peer.table.remove_check("web", "web:2").unwrap()));
+    assert!(changes_tasks(|peer| peer.table.remove_check(&id("web"), "web:2").unwrap()));
     assert!(!changes_tasks(|peer| assert_eq!(peer.report(None, Healthy), Ok(true))));
 }
 
@@ -321,18 +335,18 @@ fn invalid_registration_changes_nothing() {
         assert!(error.contains(cause), "{error}");
     }
     for result in
-        [peer.register("configured", json!({"service": "web"})), peer.table.deregister("configured")]
+        [peer.register("configured", json!({"service": "web"})), peer.table.deregister(&id("configured"))]
     {
         assert!(result.unwrap_err().to_string().contains("belongs to --service"));
     }
-    assert!(peer.table.set_drain("other", Some("a".repeat(1_025)), None).is_err());
+    assert!(peer.table.set_drain(&id("other"), Some("a".repeat(1_025)), None).is_err());
     assert_eq!(peer.published().len(), 1);
     peer.web(&many(CHECKS_PER_MEMBER_MAX - 1)).unwrap();
     let output = &format!("a{}", "é".repeat(9_000));
     peer.table
-        .report(peer.now, "other", Report { check: None, health: Healthy, output, is_saved: false })
+        .report(peer.now, &id("other"), Report { check: None, health: Healthy, output, is_saved: false })
         .unwrap();
-    assert_eq!(peer.table.registrations["other"].checks[0].output.len(), CHECK_OUTPUT_BYTES_MAX - 1);
+    assert_eq!(peer.table.registrations[&id("other")].checks[0].output.len(), CHECK_OUTPUT_BYTES_MAX - 1);
 }
 
 #[test]
@@ -382,11 +396,11 @@ fn restored_ttl_check_counts_toward_deregistration_after_one_ttl() {
 fn saved_report_lasts_for_the_rest_of_its_ttl() {
     let mut peer = Peer::new();
     peer.web(&json!([{"ttl": "100s"}])).unwrap();
-    peer.report_saved("web", Degraded);
+    peer.report_saved(&id("web"), Degraded);
     peer.wait(10);
     for (downtime, left) in [(30, 60), (-1_000, 100)] {
         let mut next = peer.restart(downtime).restart(0);
-        assert_eq!(next.table.registrations["web"].checks[0].output, "text");
+        assert_eq!(next.table.registrations[&id("web")].checks[0].output, "text");
         next.wait(left - 1);
         assert_eq!(next.healths(), [Some(Degraded)]);
         next.wait(1);
@@ -399,14 +413,14 @@ fn saved_report_lasts_for_the_rest_of_its_ttl() {
 fn unchanged_reports_share_a_write() {
     let mut peer = Peer::new();
     peer.web(&json!([{"ttl": "100s"}])).unwrap();
-    peer.report_saved("web", Healthy);
+    peer.report_saved(&id("web"), Healthy);
     let revision = peer.table.revision;
     for _ in 0..50 {
-        peer.report_saved("web", Healthy);
+        peer.report_saved(&id("web"), Healthy);
         peer.wait(1);
     }
     assert_eq!(peer.table.revision, revision + 10);
-    peer.report_saved("web", Unhealthy);
+    peer.report_saved(&id("web"), Unhealthy);
     assert_eq!(peer.table.revision, revision + 11);
 }
 
@@ -417,7 +431,7 @@ fn registration_at_consuls_port_restarts_the_ttl() {
         let check = from_value(json!({"ttl": "10s", "initial_health": "healthy"})).unwrap();
         let checks = vec![CheckDefinition { restarts_ttl: true, ..check }];
         let definition = Definition { service: "web".to_owned(), checks, ..Definition::default() };
-        peer.table.register(peer.now, "web", definition, OtherChecks::Keep).unwrap();
+        peer.table.register(peer.now, &id("web"), definition, OtherChecks::Keep).unwrap();
         peer.wait(9);
     }
     assert_eq!(peer.healths(), [Some(Healthy)]);
@@ -443,11 +457,11 @@ fn check_of_the_node_applies_to_every_instance_and_deregisters_none() {
     let mut peer = Peer::new();
     peer.web(&json!([])).unwrap();
     let disk = json!({"id": "disk", "ttl": "10s", "deregister_after": "1s"});
-    peer.table.add_check(peer.now, NODE, from_value(disk).unwrap()).unwrap();
+    peer.table.add_check(peer.now, &Node, from_value(disk).unwrap()).unwrap();
     peer.register("db", json!({"service": "db"})).unwrap();
     peer.wait(100);
     assert_eq!(peer.healths(), [Healthy, Unhealthy, Unhealthy].map(Some));
-    peer.report_saved(NODE, Degraded);
+    peer.report_saved(&Node, Degraded);
     assert_eq!(
         (peer.healths(), peer.restart(1).healths()),
         (vec![Some(Degraded); 2], vec![Some(Degraded); 2])
@@ -455,7 +469,7 @@ fn check_of_the_node_applies_to_every_instance_and_deregisters_none() {
     assert!(
         peer.web(&json!([{"id": "disk", "ttl": "1s"}])).unwrap_err().to_string().contains("the node already")
     );
-    peer.table.remove_check(NODE, "disk").unwrap();
+    peer.table.remove_check(&Node, "disk").unwrap();
     assert_eq!((peer.healths(), peer.table.instances().count()), (vec![Some(Healthy); 2], 2));
 }
 
@@ -482,10 +496,10 @@ fn reason_changes_only_with_the_health_of_its_check() {
     let reasons = |peer: &Peer| -> Vec<String> {
         peer.published().into_iter().flatten().map(|it| it.reason.unwrap_or_default()).collect()
     };
-    let serial = peer.table.registrations["web"].checks[0].serial;
+    let serial = peer.table.registrations[&id("web")].checks[0].serial;
     for kind in [FailureKind::NoConnection, FailureKind::Status(503), FailureKind::TimedOut] {
         let result = CheckResult { cause: Cause::Probe(kind), ..CheckResult::new(Unhealthy, "secret") };
-        peer.table.handle_probe(peer.now, "web", serial, &result);
+        peer.table.handle_probe(peer.now, &id("web"), serial, &result);
     }
     peer.wait(10);
     assert_eq!(reasons(&peer), ["ready: no result yet", "ready: cannot connect", "ready: status 503"]);
@@ -496,25 +510,25 @@ fn reason_changes_only_with_the_health_of_its_check() {
     let check =
         from_value(json!({"id": "http://user:secret@db/", "name": "redis-cli -a secret", "ttl": "1s"}))
             .unwrap();
-    peer.table.add_check(peer.now, NODE, check).unwrap();
-    peer.report_saved(NODE, Unhealthy);
+    peer.table.add_check(peer.now, &Node, check).unwrap();
+    peer.report_saved(&Node, Unhealthy);
     assert_eq!(reasons(&peer), ["ttl check: no result yet", "ttl check: reported unhealthy"]);
 }
 
-fn declarations(instances: &[(&str, Value)]) -> Declarations {
-    let declare = |(id, json): &(&str, Value)| {
+fn declarations(instances: &[(RegistrationId, Value)]) -> Declarations {
+    let declare = |(id, json): &(RegistrationId, Value)| {
         let mut definition: Definition = from_value(json.clone()).unwrap();
         definition.checks.iter_mut().for_each(|check| check.is_declared = true);
-        ((*id).to_owned(), Declaration { definition, ..Declaration::default() })
+        (id.clone(), Declaration { definition, ..Declaration::default() })
     };
     instances.iter().map(declare).collect()
 }
 
 #[test]
 fn first_probe_of_the_node_withdraws_instances_only_at_the_start() {
-    let web = ("web", json!({"service": "web"}));
+    let web = (id("web"), json!({"service": "web"}));
     let both =
-        declarations(&[web.clone(), (NODE, json!({"service": "", "checks": [{"id": "disk", "tcp": ":1"}]}))]);
+        declarations(&[web.clone(), (Node, json!({"service": "", "checks": [{"id": "disk", "tcp": ":1"}]}))]);
     let (mut running, mut starting) = (Peer::new(), Peer::new());
     running.table.declare(running.now, &declarations(&[web])).unwrap();
     for (peer, health) in [(&mut running, Healthy), (&mut starting, Unhealthy)] {
@@ -530,7 +544,7 @@ fn saved_registration_waits_while_it_conflicts_with_a_file() {
     old.web(&checks).unwrap();
     let saved = old.table.to_saved(old.now, wall);
     peer.table
-        .declare(peer.now, &declarations(&[("api", json!({"service": "api", "checks": checks}))]))
+        .declare(peer.now, &declarations(&[(id("api"), json!({"service": "api", "checks": checks}))]))
         .unwrap();
     peer.table.restore_or_defer(peer.now, wall, saved[0].clone()).unwrap();
     assert!(peer.table.restore_deferred(peer.now, wall).is_some_and(|it| it.contains("\"alive\"")));
@@ -538,4 +552,12 @@ fn saved_registration_waits_while_it_conflicts_with_a_file() {
     peer.table.declare(peer.now, &Declarations::new()).unwrap();
     assert_eq!(peer.table.restore_deferred(peer.now, wall), None);
     assert_eq!((peer.table.instances().count(), peer.table.to_saved(peer.now, wall)), (1, saved));
+}
+
+#[test]
+fn empty_id_does_not_name_the_node() {
+    let mut peer = Peer::new();
+    let drained = peer.table.set_drain(&id(""), Some(String::new()), None);
+    assert_eq!(drained, Err(RegistrationError::UnknownInstance(String::new())));
+    assert!(!peer.table.has_node_drain());
 }

@@ -12,7 +12,8 @@ use serde_json::{Map, Value};
 use super::fields::{Fields, Invalid, is_unset};
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::json::{CRITICAL, PASSING, WARNING};
-use crate::registrations::definition::{CheckDefinition, Definition, NODE, Time};
+use crate::registrations::definition::{CheckDefinition, Definition, Time};
+use crate::registrations::id::RegistrationId;
 
 /// Consul raises a shorter interval to this one.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -86,16 +87,18 @@ pub(in crate::consul) fn service_of(
     Ok((id, definition))
 }
 
-/// Parses the body of `agent/check/register` into the ID of an instance, or `NODE`, and a definition.
-pub(in crate::consul) fn parse_single_check(body: &[u8]) -> Result<(String, CheckDefinition), Invalid> {
+/// Parses the body of `agent/check/register` into its owner and a definition.
+pub(in crate::consul) fn parse_single_check(
+    body: &[u8],
+) -> Result<(RegistrationId, CheckDefinition), Invalid> {
     single_check_of(Fields::parse(body)?, Source::Request)
 }
 
-/// Converts the fields of a check outside a service into the ID of an instance, or `NODE`, and a definition.
+/// Converts the fields of a check outside a service into its owner and a definition.
 pub(in crate::consul) fn single_check_of(
     mut fields: Fields,
     source: Source,
-) -> Result<(String, CheckDefinition), Invalid> {
+) -> Result<(RegistrationId, CheckDefinition), Invalid> {
     let (id, instance) = (fields.text("ID")?, fields.text("ServiceID")?);
     let mut check = parse_check(fields, id, source)?;
     if check.name.is_empty() && (source == Source::Request || check.id.is_empty()) {
@@ -104,7 +107,7 @@ pub(in crate::consul) fn single_check_of(
     if check.id.is_empty() {
         check.id = check_id(check.name.clone())?;
     }
-    Ok((instance.unwrap_or_else(|| NODE.to_owned()), check))
+    Ok((instance.map_or(RegistrationId::Node, RegistrationId::Instance), check))
 }
 
 /// Converts the fields of a check within a service. Its ID and its name may be empty.
@@ -411,7 +414,7 @@ mod tests {
             body["Check"]["Interval"] = json!("1s");
             assert_eq!(convert(&body).unwrap().1["checks"][0][key], expected, "{body}");
         }
-        assert_eq!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap().0, NODE);
+        assert_eq!(parse_single_check(br#"{"Name": "disk", "TTL": "1s"}"#).unwrap().0, RegistrationId::Node);
     }
 
     #[test]

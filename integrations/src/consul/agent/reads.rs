@@ -23,7 +23,7 @@ use crate::consul::json::{
 use crate::consul::parameters::Parameters;
 use crate::consul::state::ConsulState;
 use crate::registrations::check::Check;
-use crate::registrations::definition::NODE;
+use crate::registrations::id::RegistrationId::Node;
 use crate::registrations::table::Registration;
 
 /// The default and the maximum of `wait`.
@@ -106,7 +106,7 @@ impl Local {
 
     /// Returns one instance. A blocking query calls this after each change, so a registered one copies no others.
     fn find(state: &ConsulState, id: &str) -> Option<Local> {
-        let Ok(registration) = state.http.node.registrations()?.get(id) else {
+        let Ok(registration) = state.http.node.registrations()?.get(&id.into()) else {
             return Local::all(state).remove(id);
         };
         let instance = registration.instance();
@@ -151,7 +151,7 @@ fn is_node_draining(state: &ConsulState) -> bool {
 /// Returns the checks of the whole node, with the one that stands for its maintenance mode.
 fn node_checks(state: &ConsulState, node: &str) -> Vec<CheckJson> {
     let base = CheckJson { node: node.to_owned(), ..CheckJson::default() };
-    let own = state.http.node.registrations().and_then(|store| store.get(NODE).ok()).unwrap_or_default();
+    let own = state.http.node.registrations().and_then(|store| store.get(&Node).ok()).unwrap_or_default();
     let drain = is_node_draining(state).then(|| {
         let reason = own.drain_reason.clone().unwrap_or_default();
         base.clone().into_maintenance(NODE_MAINTENANCE.to_owned(), "Node Maintenance Mode", reason)

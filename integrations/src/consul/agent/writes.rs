@@ -16,6 +16,7 @@ use crate::consul::state::ConsulState;
 use crate::http::access::Requester;
 use crate::registrations::Registrations;
 use crate::registrations::error::RegistrationError;
+use crate::registrations::id::RegistrationId::Instance;
 use crate::registrations::table::{OtherChecks, Report};
 
 type Written = Result<(), ConsulError>;
@@ -70,11 +71,11 @@ pub(super) async fn register(
     let store = store(&state)?;
     let (id, definition) = parse_service(&body)?;
     let others = if replaces_checks { OtherChecks::Remove } else { OtherChecks::Keep };
-    answer(store.register(&id, definition, others).await)
+    answer(store.register(&Instance(id), definition, others).await)
 }
 
 pub(super) async fn deregister(State(state): State<ConsulState>, Name(id): Name, _: Parameters) -> Written {
-    answer_removal(store(&state)?.deregister(&id).await)
+    answer_removal(store(&state)?.deregister(&Instance(id)).await)
 }
 
 pub(super) async fn register_check(
@@ -98,12 +99,12 @@ pub(super) async fn deregister_check(
     if let Some(instance) = store.owner_of(&check) {
         answer_removal(store.remove_check(&instance, &check).await)
     } else if let Some(instance) = check.strip_prefix(SERVICE_MAINTENANCE).filter(|id| !id.is_empty()) {
-        answer_removal(store.set_drain(instance, None, &claim).await)
+        answer_removal(store.set_drain(&instance.into(), None, &claim).await)
     } else if check == NODE_MAINTENANCE {
         drain_node(&state, None, claim).await
     } else if let Some(instance) = check.strip_prefix("service:").filter(|id| !id.is_empty()) {
         // This fails for the check of a service that the command line defines.
-        answer_removal(store.remove_check(instance, &check).await)
+        answer_removal(store.remove_check(&instance.into(), &check).await)
     } else {
         Ok(())
     }
@@ -184,7 +185,7 @@ pub(super) async fn service_maintenance(
     mut parameters: Parameters,
 ) -> Written {
     let reason = take_maintenance(&mut parameters)?;
-    match store(&state)?.set_drain(&id, reason, &claim).await {
+    match store(&state)?.set_drain(&Instance(id), reason, &claim).await {
         Err(error @ RegistrationError::UnknownInstance(_)) => Err(ConsulError::not_found(error.to_string())),
         result => answer(result),
     }

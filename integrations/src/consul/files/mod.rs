@@ -19,8 +19,9 @@ use serde_json::Value;
 use super::agent::definitions::{Source, inner_check_of, service_of, single_check_of};
 use super::agent::fields::{Fields, Invalid, normalize};
 use crate::registrations::check::validate;
-use crate::registrations::definition::{CheckDefinition, Declaration, NODE};
+use crate::registrations::definition::{CheckDefinition, Declaration};
 use crate::registrations::directory::{DefinitionFile, Parsed, ServicesDirectory};
+use crate::registrations::id::RegistrationId;
 use tree::{Mistake, Node, to_object};
 
 /// The common settings of Consul's agent, which often share a directory with the services. They are ignored. Any other
@@ -66,7 +67,7 @@ struct Reader {
     source: Source,
     parsed: Parsed,
     /// The checks outside a service, each with its origin and the ID of its instance. That may be in a later file.
-    single_checks: Vec<(String, String, CheckDefinition)>,
+    single_checks: Vec<(String, RegistrationId, CheckDefinition)>,
     /// The origin of each check, by its ID.
     check_origins: BTreeMap<String, String>,
 }
@@ -132,18 +133,19 @@ impl Reader {
             .to_instance(&id, Health::Healthy)
             .check_for_catalog()
             .map_err(|it| node.mistake(it.to_string()))?;
+        let id = RegistrationId::Instance(id);
         if let Some(other) = self.parsed.declarations.get(&id) {
             let other = &other.origin;
-            return Err(node
-                .mistake(format!("{other} also defines the instance {id:?}; give one of them another id")));
+            return Err(node.mistake(format!("{other} also defines the {id}; give one of them another id")));
         }
         for (check, line) in definition.checks.iter().zip(lines) {
             self.add_check(path, line, check)?;
         }
         self.parsed.declarations.insert(id, Declaration { origin: origin(path, node.line), definition });
         let all = &self.parsed.declarations;
-        let instances =
-            Vec::from_iter(all.iter().map(|(id, it)| it.definition.to_instance(id, Health::Healthy)));
+        let instances = Vec::from_iter(
+            all.iter().map(|(id, it)| it.definition.to_instance(id.as_str(), Health::Healthy)),
+        );
         check_instance_totals(&instances).map_err(|error| node.mistake(error.to_string()))
     }
 
@@ -180,10 +182,8 @@ impl Reader {
     fn finish(self) -> Result<Parsed, String> {
         let Reader { mut parsed, single_checks, .. } = self;
         for (origin, instance, check) in single_checks {
-            if instance != NODE && !parsed.declarations.contains_key(&instance) {
-                return Err(format!(
-                    "{origin}: no file defines the instance {instance:?} that service_id names"
-                ));
+            if !instance.is_node() && !parsed.declarations.contains_key(&instance) {
+                return Err(format!("{origin}: no file defines the {instance} that service_id names"));
             }
             let node = || Declaration { origin, ..Declaration::default() };
             parsed.declarations.entry(instance).or_insert_with(node).definition.checks.push(check);

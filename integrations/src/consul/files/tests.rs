@@ -17,7 +17,7 @@ fn declarations(name: &str, text: &str) -> Declarations {
 }
 
 fn definitions(name: &str, text: &str) -> Vec<(String, Definition)> {
-    declarations(name, text).into_iter().map(|(id, it)| (id, it.definition)).collect()
+    declarations(name, text).into_iter().map(|(id, it)| (id.as_str().to_owned(), it.definition)).collect()
 }
 
 #[test]
@@ -73,9 +73,14 @@ fn checks_outside_a_service_belong_to_it_or_to_the_node() {
         checks { name = \"disk\" interval = \"5s\" args = [\"sh\", \"-c\", <<EOF\n  test ${X:-1}\nEOF\n] }";
     let web = r#"{"datacenter": "dc1", "service": {"name": "web", "check": {"ttl": "2s"}}}"#;
     let Parsed { declarations, notices } = parse(&[("a.hcl", checks), ("b.json", web)]).unwrap();
-    let ids = |id: &str| Vec::from_iter(declarations[id].definition.checks.iter().map(|it| it.id.as_str()));
-    assert_eq!((ids("web"), ids(NODE)), (vec!["service:web", "a"], vec!["disk"]));
-    assert_eq!(declarations[NODE].definition.checks[0].script, ["sh", "-c", "  test ${X:-1}\n"]);
+    let ids = |id: RegistrationId| {
+        Vec::from_iter(declarations[&id].definition.checks.iter().map(|it| it.id.as_str()))
+    };
+    assert_eq!((ids("web".into()), ids(RegistrationId::Node)), (vec!["service:web", "a"], vec!["disk"]));
+    assert_eq!(
+        declarations[&RegistrationId::Node].definition.checks[0].script,
+        ["sh", "-c", "  test ${X:-1}\n"]
+    );
     assert_eq!(notices, ["b.json: ignored the settings of Consul's agent: datacenter"]);
 }
 

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use coterie_common::{Health, Instant, ServiceError, check_instance_totals};
 
 use super::{Registration, Table, check_among};
-use crate::registrations::definition::{Declaration, Declarations, NODE};
+use crate::registrations::definition::{Declaration, Declarations};
 use crate::registrations::error::RegistrationError::{self, Refused};
+use crate::registrations::id::RegistrationId::{self, Node};
 
 impl Registration {
     /// Fails if a file defines the check `id` of this registration.
@@ -21,9 +22,9 @@ impl Registration {
 
 impl Table {
     /// Fails if a file defines the instance `id`.
-    pub(super) fn check_is_not_declared(&self, id: &str) -> Result<(), RegistrationError> {
+    pub(super) fn check_is_not_declared(&self, id: &RegistrationId) -> Result<(), RegistrationError> {
         let is_declared = self.registrations.get(id).is_some_and(|it| it.is_declared);
-        if is_declared { Err(belongs_to_a_file("instance", id)) } else { Ok(()) }
+        if is_declared { Err(belongs_to_a_file("instance", id.as_str())) } else { Ok(()) }
     }
 
     /// Replaces all earlier declarations. One takes over a registration with its ID. After an error, nothing has changed.
@@ -35,10 +36,11 @@ impl Table {
         let mut next = self.registrations.clone();
         next.retain(|_, it| !it.is_declared);
         let none = Declaration::default();
-        let of_node = (next.contains_key(NODE) && !declarations.contains_key(NODE)).then_some((NODE, &none));
-        for (id, declaration) in declarations.iter().map(|(id, it)| (id.as_str(), it)).chain(of_node) {
+        let of_node =
+            (next.contains_key(&Node) && !declarations.contains_key(&Node)).then_some((&Node, &none));
+        for (id, declaration) in declarations.iter().chain(of_node) {
             let new = self.build_declared(now, id, declaration).map_err(|error| declaration.error(&error))?;
-            next.insert(id.to_owned(), new);
+            next.insert(id.clone(), new);
         }
         for (id, declaration) in declarations {
             check_among(&next, &next[id]).map_err(|error| declaration.error(&error))?;
@@ -50,37 +52,39 @@ impl Table {
     fn build_declared(
         &mut self,
         now: Instant,
-        id: &str,
+        id: &RegistrationId,
         declaration: &Declaration,
     ) -> Result<Registration, RegistrationError> {
         let old = self.registrations.get(id).cloned();
-        let keeps_added = id == NODE || old.as_ref().is_some_and(|old| old.is_declared);
+        let keeps_added = id.is_node() || old.as_ref().is_some_and(|old| old.is_declared);
         let mut definition = declaration.definition.clone();
         // The node's first probe counts from its first result too, unless the peer is starting.
-        if id == NODE && old.is_none() && !self.registrations.is_empty() {
+        if id.is_node() && old.is_none() && !self.registrations.is_empty() {
             for probe in definition.checks.iter_mut().filter(|check| check.ttl.is_none()) {
                 probe.initial_health.get_or_insert(Health::Healthy);
             }
         }
         let mut new =
             self.build(now, id, definition, |check| keeps_added && !check.definition.is_declared)?;
-        new.is_declared = id != NODE;
+        new.is_declared = !id.is_node();
         Ok(old
             .filter(|old| old.is_declared == new.is_declared && old.has_definitions_of(&new))
             .unwrap_or(new))
     }
 
     /// Checks the limits of a member that has the registrations `next` and the instances of its command line.
-    fn check_totals(&self, next: &BTreeMap<String, Registration>) -> Result<(), ServiceError> {
+    fn check_totals(&self, next: &BTreeMap<RegistrationId, Registration>) -> Result<(), ServiceError> {
         let mut instances = self.host.instances();
-        instances.retain(|id, _| !self.registrations.contains_key(id));
-        instances.extend(next.values().filter(|it| it.id != NODE).map(|it| (it.id.clone(), it.instance())));
+        instances.retain(|id, _| !self.registrations.contains_key(&id.as_str().into()));
+        instances.extend(
+            next.values().filter(|it| !it.id.is_node()).map(|it| (it.id.as_str().to_owned(), it.instance())),
+        );
         check_instance_totals(instances.values())
     }
 
     fn replace_declared(
         &mut self,
-        mut next: BTreeMap<String, Registration>,
+        mut next: BTreeMap<RegistrationId, Registration>,
     ) -> Result<(), RegistrationError> {
         let removed: Vec<_> =
             self.registrations.keys().filter(|id| !next.contains_key(*id)).cloned().collect();
@@ -92,7 +96,7 @@ impl Table {
         let mut changed: Vec<_> = next.into_values().collect();
         changed.sort_by_cached_key(|new| {
             let old = self.registrations.get(&new.id);
-            (new.id != NODE, old.is_none_or(|old| new.instance().size() > old.instance().size()))
+            (!new.id.is_node(), old.is_none_or(|old| new.instance().size() > old.instance().size()))
         });
         for new in changed {
             let id = new.id.clone();

@@ -4,7 +4,7 @@ use coterie_common::{Instant, Timestamp};
 
 use super::{Registration, Table, check_drain_reason};
 use crate::registrations::check::Check;
-use crate::registrations::definition::{Definition, NODE};
+use crate::registrations::definition::Definition;
 use crate::registrations::error::RegistrationError;
 use crate::registrations::file::SavedInstance;
 
@@ -21,10 +21,10 @@ impl Table {
         let SavedInstance { id, mut registration, consul, is_declared, drain_reason, reports } = saved;
         registration.checks.iter_mut().for_each(|check| check.initial_health = None);
         drain_reason.as_deref().map(check_drain_reason).transpose()?;
-        let mut new = if id == NODE || self.registrations.contains_key(&id) {
+        let mut new = if id.is_node() || self.registrations.contains_key(&id) {
             let mut new = self.get(&id)?;
             // If the directory has taken over a registration, it has replaced that one's checks too.
-            let is_added = |check: &str| (id == NODE || is_declared) && !self.owners.contains_key(check);
+            let is_added = |check: &str| (id.is_node() || is_declared) && !self.owners.contains_key(check);
             registration.checks.retain(|check| is_added(&check.id));
             self.merge_checks(now, &mut new, registration.checks)?;
             new
@@ -49,7 +49,7 @@ impl Table {
     ) -> Result<(), RegistrationError> {
         match self.restore(now, wall, saved.clone()) {
             Err(RegistrationError::Refused(cause))
-                if saved.id != NODE && !self.registrations.contains_key(&saved.id) =>
+                if !saved.id.is_node() && !self.registrations.contains_key(&saved.id) =>
             {
                 self.deferred.insert(saved.id.clone(), (saved, cause));
                 Ok(())
@@ -69,7 +69,7 @@ impl Table {
                 self.deferred.insert(id, (saved, cause));
             }
         }
-        self.deferred.first_key_value().map(|(id, (_, cause))| format!("instance {id:?}: {cause}"))
+        self.deferred.first_key_value().map(|(id, (_, cause))| format!("{id}: {cause}"))
     }
 
     /// Returns the content of the file. `wall` is the system's time at `now`.
