@@ -46,6 +46,10 @@ impl Player {
                     if words.at(0) == "gossip" { rumor.id } else { RumorId::of_content(b"something else") };
                 Message::Link(LinkMessage::Gossip(Rumor { id, ..rumor }))
             }
+            "signed-by" => {
+                let rumor = self.parse_rumor(words.at(2), &words.from(3).text());
+                Message::Link(LinkMessage::Gossip(rumor.signed(&key(words.at(1)))))
+            }
             "recent" | "want" => {
                 let ids = words.from(1).0.iter().map(|name| self.rumor_named(name)).collect();
                 Message::Link(if words.at(0) == "want" {

@@ -14,6 +14,9 @@
 //! dialled 6002 c1 | refused 6002 | unreachable 6002              the result of a dial
 //! probed 6002#3 silent | 6004 votes 6002#3 dead                  the result of a probe; of a vote request
 //! token-read 2 | token-read none     the number of the token in the file; the peer needs token-file=1
+//! token-read invalid                 the file exists but has no token
+//! c1 signed-by 6002#3 6003#4.1 text  a rumor of 6003#4 with the signature of 6002#3; the peer needs signs=yes
+//! counter gossip_forged              shows a counter
 //! campaign 1 jobs | resign 1         the application starts or ends the campaign with that ID
 //! fail 1                             the application ends that campaign as a failure
 //! candidacy 1 join | s0 shards ...   shard groups; see `shards`
@@ -438,9 +441,12 @@ impl script::Player for Player {
             ("reads-services", ..) => Input::ReadsServices(words.at(1).parse().unwrap()),
             ("set-services", ..) => Input::SetServices(advertisement(words.from(1)), Default::default()),
             ("services", ..) => return vec![show_services(&self.core)],
+            ("counter", ..) => return vec![self.core.counters().get(words.at(1)).unwrap_or(&0).to_string()],
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),
             ("token-read", ..) => {
-                Input::TokenRead((words.at(1) != "none").then(|| token(words.at(1)).into()))
+                let is_invalid = words.has("invalid");
+                self.core.note_token_file_error(is_invalid.then(|| "invalid token".to_owned()));
+                Input::TokenRead((!is_invalid && !words.has("none")).then(|| token(words.at(1)).into()))
             }
             ("resign", ..) => Input::Resign(CampaignId(number(words.at(1)))),
             ("fail", ..) => Input::FailCampaign(CampaignId(number(words.at(1)))),

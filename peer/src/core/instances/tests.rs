@@ -80,6 +80,17 @@ fn refused_change_names_its_instance_and_is_retried() {
 }
 
 #[test]
+fn revision_is_accepted_only_without_refusals() {
+    let mut own = with_changes_in_flight();
+    assert_eq!(own.changes_since_accepted(), 1);
+    commit(&mut own, 2, pair(80), vec![(0, RejectReason::Limit.into())]);
+    assert_eq!(own.changes_since_accepted(), 1);
+    assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
+    commit(&mut own, 3, pair(81), Vec::new());
+    assert_eq!(own.changes_since_accepted(), 0);
+}
+
+#[test]
 fn record_is_basic_from_a_rejection_until_the_upgrade() {
     let spelled = coterie_common::ConsulFields { spelling: Some("Api".to_owned()), ..Default::default() };
     let mut given = pair(80);
