@@ -1,6 +1,6 @@
 //! Parses script commands into input from sessions, other seeds and Raft.
 
-use coterie_common::message::{Reachability, ReachabilityProposal, Relay};
+use coterie_common::message::{Reachability, ReachabilityProposal, Relay, RenewalMessage};
 
 use coterie_common::message::TransferMessage;
 
@@ -72,7 +72,8 @@ impl Player {
             "register" => {
                 let wire_words: Vec<&str> =
                     if is_json { [rest.0, &["json"]].concat() } else { rest.0.to_vec() };
-                SessionMessage::Register(joiner(Words(&wire_words)))
+                let token = rest.key("token").map(|_| Box::new(tokens::parse_token(rest)));
+                SessionMessage::Register(Joiner { token, ..joiner(Words(&wire_words)) })
             }
             "open" => {
                 let member = member(rest.at(0));
@@ -100,6 +101,8 @@ impl Player {
                 is_accepted: answer == "relay-accepted",
             }),
             "revoke" => SessionMessage::Revoke(Revoked::Member(words::id(rest.at(0)))),
+            "present" => SessionMessage::Renewal(RenewalMessage::Present(tokens::parse_renewal(rest))),
+            "tokens" => SessionMessage::TokensRequest,
             "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
@@ -187,6 +190,7 @@ impl Player {
             },
             "reply" => MeshMessage::Reply { number: number(rest.at(0)), answer: answer(rest.from(1)) },
             "votes" => MeshMessage::Vote(self.parse_vote(from, rest)),
+            "renewal" => MeshMessage::Renewal(tokens::parse_ballot_message(from, rest)),
             "proposes" => self.proposal(rest),
             "soft-state" => MeshMessage::Soft(SoftState {
                 whole: rest.has("full"),
@@ -237,8 +241,13 @@ impl Player {
             "yes" => (Finding::CannotProbe, None),
             yes => (finding(yes), None),
         };
+        let vote = vote(words.key("as").map_or(from, seed).0, id, subject, finding);
         VoteReply {
-            vote: vote(from.0, id, subject, finding),
+            vote: if words.has("signed") {
+                vote.signed(ClusterId([0xab; 16]), &seed_key(from.0))
+            } else {
+                vote
+            },
             rejection,
             age_ms: words.number("age").unwrap_or(0),
         }

@@ -20,6 +20,7 @@
 //! s1 soft-state held=6001#3
 //!                                       input from the mesh
 //! s1 votes 1.1 refused age=300 | s1 votes 1.1 no alive           a vote in a ballot that s0 opened
+//! s1 votes 1.1 alive signed | s1 votes 1.1 alive as=s2           a signed vote; a vote in another seed's name
 //! s1 proposes register 2.1 6001 run_id=7 replaces=0 commit=5     a ballot that s1 opened
 //! commit 10 p1 & 11 leave 6001#3 & 12 blank                      committed entries; p1 is s0's first proposal
 //! fail p1 | lose p1 | leader s1 term=2 | leader none term=2 | read 1 ready 12 | restore ... | voters-unchanged
@@ -38,6 +39,7 @@
 //! s1 votes 1.1 refused unreachable | commit 7 unreachable 6001#3 | s1 proposes reachable 1.2 6001#3 after=7
 //!                                       a vote and an entry that mark a member, and a ballot that clears the mark
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
+//! 1 present ... | s1 renewal ...        join tokens and their renewal; see `tokens`
 //! log-end 2 3                           the term and the index of the last entry on disk
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
@@ -48,6 +50,7 @@
 
 mod input;
 mod show;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

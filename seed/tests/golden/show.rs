@@ -8,11 +8,11 @@ use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord, ReachabilityRecord};
 
-use super::show_ids;
 use super::words::{
     show_catalog_update, show_change, show_cluster, show_ended, show_leaders, show_own_request, show_report,
     show_roster, show_transfer,
 };
+use super::{show_ids, tokens};
 
 pub(super) fn show_message(message: &Message) -> String {
     match message {
@@ -108,6 +108,9 @@ fn show_session(message: &SessionMessage) -> String {
             format!("services-rejected {sequence} {}", show_rejection(rejection))
         }
         SessionMessage::Revocation(Err(rejection)) => format!("not-revoked {}", show_rejection(rejection)),
+        SessionMessage::Scope(_) => "scope".to_owned(),
+        SessionMessage::Tokens(part) => format!("tokens count={}", part.len()),
+        SessionMessage::Renewal(message) => tokens::show_message(message),
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
             format!("seeds-not-changed {}", show_rejection(rejection))
@@ -123,7 +126,7 @@ pub(super) fn show_lease(lease: &Lease) -> String {
     format!("lease {time:?} for {nonce} to {grantee} by s{by} of {}", voters.join("|"))
 }
 
-fn show_rejection(rejection: &Rejection) -> String {
+pub(super) fn show_rejection(rejection: &Rejection) -> String {
     let retry = if rejection.reason.may_retry() { "" } else { " (permanent)" };
     format!("{rejection}{retry}")
 }
@@ -221,7 +224,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
             format!("no-vote-pending {member} {number} term={term} after={index}")
         }
         MeshMessage::Actor { number, actor } => format!("actor {number} {actor:?}"),
-        MeshMessage::Renewal(message) => format!("{message:?}"),
+        MeshMessage::Renewal(message) => tokens::show_ballot_message(message),
         MeshMessage::LapseProposal(p) => {
             format!(
                 "proposes lapse {} {} sequence={} commit={}",
