@@ -286,6 +286,22 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
 }
 
 #[test]
+fn full_batch_of_admissions_does_not_wait() {
+    let mut fleet = Fleet::new(2_000, 0);
+    let mut admissions_after = |number| {
+        fleet.open(5_000 + number, Version::FIFTH);
+        fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
+        let sent = fleet.take();
+        sent.iter()
+            .filter(|(_, it)| matches!(it, SessionMessage::Registered(Registration::Admitted { .. })))
+            .count()
+    };
+    assert_eq!(admissions_after(0), 1);
+    assert!((1..32).all(|number| admissions_after(number) == 0));
+    assert_eq!(admissions_after(32), 32);
+}
+
+#[test]
 fn json_client_gets_its_pending_changes_with_a_ping() {
     let mut fleet = Fleet::new(100, 0);
     let send = |fleet: &mut Fleet, message| {

@@ -1,12 +1,14 @@
-//! Tests of the limits on a seed's concurrent probes.
+//! Tests of the limits on a seed's concurrent probes, and on the proposals that wait for one.
 
 use std::time::Duration;
 
-use coterie_common::limits::{JOINERS_PROBED_MAX, SEED_PROBES_MAX};
+use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX};
 use coterie_common::message::{
     BallotId, Cause, DeathProposal, MeshMessage, RegisterProposal, SeedId, Subject, Vote, VoteReply,
 };
-use coterie_common::{Finding, HostEvidence, Incarnation, Instant, RejectReason, Rejection};
+use coterie_common::{
+    Finding, HostEvidence, Incarnation, Instant, ProbeTarget, RejectReason, Rejection, RunId,
+};
 use coterie_seed::core::{Effect, Input, Seed};
 
 use super::{address, bootstrapped, joiner, leader, member, registry};
@@ -104,4 +106,44 @@ fn voter_abstains_over_probe_limit() {
     let message = MeshMessage::RegisterProposal(proposal);
     let effects = seed.step(Instant::START, Input::Mesh { from: SeedId(1), message });
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Probe(_))), "{effects:?}");
+}
+
+fn follower() -> Seed {
+    let mut seed = leader(registry(0, 0));
+    seed.step(Instant::START, Input::Leader { leader: Some(SeedId(1)), term: 2 });
+    seed
+}
+
+fn propose_join(seed: &mut Seed, number: usize, commit: u64) {
+    let ballot = BallotId { term: 2, number: number as u64 };
+    let proposal =
+        RegisterProposal { ballot, joiner: joiner(number, 0), replaces: Incarnation::NONE, commit };
+    let message = MeshMessage::RegisterProposal(proposal);
+    seed.step(Instant::START, Input::Mesh { from: SeedId(1), message });
+}
+
+#[test]
+fn full_probe_queue_drops_oldest_joiner() {
+    let mut seed = follower();
+    let probed = JOINERS_PROBED_MAX.get();
+    (0..=probed + BALLOTS_MAX.get()).for_each(|number| propose_join(&mut seed, number, 0));
+    let target = ProbeTarget { address: address(0), run_id: RunId(1) };
+    let result =
+        Input::Probed { target, finding: Finding::Alive, host: HostEvidence::Unknown, connect_time: None };
+    let next = seed.step(Instant::START, result).into_iter().find_map(|effect| match effect {
+        Effect::Probe(order) => Some(order.address),
+        _ => None,
+    });
+    assert_eq!(next, Some(address(probed + 1)));
+}
+
+#[test]
+fn lagging_voter_drops_proposals_over_limit() {
+    let mut seed = follower();
+    let commit = seed.registry().applied() + 1;
+    // The leader repeats the first proposal, which already waits.
+    (0..=BALLOTS_MAX.get()).chain([0]).for_each(|number| propose_join(&mut seed, number, commit));
+    seed.verify();
+    assert_eq!(seed.counters()["proposals_waited"], BALLOTS_MAX.get() as u64);
+    assert_eq!(seed.counters()["proposals_over_limit"], 1);
 }

@@ -84,3 +84,28 @@ impl Renewals {
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Address, Incarnation, SecretKey, Timestamp, Token};
+
+    use super::*;
+
+    #[test]
+    fn full_table_continues_only_open_ballots() {
+        let mut registry = Registry::default();
+        registry.set_voter_sets(1, vec![[SeedId(0)].into()]);
+        let key = SecretKey::from_bytes([1; 32]);
+        let member = MemberId { address: Address::new([10, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
+        let mut renewal = Renewal::new(&key, member, 1, Token::signed(&key, 1, Timestamp::default(), 1));
+        let mut ballots = Renewals::default();
+        let mut requests_votes = |now, number: usize| {
+            renewal.member.incarnation = Incarnation(number as u64);
+            !ballots.open(now, &registry, &renewal, SeedId(0)).is_empty()
+        };
+        assert!((1..=RENEWAL_BALLOTS_MAX).all(|number| requests_votes(Instant::START, number)));
+        assert!(!requests_votes(Instant::START, RENEWAL_BALLOTS_MAX + 1));
+        assert!(requests_votes(Instant::START, 1));
+        assert!(requests_votes(Instant::START + REGISTRATION_TIME_MAX.get(), RENEWAL_BALLOTS_MAX + 1));
+    }
+}

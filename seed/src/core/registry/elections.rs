@@ -301,4 +301,12 @@ mod tests {
         }
         elections.update(11, Version::LATEST, &update(1, 2, &too_many[1..]), &[]).unwrap();
     }
+
+    #[test]
+    fn check_detects_campaign_of_a_removed_member() {
+        let mut elections = Elections::default();
+        elections.update(10, Version::LATEST, &update(1, 1, &[(1, "a")]), &[]).unwrap();
+        assert_eq!(elections.check(|_| true), Ok(()));
+        assert!(elections.check(|_| false).unwrap_err().contains("still has campaigns"));
+    }
 }

@@ -188,3 +188,27 @@ impl KnownTokens {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Rights, Version};
+
+    use super::*;
+    use crate::core::registry::test_cluster::Cluster;
+
+    #[test]
+    fn token_with_a_known_id_cannot_drop_the_scope() {
+        let mut cluster = Cluster::at(Version::FIFTH);
+        let restriction = Restriction { name: None, rights: Rights::Scoped(Arc::default()) };
+        let scoped = cluster.token(1, 1).restricted(&cluster.keys[0], restriction);
+        cluster.join(1, &scoped).unwrap();
+        let unrestricted = cluster.token(2, 1);
+        let joiner = cluster.joiner(1, &unrestricted);
+        assert_eq!(cluster.registry.check_scope(&joiner), Ok(()));
+
+        // The copy stands for a collision of the two IDs.
+        let tokens = &mut cluster.registry.known_tokens.tokens;
+        tokens.insert(unrestricted.id(), tokens[&scoped.id()].clone());
+        assert_eq!(cluster.registry.check_scope(&joiner).unwrap_err().reason, RejectReason::NotAllowed);
+    }
+}

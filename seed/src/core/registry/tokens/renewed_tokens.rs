@@ -264,4 +264,14 @@ mod tests {
         renewed.renew(address(fitting), 1, Some(&next));
         assert_eq!((renewed.token_at(address(5)), renewed.check(|it| it != address(5))), (None, Ok(())));
     }
+
+    #[test]
+    fn check_detects_record_of_another_incarnation() {
+        let mut renewed = RenewedTokens::default();
+        renewed.renew(address(0), 1, Some(&token(1)));
+        assert!(renewed.check(|_| false).unwrap_err().contains("another incarnation"));
+        renewed.remove_member(9, address(0));
+        assert_eq!(renewed.check(|_| false), Ok(()));
+        assert!(renewed.check(|_| true).unwrap_err().contains("another incarnation"));
+    }
 }

@@ -49,6 +49,20 @@ fn declined_shards_are_lent_and_return_after_the_pause() {
 }
 
 #[test]
+fn declined_shard_returns_to_its_owner_if_shares_are_unequal() {
+    for (shards, members) in [(1, 4), (3, 2), (5, 4), (7, 5)] {
+        let mut log = Log::balanced(shards, members);
+        let before = log.ports();
+        for (shard, port) in (0..).zip(&before) {
+            log.decline(*port, &[shard]);
+            log.decline(*port, &[]);
+            log.release_requested();
+            assert_eq!(log.ports(), before, "shard {shard} of {shards}");
+        }
+    }
+}
+
+#[test]
 fn sole_candidate_gets_its_shards_again_after_the_pause() {
     let mut log = Log::balanced(3, 1);
     log.decline(1, &[0, 2]);

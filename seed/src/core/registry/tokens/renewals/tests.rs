@@ -137,6 +137,15 @@ fn renewal_takes_one_use_until_the_next_renewal() {
 }
 
 #[test]
+fn renewal_is_listed_as_a_use_unless_the_token_is_reusable() {
+    let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
+    for (token, used) in [(cluster.token(2, 5), 1), (cluster.token(3, Token::REUSABLE), 0)] {
+        cluster.renew(member, &token).unwrap();
+        assert_eq!(cluster.listed(&token).unwrap().used, used);
+    }
+}
+
+#[test]
 fn late_renewal_does_not_replace_a_newer_one() {
     let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
     let [late, new] = [2, 3].map(|number| request(member, number, &cluster.token(number, 1)));
