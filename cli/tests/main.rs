@@ -1,24 +1,10 @@
-//! The crate's integration tests, in one program so that they link once and run in parallel.
+//! The crate's quick integration tests, in one program so that they link once. `system.rs` has the others.
 
 // The tests use signals, /proc, and loopback addresses other than 127.0.0.1.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod all_features;
-mod cli;
-mod cluster;
-#[cfg(feature = "consul")]
-mod consul_api;
-mod elections;
-mod everything;
-mod http;
-mod json_neighbour;
-mod recovery;
-mod registrations;
-mod released;
-mod services;
-mod teams;
-mod versions;
-mod wire_abuse;
+mod basics;
+mod formats;
 
 use coterie_test_support as common;

@@ -1,22 +1,8 @@
-//! The crate's integration tests, in one program so that they link once and run in parallel.
+//! The crate's quick integration tests, in one program so that they link once. `system.rs` has the others.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
-mod deaths;
-mod discover;
-mod elections;
 mod examples;
-mod failures;
-mod leases;
-mod member;
-mod metrics;
-mod outages;
-mod secure;
-mod seeds;
-mod services;
-mod shard_groups;
-mod shards;
-mod startup;
 #[rustfmt::skip]
 #[path = "../../released/ca2e877/api.rs"]
 mod released_api;

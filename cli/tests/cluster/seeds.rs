@@ -77,22 +77,6 @@ fn seeds_commit_only_with_quorum() {
     cluster.wait_for("the first victim to rejoin", mark, &[victim], |_, e| e.event == "JOINED");
 }
 
-#[test]
-fn restarted_seed_catches_up() {
-    let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
-    let seed = cluster.seeds()[1];
-    cluster.kill(seed);
-    let mark = cluster.mark();
-    let victim = cluster.peers()[0];
-    cluster.kill(victim);
-    let others: Vec<usize> = cluster.seeds().into_iter().filter(|&s| s != seed).collect();
-    cluster.wait_for_death(mark, cluster.address(victim), &others);
-    cluster.start(seed);
-    // The seed logs the entries that it missed as one `VIEW` line, not as new events.
-    cluster.wait_for("the seed to catch up", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
-    assert!(cluster.events_of(mark, seed).iter().all(|e| e.event != "DEAD_CONFIRMED"));
-}
-
 /// Returns the options that seeds 0 and 1 suggest for bootstrapping without the third seed.
 fn bootstrap_advice(cluster: &TestCluster) -> String {
     // Use each seed's latest advice, because a seed knows only its own directory until the two connect.

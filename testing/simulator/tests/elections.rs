@@ -15,9 +15,9 @@ use coterie_simulator::plan::swarm::Swarm;
 use coterie_simulator::run::{run, run_traced};
 use coterie_simulator::sink::Sink;
 
+use crate::scenario::{LEASE, SEEDS, assert_found, cut_off};
+
 const MS: Duration = Duration::from_millis(1);
-pub(crate) const LEASE: Duration = Duration::from_secs(1);
-pub(crate) const SEEDS: usize = 3;
 const PEERS: usize = 3;
 
 /// The time of the first fault in milliseconds. By then all campaigns are committed.
@@ -56,12 +56,6 @@ pub(crate) fn leaders(plan: &Plan) -> (Vec<usize>, Marks) {
     (leaders.take(), report.marks)
 }
 
-/// Asserts that `invariant` finds `bug` and that its message contains `message`.
-pub(crate) fn assert_found(plan: &Plan, bug: InjectedBug, invariant: &str, message: &str) {
-    let violation = run(&Plan { injected_bug: Some(bug), ..plan.clone() }, Some(invariant)).unwrap_err();
-    assert!(violation.invariant == invariant && violation.message.contains(message), "{violation}");
-}
-
 pub(crate) fn assert_overlap(plan: &Plan, bug: InjectedBug) {
     assert_found(plan, bug, "leaders_exclusive", "both lead e0");
 }
@@ -69,10 +63,6 @@ pub(crate) fn assert_overlap(plan: &Plan, bug: InjectedBug) {
 /// Pauses a peer from [`AT`] on until the seeds have removed it.
 fn long_pause(peer: usize) -> [(u64, Fault); 2] {
     [(AT, Fault::Pause(Host::Peer(peer), 7_000 * MS)), (AT + 7_000, Fault::Heal)]
-}
-
-pub(crate) fn cut_off(peer: usize) -> Fault {
-    Fault::Partition((0..SEEDS).map(Host::Seed).collect(), vec![Host::Peer(peer)])
 }
 
 /// Neither the new campaign of the former leader nor a change of its tags displaces its successor.

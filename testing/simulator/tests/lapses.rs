@@ -7,7 +7,8 @@ use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
-use crate::elections::{AT, SEEDS, assert_found, exclusive, fenced, leaders};
+use crate::elections::{AT, exclusive, fenced, leaders};
+use crate::scenario::{SEEDS, assert_found};
 
 /// A time in milliseconds that exceeds the seeds' wait for a member without a lease, also after their start.
 const LONG: u64 = 10_000;

@@ -1,4 +1,4 @@
-//! The crate's integration tests, in one program so that they link once and run in parallel.
+//! The crate's quick integration tests, in one program so that they link once. `system.rs` has the others.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
@@ -9,9 +9,7 @@ mod recoveries;
 mod released;
 mod renewals;
 mod restores;
+mod scenario;
 mod services;
-mod shard_groups;
-mod simulation;
-mod slow_links;
 mod teams;
 mod versions;

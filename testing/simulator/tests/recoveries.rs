@@ -5,7 +5,8 @@ use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
 use coterie_simulator::run::run;
 
-use crate::elections::{AT, LEASE, assert_found, assert_overlap, cut_off, exclusive, fenced, leaders};
+use crate::elections::{AT, assert_overlap, exclusive, fenced, leaders};
+use crate::scenario::{LEASE, assert_found, cut_off};
 
 /// The peer learns of its revocation from the only seed, which is no majority of the seeds that the peer knows.
 #[test]

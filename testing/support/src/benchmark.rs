@@ -1,4 +1,4 @@
-//! Runs `coterie bench`, for the small runs in `cli/tests/cli/bench.rs` and the large ones in
+//! Runs `coterie bench`, for the small runs in `cli/tests/bench.rs` and the large ones in
 //! `cli/tests/benchmarks`.
 
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Checks that tests are not lost: every test file is compiled, every feature has a quick test, and the records of
+//! Checks that tests are not lost: every test file is compiled, `.ci/run` tests every feature, and the records of
 //! released commits are unchanged.
 
 use std::collections::BTreeSet;
@@ -10,10 +10,14 @@ use sha2::{Digest, Sha256};
 use super::documents::tests_in;
 use super::sources::{CRATES, read, relative_path, root, scripts, sources_of};
 
-/// Test directories that `cargo test --workspace` does not run.
-const SLOW_TESTS: [&str; 6] = [
+/// The tests that `.ci/run` does not run, or that need other programs.
+const SLOW_TESTS: [&str; 10] = [
+    "cli/tests/bench.rs",
     "cli/tests/benchmarks",
+    "cli/tests/rolling_upgrade",
+    "cli/tests/with_python",
     "cli/tests/with_tools",
+    "seed/tests/benchmarks",
     "testing/lab/tests/hosts",
     "testing/lab/tests/nemesis",
     "testing/simulator/tests/long",
@@ -41,11 +45,14 @@ fn every_test_file_is_declared() {
         if !directory.join("main.rs").exists() {
             continue;
         }
-        for file in sources_of(&[&relative_path(&directory)]).iter().filter(|file| !file.ends_with("main.rs"))
-        {
+        let manifest = read(&directory.with_file_name("Cargo.toml"));
+        let is_program = |file: &Path| {
+            manifest.contains(&format!("\"tests/{}\"", file.strip_prefix(&directory).unwrap().display()))
+        };
+        for file in sources_of(&[&relative_path(&directory)]).iter().filter(|file| !is_program(file)) {
             let module: &Path = if file.ends_with("mod.rs") { file.parent().unwrap() } else { file };
             let declaration = format!("mod {};", module.file_stem().unwrap().display());
-            let parents = ["main.rs", "mod.rs"].map(|name| module.with_file_name(name));
+            let parents = ["main.rs", "system.rs", "mod.rs"].map(|name| module.with_file_name(name));
             let is_declared =
                 parents.iter().any(|parent| parent.exists() && read(parent).contains(&declaration));
             assert!(is_declared, "no parent module declares {}", relative_path(file));
@@ -54,7 +61,7 @@ fn every_test_file_is_declared() {
 }
 
 #[test]
-fn every_feature_has_a_test_in_the_quick_suite() {
+fn every_feature_is_tested_for_each_change() {
     let mut files = sources_of(&CRATES);
     files.retain(|file| !SLOW_TESTS.iter().any(|slow| relative_path(file).starts_with(slow)));
     let mut quick = tests_in(&files);

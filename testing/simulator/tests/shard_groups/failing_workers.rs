@@ -6,7 +6,7 @@ use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
 use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of};
-use crate::elections::{assert_found, cut_off};
+use crate::scenario::{assert_found, cut_off};
 
 /// A healthy service and a healthy registered instance.
 const HEALTHY: u8 = 0b110_0011;

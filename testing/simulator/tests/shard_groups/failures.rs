@@ -6,7 +6,7 @@ use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
 use super::{AT, END, MS, Timeline, WORKER, assert_all_granted_again, exclusive, fenced, with_third};
-use crate::elections::{SEEDS, assert_found, cut_off};
+use crate::scenario::{SEEDS, assert_found, cut_off};
 
 fn losses(timeline: &Timeline, reason: LossReason) -> u64 {
     timeline.marks.get(&format!("shards_lost_{reason}"))

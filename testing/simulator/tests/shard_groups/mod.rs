@@ -11,7 +11,7 @@ use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::{Fault, Worker};
 use coterie_simulator::plan::swarm::Swarm;
 
-use crate::elections::{LEASE, SEEDS};
+use crate::scenario::{LEASE, SEEDS};
 use timeline::Timeline;
 
 const MS: Duration = Duration::from_millis(1);

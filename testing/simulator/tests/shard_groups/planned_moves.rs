@@ -7,7 +7,7 @@ use coterie_simulator::plan::fault::{DRAINING, Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;
 
 use super::{AT, END, MS, Timeline, WORKER, exclusive, fenced, plan_of, with_third};
-use crate::elections::{SEEDS, assert_found};
+use crate::scenario::{SEEDS, assert_found};
 
 const HANGING: Worker = Worker { hangs: true, ..WORKER };
 
