@@ -6,7 +6,6 @@ import itertools
 import json
 import os
 import select
-import signal
 import socket
 import struct
 import subprocess
@@ -103,7 +102,7 @@ class Churn:
         """Lets a peer join at a new loopback address, and kills it at the end."""
         ip = ipaddress.IPv4Address("127.64.0.1") + next(self._addresses) % (1 << 23)
         command = (
-            *(self.cluster.program, "peer", ip, self._member_port, *COMMON_OPTIONS, "--log-file", "none"),
+            *(self.cluster.programs.program, "peer", ip, self._member_port, *COMMON_OPTIONS, "--log-file", "none"),
             *("--token-file", token, "--messages", messages, "--max-neighbours", 1, "--log-events", "membership"),
             *("--tag", f"name={name},image={name:x<160}", *options),
         )
@@ -112,7 +111,7 @@ class Churn:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            cwd=self.cluster.directory,
+            cwd=self.cluster.programs.directory,
             env=ENVIRONMENT,
         ) as process:
             try:
@@ -149,14 +148,14 @@ class Churn:
             self._wait_for(f"/v1/shard-groups/{name}/owners", "shards")
         if number % 10 == 0:
             self.cluster.command("revoke", "--token", token)
-        (self.cluster.directory / token).unlink()
+        (self.cluster.programs.directory / token).unlink()
 
     def token_read(self, number: int) -> None:
         """Reads from every seed with a new read-only token."""
         token = f"read-{number}.token"
         self.cluster.create_token(token, "--read-only", "--name", f"read-{number}")
         self.cluster.command("tokens", "--token-file", token)
-        (self.cluster.directory / token).unlink()
+        (self.cluster.programs.directory / token).unlink()
 
     def health(self, number: int) -> None:
         sweep, index = divmod(number - 1, INSTANCES)
@@ -239,7 +238,7 @@ class Churn:
 
     def backup(self, _: int) -> None:
         self.cluster.command("backup", "save", "cluster.backup")
-        self.backup_bytes = (self.cluster.directory / "cluster.backup").stat().st_size
+        self.backup_bytes = (self.cluster.programs.directory / "cluster.backup").stat().st_size
 
     def raft_leader(self, _: int) -> None:
         """Pauses the leader until another seed leads. A restart would hide a leak."""
@@ -249,8 +248,8 @@ class Churn:
 
         leader = wait_until("a leader", lambda: leaders(self.cluster.seeds), TIMEOUT, 0.3)[0]
         others = [seed for seed in self.cluster.seeds if seed is not leader]
-        leader.process.send_signal(signal.SIGSTOP)
+        leader.process.pause()
         try:
             wait_until("another leader", lambda: leaders(others), TIMEOUT, 0.3)
         finally:
-            leader.process.send_signal(signal.SIGCONT)
+            leader.process.resume()

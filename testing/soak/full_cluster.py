@@ -4,24 +4,24 @@ import sys
 from pathlib import Path
 
 from nodes import HTTP_TOKEN, Node, Nodes, registration
-from programs import HOST, Programs
+from processes import ROOT
+from programs import Programs
 from samples import KIB, LOG_FILE_BYTES
 
 INSTANCES = 100
 LOG_FILE = "outputfile_events.txt"
-PYTHON_CLIENT = Path(__file__).absolute().parents[2] / "clients/python"
 
 
 class FullCluster(Nodes):
-    def __init__(self, programs: Programs, program: Path) -> None:
-        super().__init__(programs, program, seeds=3)
+    def __init__(self, programs: Programs) -> None:
+        super().__init__(programs, seeds=3)
         self.command("keygen")
         self.create_token("join.token", "--reusable")
         programs.write("http.token", HTTP_TOKEN)
         programs.write("members.j2", "{% for member in members %}{{ member.ip }}\n{% endfor %}")
         self.seeds = [
             self._start(f"seed-{number}", "seed", port, "--lease", "5s", "--data-dir", f"seed-{number}/data")
-            for number, port in enumerate(self.seed_ports, 1)
+            for number, port in enumerate(programs.seed_ports, 1)
         ]
         self.wait_for_members(0)
 
@@ -39,7 +39,7 @@ class FullCluster(Nodes):
         )
         self.servers = list(self.all)
         script = Path(__file__).absolute().with_name("python_member.py")
-        python = self.programs.start("python", "env", f"PYTHONPATH={PYTHON_CLIENT}", sys.executable, script)
+        python = self.programs.start("python", sys.executable, script, PYTHONPATH=str(ROOT / "clients/python"))
         self.all.append(Node("python", "python", {}, python))
         self.wait_for_members(len(self.all) - len(self.seeds))
         for index in range(INSTANCES):
@@ -49,11 +49,10 @@ class FullCluster(Nodes):
 
     def command(self, *words: object) -> None:
         """Runs an operator's command that must succeed."""
-        self.programs.run(self.program, *words, "--config", "seeds.csv")
+        self.programs.run(self.programs.program, *words)
 
     def create_token(self, file: str, *options: object) -> None:
-        key = f"seed_{HOST}_{self.seed_ports[0]}.key"
-        self.programs.run(self.program, "token", "--key-file", key, "--for", "30days", "--to", file, *options)
+        self.programs.create_token(file, "--for", "30days", *options)
 
     def _start_peer(self, name: str, *options: object) -> Node:
         options += ("--token-file", "join.token", "--registrations-file", f"{name}/data/registrations.json")
@@ -61,9 +60,9 @@ class FullCluster(Nodes):
 
     def _start(self, name: str, role: str, port: int, *options: object) -> Node:
         for directory in ("data", "logs"):
-            (self.directory / name / directory).mkdir(parents=True)
+            (self.programs.directory / name / directory).mkdir(parents=True)
         # A node logs too little in one run to fill the file, so the file starts almost full.
-        log = self.directory / name / "logs" / LOG_FILE
+        log = self.programs.directory / name / "logs" / LOG_FILE
         with log.open("wb") as file:
             file.truncate(LOG_FILE_BYTES - 256 * KIB)
         options += ("--http-token", "http.token", "--log-file", log)

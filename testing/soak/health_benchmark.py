@@ -57,13 +57,13 @@ class Subject:
 
     def sample_memory(self) -> None:
         for name, node in self.nodes.items():
-            self.peak_memory[name] = max(self.peak_memory[name], usage.private_memory(node.process.pid))
+            self.peak_memory[name] = max(self.peak_memory[name], usage.private_memory(node.process.child.pid))
 
 
 class CoterieSubject(Subject):
-    def __init__(self, programs: Programs, program: Path, instances: int) -> None:
-        nodes = Nodes(programs, program, seeds=1)
-        self._port = nodes.seed_ports[0]
+    def __init__(self, programs: Programs, instances: int) -> None:
+        nodes = Nodes(programs, seeds=1)
+        self._port = programs.seed_ports[0]
         seed = nodes.start("seed", "seed", self._port, ["http"], "--log-file", "none")
         host, reader = (
             nodes.start(name, "peer", programs.port(), ["dns", "consul"], "--log-file", "none")
@@ -75,11 +75,11 @@ class CoterieSubject(Subject):
     def costs(self) -> dict[str, float]:
         """Returns the totals since the start."""
         received, sent = usage.tcp_bytes(self._port)
-        cpu = {f"  {name}": usage.cpu_seconds(node.process.pid) * 1e6 for name, node in self.nodes.items()}
+        cpu = {f"  {name}": usage.cpu_seconds(node.process.child.pid) * 1e6 for name, node in self.nodes.items()}
         return {
             "Bytes to the seed": received,
             "Bytes from the seed": sent,
-            "Bytes to the seed's disk": usage.written_bytes(self.nodes["seed"].process.pid),
+            "Bytes to the seed's disk": usage.written_bytes(self.nodes["seed"].process.child.pid),
             "CPU of all nodes, microseconds": sum(cpu.values()),
             **cpu,
         }
@@ -90,7 +90,6 @@ def start_consul(programs: Programs) -> Subject:
     server, host, reader = (
         Node(agent.name, "consul", {"consul": agent.port}, agent.process)
         for agent in (cluster.server, cluster.one, cluster.two)
-        if agent.process
     )
     return Subject(server, host, reader, INSTANCES)
 
@@ -156,8 +155,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as stack:
         consul = start_consul(stack.enter_context(Programs()))
-        many = CoterieSubject(stack.enter_context(Programs()), arguments.program, INSTANCES)
-        one = CoterieSubject(stack.enter_context(Programs()), arguments.program, 1)
+        many = CoterieSubject(stack.enter_context(Programs(program=arguments.program)), INSTANCES)
+        one = CoterieSubject(stack.enter_context(Programs(program=arguments.program)), 1)
         are_met = compare(many, one, consul, arguments.changes)
     return 1 if arguments.check and not are_met else 0
 

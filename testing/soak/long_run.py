@@ -41,8 +41,8 @@ def watch(churn: Churn, pacer: Pacer, planned_seconds: float, timeout: float) ->
     start, next_status = time.monotonic(), 0.0
     while (seconds := time.monotonic() - start) < timeout:
         for node in churn.cluster.all:
-            if node.process.poll() is not None:
-                print(f"{node.name} exited with {node.process.returncode}{churn.cluster.programs.log_tails()}")
+            if (status := node.process.child.poll()) is not None:
+                print(f"{node.name} exited with {status}{churn.cluster.programs.log_tails()}")
                 return
         slowest = pacer.slowest()
         try:
@@ -65,9 +65,9 @@ def record(arguments: argparse.Namespace) -> None:
     os.nice(max(0, 10 - os.nice(0)))
     timeout = arguments.timeout or 4 * arguments.seconds
     arguments.samples.parent.mkdir(parents=True, exist_ok=True)
-    with Programs() as programs, arguments.samples.open("w") as file:
+    with Programs(program=arguments.program) as programs, arguments.samples.open("w") as file:
         try:
-            churn = Churn(FullCluster(programs, arguments.program))
+            churn = Churn(FullCluster(programs))
             fill_former_members(churn, FORMER_MEMBERS * min(arguments.seconds, FULL_SECONDS) // FULL_SECONDS, timeout)
             churn.cluster.start_members()
         except AssertionError as error:

@@ -1,14 +1,12 @@
 """Starts the nodes of a Coterie cluster, and sends them requests. It uses only options that release 0.2.0 has."""
 
 import http.client
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
-from programs import HOST, NotOk, Programs, Response, request, wait_for
+from programs import HOST, NotOk, Process, Programs, Response, request, wait_for
 
 HTTP_TOKEN = "soak"
 AUTHORIZATION = {"Authorization": f"Bearer {HTTP_TOKEN}"}
@@ -17,7 +15,7 @@ AUTHORIZATION = {"Authorization": f"Bearer {HTTP_TOKEN}"}
 TIMEOUT = 20
 
 # The default timeout would remove members whenever the load takes every core for a second.
-COMMON_OPTIONS = ("--config", "seeds.csv", "--failure-timeout", "2s")
+COMMON_OPTIONS = ("--failure-timeout", "2s")
 
 
 def registration(name: str) -> dict[str, Any]:
@@ -39,15 +37,17 @@ class Node:
     role: str
     # The ports by the name of their option, such as `http`.
     ports: dict[str, int]
-    process: subprocess.Popen[bytes]
+    process: Process
 
     def request(self, method: str, path: str, body: object = None, port: str = "http") -> Response:
         """Sends a request that must succeed, on a new connection."""
-        response: Response = request(self.ports[port], method, path, body, AUTHORIZATION).ok()
-        return response
+        return request(self.ports[port], method, path, body, AUTHORIZATION).ok()
 
     def get(self, path: str, port: str = "http") -> Any:
         return self.request("GET", path, port=port).json()
+
+    def member_count(self) -> int:
+        return len(self.get("/v1/members"))
 
     def connect(self, port: str = "http") -> http.client.HTTPConnection:
         return http.client.HTTPConnection(HOST, self.ports[port], timeout=TIMEOUT)
@@ -71,25 +71,22 @@ class Node:
 class Nodes:
     """The seed list and the long-lived nodes of one cluster."""
 
-    def __init__(self, programs: Programs, program: Path, seeds: int) -> None:
+    def __init__(self, programs: Programs, seeds: int) -> None:
         self.programs = programs
-        self.program = program.absolute()
-        self.directory: Path = programs.directory
-        self.seed_ports: list[int] = [programs.port() for _ in range(seeds)]
         self.all: list[Node] = []
-        programs.write("seeds.csv", "".join(f"{HOST},{port}\n" for port in self.seed_ports))
+        programs.write_seed_list(seeds)
 
     def start(self, name: str, role: str, port: int, servers: list[str], *options: object) -> Node:
         """Starts a node. Each of `servers` names an option that gets a free port."""
         ports = {server: self.programs.port() for server in servers}
         options += tuple(f"--{server}={number}" for server, number in ports.items())
         if role == "peer":
-            options += ("--messages", 0, "--tag", f"name={name}")
-        process = self.programs.start(name, self.program, role, HOST, port, *COMMON_OPTIONS, *options)
+            options += ("--tag", f"name={name}")
+        process = self.programs.start_node(name, role, port, *COMMON_OPTIONS, *options)
         self.all.append(Node(name, role, ports, process))
         return self.all[-1]
 
     def wait_for_members(self, count: int) -> None:
         for node in self.all:
             if "http" in node.ports:
-                wait_for(f"the members at {node.name}", lambda node=node: len(node.get("/v1/members")), count)
+                wait_for(f"the members at {node.name}", node.member_count, count)

@@ -40,7 +40,7 @@ class Sampler:
         self._totals[name] = max(self._totals.get(name, 0), value)
 
     def _measure(self, node: Node) -> dict[str, float]:
-        pid = node.process.pid
+        pid = node.process.child.pid
         measures = {
             "memory": usage.private_memory(pid),
             "descriptors": usage.descriptors(pid),
@@ -50,8 +50,8 @@ class Sampler:
         if node.role == "python":
             return measures
         metrics = node.metrics()
-        data = usage.files(self._cluster.directory / node.name / "data").values()
-        logs = usage.files(self._cluster.directory / node.name / "logs")
+        data = usage.files(self._cluster.programs.directory / node.name / "data").values()
+        logs = usage.files(self._cluster.programs.directory / node.name / "logs")
         measures |= {
             "series": len(metrics),
             # redb doubles the length of its sparse file, so only the allocated blocks show a trend.

@@ -537,11 +537,11 @@ class Scenario:
         three.put("agent/check/pass/service:Billing_API?note=reported")
         three.put("agent/service/register", {"Name": "registered", "Port": 80})
         save(definitions.EDITS)
-        three.process.send_signal(signal.SIGHUP)
+        three.process.child.send_signal(signal.SIGHUP)
         compare("after an edit", definitions.STATUSES_AFTER_EDITS)
 
         save(definitions.INVALID_EDITS)
-        three.process.send_signal(signal.SIGHUP)
+        three.process.child.send_signal(signal.SIGHUP)
         log = f"{type(self.cluster).__name__.lower()}-three"
         wait_for("an error that names the file", lambda: "broken.hcl" in programs.log(log))
         compare("after an invalid edit", definitions.STATUSES_AFTER_EDITS)

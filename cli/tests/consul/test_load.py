@@ -9,8 +9,9 @@ import sys
 import threading
 import unittest
 
+from backends import Backend
 from consul_clusters import AGAINST_CONSUL, TOKEN, Agent, ClusterTest
-from programs import DEADLINE, request
+from programs import request
 from test_traefik import TAGS, start_traefik
 
 CLIENTS = 4
@@ -94,14 +95,10 @@ class LoadTest(ClusterTest):
     def host(self, name):
         address = ADDRESSES[name]
         agent = Agent(name, self.programs.port(), self.programs.port(), self.token)
-        return Host(agent, (address, self.programs.port_at(address)), self.programs.backend(name, address).port)
+        return Host(agent, (address, self.programs.port(address)), Backend(self.programs, name, address).port)
 
     def start_peer(self, host):
         host.agent.process = self.cluster.start_peer(host.agent, *host.options, at=host.at)
-
-    def stop_peer(self, host):
-        host.agent.process.terminate()
-        self.assertEqual(host.agent.process.wait(DEADLINE), 0)
 
     def host_with_definition(self, name):
         host = self.host(name)
@@ -150,7 +147,7 @@ class LoadTest(ClusterTest):
 
     def expect_answers(self, description, hosts, version="v1"):
         self.expect_outcomes(description, {(host.name, version) for host in hosts})
-        self.assertEqual(self.load.failures(), {}, f"failures up to {description}{self.programs.log_tails()}")
+        self.assertEqual(self.load.failures(), {}, f"failures up to {description}")
 
     def finish_load(self):
         self.load.__exit__()
@@ -225,7 +222,7 @@ class TokenRenewal(LoadTest):
 
         self.assertEqual(renewals(), {"a": 0, "one": 0, "two": 0})
         for count in (1, 2):
-            self.cluster.create_join_token("new.token")
+            self.programs.create_token("new.token", "--reusable")
             (self.programs.directory / "new.token").replace(self.programs.directory / "join.token")
             self.wait_for(f"renewal {count}", renewals, dict.fromkeys(members, count))
             self.expect_answers(f"renewal {count}", [host])
@@ -246,7 +243,7 @@ class RollingRestart(LoadTest):
         self.start_load(hosts, self.server, **WATCH)
         members = self.members()
         for host in hosts:
-            self.stop_peer(host)
+            host.agent.process.terminate()
             self.expect_answers(f"the stop of {host.name}", [other for other in hosts if other is not host])
             self.start_peer(host)
             self.await_return(host, members[host.name])
@@ -258,7 +255,7 @@ class RollingRestart(LoadTest):
         self.start_load(hosts, hosts[0].agent, refreshInterval="50ms")
         members = self.members()
         for host in hosts:
-            self.stop_peer(host)
+            host.agent.process.terminate()
             self.start_peer(host)
             self.await_return(host, members[host.name])
             self.expect_answers(f"the restart of {host.name}", hosts)

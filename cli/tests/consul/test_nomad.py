@@ -3,8 +3,9 @@
 import sys
 from pathlib import Path
 
+from backends import BACKEND
 from consul_clusters import ClusterTest
-from programs import BACKEND, HOST, request
+from programs import HOST, request
 
 SECOND = 1_000_000_000
 

@@ -1,5 +1,6 @@
 """Prometheus scrapes the targets that `consul_sd_configs` finds."""
 
+from backends import Backend
 from consul_clusters import ClusterTest
 from programs import HOST, request
 
@@ -36,7 +37,7 @@ class Prometheus(ClusterTest):
         return {(sample["metric"]["service_id"], sample["metric"]["name"]) for sample in samples}
 
     def test_targets_follow_changes(self):
-        a, b, c = (self.programs.backend(name) for name in "abc")
+        a, b, c = (Backend(self.programs, name) for name in "abc")
         self.one.register("web", a, Tags=["metrics", "blue"], Meta={"version": "1.2"})
         self.two.register("web", b)
         self.start_prometheus(

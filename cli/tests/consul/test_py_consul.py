@@ -6,6 +6,7 @@ import unittest
 import unittest.mock
 
 import consul
+from backends import Backend
 from consul_clusters import AGAINST_CONSUL, ClusterTest
 from programs import DEADLINE, ENVIRONMENT, HOST
 
@@ -63,7 +64,7 @@ class PyConsul(ClusterTest):
         self.wait_for("the expiry", lambda: self.statuses("web"), ["critical"])
 
     def test_http_and_tcp_checks(self):
-        backend = self.programs.backend("a")
+        backend = Backend(self.programs, "a")
         http = consul.Check.http(f"http://{HOST}:{backend.port}/health", "1s", timeout="30s")
         self.local.agent.service.register("web", port=backend.port, check=http)
         self.local.agent.service.register("db", port=backend.port, check=consul.Check.tcp(HOST, backend.port, "1s"))

@@ -1,5 +1,6 @@
 """Traefik routes requests to the instances that its Consul catalog provider finds."""
 
+from backends import Backend
 from consul_clusters import ClusterTest
 from programs import HOST, request
 
@@ -29,7 +30,7 @@ class Traefik(ClusterTest):
         return {response.text if response.status == 200 else response.status for response in responses}
 
     def follow_changes(self, **provider):
-        a, b, c, hidden = (self.programs.backend(name) for name in ("a", "b", "c", "hidden"))
+        a, b, c, hidden = (Backend(self.programs, name) for name in ("a", "b", "c", "hidden"))
         self.one.register("web", a, Tags=TAGS)
         self.one.register("web", hidden)
         self.port = start_traefik(self.programs, self.server, **provider)

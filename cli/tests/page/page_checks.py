@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-import unittest
 
 from browser import Browser, wait
+from programs import ProgramsTest
 from test_page import AXE
 
 TABS = ("events", "members", "seeds")
@@ -41,11 +41,19 @@ return faults;
 """
 
 
-class PageCase(unittest.TestCase):
+class PageCase(ProgramsTest):
     """A test with its own browser."""
 
     def setUp(self):
+        super().setUp()
         self.browser = self.enterContext(Browser())
+
+    def start_up(self, *options):
+        """Starts `coterie up` in the directory `up`, and returns the URL of its page."""
+        self.up = self.programs.start("up", self.programs.program, "up", "--dir", "up", *options)
+        # After a kill, its nodes could still write while the directory is deleted.
+        self.addCleanup(self.up.terminate)
+        return self.up.wait_for_output(r"^web page: (\S+)\s")[1]
 
     def open_tab(self, tab):
         if self.browser.all("#overlay[hidden]"):

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import tempfile
 
 from browser import d3, serve, wait
 from page_checks import PageCase
 from test_degraded import P1, P2, RECORD_LABELS, S1, S2, S3, STUB, agreement, down, not_ready, ready, seed_list, view
-from test_page import AXE, PROGRAM
+from test_page import AXE
 
 
 def leaders(*elections):
@@ -32,11 +30,7 @@ class ElectionsTest(PageCase):
         self.browser.execute_script("answers[arguments[0]] = arguments[1]", path, body)
 
     def test_killing_the_leader_shows_the_takeover(self):
-        directory = self.enterContext(tempfile.TemporaryDirectory())
-        command = [PROGRAM, "up", "--dir", directory, "--peers", "3", "--election", "scheduler"]
-        up = self.enterContext(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True))
-        self.addCleanup(up.terminate)
-        self.browser.get(next(line for line in up.stdout if line.startswith("web page: ")).split()[-1])
+        self.browser.get(self.start_up("--peers", "3", "--election", "scheduler"))
         self.expect("#elections", r"^Elections scheduler: p\d leads with token \d+$")
         first = self.browser.text("#elections button")
         self.browser.execute_script(RECORD_LABELS)

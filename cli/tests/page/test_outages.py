@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 import shutil
-import signal
-import tempfile
 import unittest
-import urllib.request
 from pathlib import Path
 
-from browser import reserve_port, wait
 from page_checks import PageCase
-from processes import kill, spawn
-from test_page import PROGRAM
+from programs import HOST, request, wait_for
 
 NO_QUORUM = "^2 of 3 seeds do not answer: this node cannot reach a quorum$"
 NO_SEED = "^unknown: this node cannot reach any seed$"
@@ -21,42 +16,25 @@ NO_SEED = "^unknown: this node cannot reach any seed$"
 class Node:
     """A seed or a peer that keeps its ports across restarts."""
 
-    def __init__(self, test, role, *arguments):
-        self.address, self.http = (f"127.0.0.1:{reserve_port(test)}" for _ in range(2))
-        self.directory = test.directory
-        self.command = [PROGRAM, role, self.address, "--http", self.http, "--log-file", "none", *arguments]
+    def __init__(self, programs, role, port, *options):
+        self.programs, self.address, self.http = programs, f"{HOST}:{port}", programs.port()
         # A long timeout keeps a loaded machine from declaring members dead.
-        self.command += ["--patience", "3s"]
-        self.process = None
-        test.addCleanup(self.kill)
+        self.arguments = (role, port, "--http", self.http, "--log-file", "none", "--patience", "3s", *options)
 
     def start(self):
-        self.process = spawn(self.command, self.directory / f"{self.address}.log", cwd=self.directory)
+        self.process = self.programs.start_node(self.address, *self.arguments)
         # A starting node answers /health before it serves the page.
-        wait(f"{self.address} serves the page", lambda: self.answers("/"))
-
-    def kill(self):
-        if self.process:
-            kill(self.process)
-
-    def answers(self, path):
-        try:
-            urllib.request.urlopen(f"http://{self.http}{path}", timeout=10).close()
-        except OSError:
-            return False
-        return True
+        wait_for(f"the page of {self.address}", lambda: request(self.http, "GET", "/").status, 200)
 
 
 class OutageTest(PageCase):
     def setUp(self):
         super().setUp()
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.seeds = [Node(self, "seed") for _ in range(3)]
-        self.peers = [Node(self, "peer", "--messages", "0", "--tag", f"name=p{number}") for number in (1, 2)]
-        (self.directory / "config.csv").write_text("".join(f"{s.address.replace(':', ',')}\n" for s in self.seeds))
+        self.seeds = [Node(self.programs, "seed", port) for port in self.programs.write_seed_list(3)]
+        self.peers = [Node(self.programs, "peer", self.programs.port(), "--tag", f"name={it}") for it in ("p1", "p2")]
 
     def visit(self, node):
-        self.browser.get(f"http://{node.http}/")
+        self.browser.get(f"http://{HOST}:{node.http}/")
 
     def start_cluster(self, serving):
         for node in self.seeds + self.peers:
@@ -76,7 +54,7 @@ class OutageTest(PageCase):
 
     def test_one_seed_down(self):
         self.start_cluster(self.seeds[2])
-        self.seeds[0].kill()
+        self.seeds[0].process.kill()
         for page in self.before_and_after_reload():
             self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
             self.expect("#counters", "2/3 seeds answer .* is leader")
@@ -85,7 +63,7 @@ class OutageTest(PageCase):
     def test_two_seeds_down(self):
         self.start_cluster(self.seeds[2])
         for seed in self.seeds[:2]:
-            seed.kill()
+            seed.process.kill()
         for page in self.before_and_after_reload():
             self.expect("#agreement", NO_QUORUM)
             self.expect("#counters", "^2 members .* 1/3 seeds answer 0 ready$")
@@ -99,7 +77,7 @@ class OutageTest(PageCase):
     def test_all_seeds_down(self):
         self.start_cluster(self.peers[0])
         for seed in self.seeds:
-            seed.kill()
+            seed.process.kill()
         self.expect("#counters", r"^2 members \? suspected 0 died 0 left \?/3 seeds answer$")
         for page in self.before_and_after_reload():
             self.expect("#agreement", NO_SEED)
@@ -110,21 +88,21 @@ class OutageTest(PageCase):
 
     def test_paused_seeds(self):
         self.start_cluster(self.seeds[2])
-        self.seeds[0].process.send_signal(signal.SIGSTOP)
+        self.seeds[0].process.pause()
         for page in self.before_and_after_reload():
             self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
             self.assert_readable(f"one-paused-{page}")
-        self.seeds[1].process.send_signal(signal.SIGSTOP)
+        self.seeds[1].process.pause()
         self.expect("#agreement", NO_QUORUM)
         self.assert_readable("two-paused")
         for seed in self.seeds[:2]:
-            seed.process.send_signal(signal.SIGCONT)
+            seed.process.resume()
         self.expect_healthy()
 
     def test_paused_seeds_do_not_make_the_serving_peer_look_down(self):
         self.start_cluster(self.peers[0])
         for seed in self.seeds:
-            seed.process.send_signal(signal.SIGSTOP)
+            seed.process.pause()
         self.browser.refresh()
         self.browser.execute_script("""
             window.headlines = new Set();
@@ -140,7 +118,7 @@ class OutageTest(PageCase):
     def test_serving_seed_killed_and_restarted(self):
         serving = self.seeds[2]
         self.start_cluster(serving)
-        serving.kill()
+        serving.process.kill()
         self.expect("#agreement", "^no answer since")
         self.expect("#counters", r"^\? members \? suspected \? died \? left \?/3 seeds answer$")
         self.expect_tab("seeds", "unknown while this node does not answer")
@@ -153,7 +131,7 @@ class OutageTest(PageCase):
         serving = self.peers[0]
         self.start_cluster(serving)
         for node in [*self.seeds, serving]:
-            node.kill()
+            node.process.kill()
         self.expect("#agreement", "^no answer since")
         serving.start()
         self.expect("#agreement", NO_SEED)
@@ -177,8 +155,8 @@ class OutageTest(PageCase):
     def test_cluster_replaced_by_an_empty_one(self):
         self.start_cluster(self.seeds[0])
         for node in self.seeds + self.peers:
-            node.kill()
-        for data in filter(Path.is_dir, list(self.directory.iterdir())):
+            node.process.kill()
+        for data in filter(Path.is_dir, list(self.programs.directory.iterdir())):
             shutil.rmtree(data)
         for seed in self.seeds:
             seed.start()

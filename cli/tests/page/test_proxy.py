@@ -6,17 +6,15 @@ import base64
 import json
 import re
 import ssl
-import subprocess
-import tempfile
 import unittest
 import urllib.error
 import urllib.request
 from pathlib import Path
 
-from browser import reserve_port, wait
+from browser import wait
 from page_checks import PageCase
+from processes import PROGRAM
 from selenium.webdriver.common.keys import Keys
-from test_page import PROGRAM
 
 MANUAL = (Path(__file__).parents[3] / "docs/operate/proxies.md").read_text()
 
@@ -42,42 +40,32 @@ def documented(language, index=0):
 class ProxyTest(PageCase):
     def setUp(self):
         super().setUp()
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.pem = self.directory / "ops.pem"
+        self.pem = self.programs.directory / "ops.pem"
         command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ops"]
         command += ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", self.pem, "-out", self.pem]
-        subprocess.run(command, check=True, capture_output=True)
+        self.programs.run(*command)
         self.browser.execute_cdp_cmd("Security.setIgnoreCertificateErrors", {"ignore": True})
-        self.front = f"127.0.0.1:{reserve_port(self)}"
-
-    def spawn(self, *command, stdout=subprocess.DEVNULL):
-        process = subprocess.Popen(command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=stdout, text=True)
-        self.enterContext(process)
-        self.addCleanup(process.terminate)
-        return process
+        # The address of the proxy, or of a seed that has none.
+        self.front = f"127.0.0.1:{self.programs.write_seed_list(1)[0]}"
 
     def start_cluster(self, *options):
         """Starts a seed and two peers. Sets `node` to the seed's HTTP address, and `token` in a secure cluster."""
-        command = [PROGRAM, "up", "--seeds", "1", "--peers", "2", "--dir", self.directory / "up", *options]
-        self.up = self.spawn(*command, stdout=subprocess.PIPE)
-        link = next(line for line in self.up.stdout if line.startswith("web page: "))
+        link = self.start_up("--seeds", "1", "--peers", "2", *options)
         self.node = re.search(r"http://([^/]+)/", link)[1]
         if "--secure" in options:
-            self.token = (self.directory / "up/http.token").read_text().strip()
+            self.token = (self.programs.directory / "up/http.token").read_text().strip()
 
     def fill_in(self, config):
         config = config.replace("127.0.0.1:8080", self.node).replace("/etc/ssl/ops.pem", str(self.pem))
         return re.sub(r"(listen |bind :)443", lambda found: found[1].rstrip(":") + self.front, config)
 
     def start_nginx(self, server):
-        config = self.directory / "nginx.conf"
-        config.write_text(NGINX_FRAME.replace("SERVER", self.fill_in(server)))
-        self.spawn("/usr/sbin/nginx", "-e", "stderr", "-p", self.directory, "-c", config)
+        config = self.programs.write("nginx.conf", NGINX_FRAME.replace("SERVER", self.fill_in(server)))
+        self.programs.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-p", self.programs.directory, "-c", config)
 
     def start_haproxy(self, text):
-        config = self.directory / "haproxy.cfg"
-        config.write_text(text)
-        return self.spawn("/usr/sbin/haproxy", "-db", "-f", config)
+        config = self.programs.write("haproxy.cfg", text)
+        self.programs.start("haproxy", "/usr/sbin/haproxy", "-db", "-f", config)
 
     def status(self, url, headers=None):
         """Returns the status of a GET request, or None if the server does not answer."""
@@ -191,7 +179,7 @@ class ProxyTest(PageCase):
 
     def test_page_sends_the_token_beside_basic_authentication(self):
         self.start_cluster("--secure")
-        (self.directory / "users").write_text("ann:{PLAIN}pass\n")
+        self.programs.write("users", "ann:{PLAIN}pass\n")
         self.start_nginx(
             documented("nginx").replace("proxy_pass", "auth_basic ops; auth_basic_user_file users; proxy_pass")
         )
@@ -219,16 +207,14 @@ class ProxyTest(PageCase):
 
     def start_seed(self, *options):
         """Starts a seed that is listed at `front`."""
-        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
-        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+        self.programs.start("seed", PROGRAM, "seed", self.front, "--log-file", "none", *options)
 
     def test_page_over_https_asks_for_the_token(self):
-        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
-        subprocess.run([PROGRAM, "keygen"], cwd=self.directory, check=True, capture_output=True)
-        (self.directory / "http.token").write_text("secret\n")
-        https = f"127.0.0.1:{reserve_port(self)}"
+        self.programs.run(PROGRAM, "keygen")
+        self.programs.write("http.token", "secret\n")
+        https = f"127.0.0.1:{self.programs.port()}"
         options = ["--http", https, "--http-cert", self.pem, "--http-key", self.pem, "--http-token", "http.token"]
-        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+        self.start_seed(*options)
         self.visit(f"https://{https}/")
         wait("the prompt for the token", lambda: self.browser.all("#login[open]"))
         self.browser.all("#login input")[0].send_keys(Keys.ESCAPE)
@@ -238,14 +224,13 @@ class ProxyTest(PageCase):
         self.expect("#agreement", "^waiting for the first member")
 
     def test_page_with_the_read_token_explains_a_rejected_command(self):
-        (self.directory / "config.csv").write_text(self.front.replace(":", ","))
-        subprocess.run([PROGRAM, "keygen"], cwd=self.directory, check=True, capture_output=True)
-        (self.directory / "http.token").write_text("secret\n")
-        (self.directory / "read.token").write_text("reader\n")
-        https = f"127.0.0.1:{reserve_port(self)}"
+        self.programs.run(PROGRAM, "keygen")
+        self.programs.write("http.token", "secret\n")
+        self.programs.write("read.token", "reader\n")
+        https = f"127.0.0.1:{self.programs.port()}"
         options = ["--http", https, "--http-cert", self.pem, "--http-key", self.pem]
         options += ["--http-token", "http.token", "--http-read-token", "read.token"]
-        self.spawn(PROGRAM, "seed", self.front, "--log-file", "none", *options)
+        self.start_seed(*options)
         self.visit(f"https://{https}/")
         self.expect("#login p", "^Enter the token from the file that --http-read-token names")
         self.enter_token("reader")
@@ -260,7 +245,7 @@ class ProxyTest(PageCase):
         self.expect("#login p", "^This token allows only reads. For this action, enter the token")
 
     def test_documented_tcp_proxy_carries_the_cluster_port(self):
-        seed_inner, http, peer, peer_inner = (f"127.0.0.1:{reserve_port(self)}" for _ in range(4))
+        seed_inner, http, peer, peer_inner = (f"127.0.0.1:{self.programs.port()}" for _ in range(4))
         template = documented("haproxy", 1)
         self.start_haproxy(
             "".join(
@@ -269,7 +254,7 @@ class ProxyTest(PageCase):
             )
         )
         self.start_seed("--listen", seed_inner, "--http", http)
-        member = self.spawn(PROGRAM, "peer", peer, "--listen", peer_inner, "--log-file", "none", "--messages", "0")
+        member = self.programs.start("peer", PROGRAM, "peer", peer, "--listen", peer_inner, "--messages", "0")
         wait("the peer joins", lambda: self.status(f"http://{http}/v1/members/{peer}") == 200)
         member.kill()
 

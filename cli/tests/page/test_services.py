@@ -3,40 +3,35 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import tempfile
-import urllib.request
-from pathlib import Path
 
-from browser import d3, reserve_port, serve, wait
+from browser import d3, serve, wait
 from page_checks import PageCase
+from processes import PROGRAM, run
+from programs import request
 from test_degraded import P1, P2, S1, S2, S3, STUB, ready, seed_list, view
-from test_page import AXE, PROGRAM
+from test_page import AXE
 
 
 class ServicesTest(PageCase):
-    def start(self, *arguments):
-        command = [PROGRAM, *map(str, arguments)]
-        quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
-        self.addCleanup(self.enterContext(subprocess.Popen(command, cwd=self.directory, **quiet)).kill)
+    def visit_peer(self, *options):
+        """Starts a seed and a peer, opens the peer's page, and returns its cluster port and HTTP port."""
+        [seed], peer, http = self.programs.write_seed_list(1), self.programs.port(), self.programs.port()
+        self.programs.start_node("seed", "seed", seed)
+        self.programs.start_node("peer", "peer", peer, "--http", http, *options)
+        wait("the peer", lambda: run(PROGRAM, "peer", "--check", f"127.0.0.1:{peer}", check=False).returncode == 0)
+        self.browser.get(f"http://127.0.0.1:{http}/")
+        return peer, http
 
     def test_health_and_drain_state_follow_a_real_peer(self):
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        seed, peer, http = (reserve_port(self) for _ in range(3))
-        (self.directory / "config.txt").write_text(f"127.0.0.1:{seed}\n")
         services = ["--service", "web:8000", "--service", "admin:9000"]
         check = ["--health-check", "web=cmd:test ! -e broken", "--health-interval", "1s"]
-        self.start("seed", "127.0.0.1", seed)
-        self.start("peer", "127.0.0.1", peer, "--http", http, *services, *check)
-        probe = [PROGRAM, "peer", "--check", f"127.0.0.1:{peer}"]
-        wait("the peer", lambda: subprocess.run(probe, cwd=self.directory, capture_output=True).returncode == 0)
-        self.browser.get(f"http://127.0.0.1:{http}/")
+        peer, http = self.visit_peer(*services, *check)
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 healthy$")
         self.expect("#agreement", "^2 of 2 nodes at epoch")
         self.expect_view("services", "admin 1 of 1 available web 1 of 1 available$")
         self.assert_view_readable("services-healthy")
-        (self.directory / "broken").touch()
+        (self.programs.directory / "broken").touch()
         self.expect("#agreement", "^service web has no available instance$")
         self.assertEqual(self.headline_state(), "outage")
         self.expect_view("services", "web 0 of 1 available, 1 unhealthy .* admin 1 of 1 available$")
@@ -48,26 +43,19 @@ class ServicesTest(PageCase):
         self.assert_readable("services-outage", tabs=["events"])
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 unhealthy$")
-        urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{http}/v1/drain", method="PUT")).close()
+        request(http, "PUT", "/v1/drain").ok()
         self.expect("td.services", "^draining admin:9000 healthy web:8000 unhealthy$")
         self.browser.execute_script(AXE.read_text())
         self.assertEqual(self.browser.execute_async_script("axe.run().then(arguments[0])")["violations"], [])
         self.assert_readable("services", tabs=["members"])
 
     def test_instances_show_their_details_as_text(self):
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        seed, peer, http = (reserve_port(self) for _ in range(3))
-        (self.directory / "config.txt").write_text(f"127.0.0.1:{seed}\n")
         services = (
             "web:8000,web:8001,id=canary,tag=<img src=x>,meta.version=<b>2,weight=5,"
             f"db:5432,address=db.example,meta.long={'x' * 300},job:none"
         )
         check = ["--health-check", "canary=cmd:test ! -e broken", "--health-interval", "100ms"]
-        self.start("seed", "127.0.0.1", seed)
-        self.start("peer", "127.0.0.1", peer, "--http", http, "--service", services, *check)
-        probe = [PROGRAM, "peer", "--check", f"127.0.0.1:{peer}"]
-        wait("the peer", lambda: subprocess.run(probe, cwd=self.directory, capture_output=True).returncode == 0)
-        self.browser.get(f"http://127.0.0.1:{http}/")
+        peer, _ = self.visit_peer("--service", services, *check)
         self.open_tab("members")
         self.expect("td.services", r"^web:8001 \(canary\) healthy db at db.example:5432 healthy job healthy web:8000")
         self.expect_view("services", "db 1 of 1 available job 1 of 1 available web 2 of 2 available <img src=x>$")
@@ -79,7 +67,7 @@ class ServicesTest(PageCase):
         self.assert_view_readable("instance")
         self.expect_view("services/web", r"127.0.0.1:8001 \(canary\) \S+ healthy weight 5 <img src=x> version=<b>2 ")
         self.assertEqual(self.browser.all("#view img, #content b"), [])
-        (self.directory / "broken").touch()
+        (self.programs.directory / "broken").touch()
         self.expect("#summary", "^1 of 2 available, 1 unhealthy$")
         self.expect("#content tbody", r"^127.0.0.1:8001 \(canary\) \S+ unhealthy")
         self.assert_view_readable("instances")

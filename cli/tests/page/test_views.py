@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import json
 import re
-import tempfile
 import urllib.request
 from datetime import datetime
-from pathlib import Path
 
-from browser import reserve_port, wait
+from browser import wait
 from page_checks import PageCase
-from processes import kill, spawn
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
-from test_page import LONG_TIMEOUTS, PROGRAM
+from test_page import LONG_TIMEOUTS
 
 ROWS = "#content tbody"
 
@@ -46,22 +43,15 @@ def parse_time(text):
 
 class ViewsTest(PageCase):
     def start_seed(self, *options):
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        address, self.http = (f"127.0.0.1:{reserve_port(self)}" for _ in range(2))
-        (self.directory / "config.txt").write_text(f"{address}\n")
-        self.nodes = {}
-        self.start("seed", "seed", address, "--http", self.http, *options)
+        [port] = self.programs.write_seed_list(1)
+        self.http, self.nodes = f"127.0.0.1:{self.programs.port()}", {}
+        self.programs.start_node("seed", "seed", port, "--http", self.http, *options, *LONG_TIMEOUTS)
         wait("the seed", lambda: self.get("seeds").get("leader"))
 
-    def start(self, name, *arguments):
-        command = [PROGRAM, *arguments, *LONG_TIMEOUTS]
-        self.nodes[name] = spawn(command, self.directory / f"{name}.log", cwd=self.directory)
-        self.addCleanup(kill, self.nodes[name])
-
     def start_peer(self, name, zone, *options):
-        address = f"127.0.0.1:{reserve_port(self)}"
-        self.start(name, "peer", address, "--messages", "0", "--tag", f"name={name}", "--tag", f"zone={zone}", *options)
-        wait(f"{name} to join", lambda: self.get(f"members/{address}"))
+        port, tags = self.programs.port(), ("--tag", f"name={name}", "--tag", f"zone={zone}")
+        self.nodes[name] = self.programs.start_node(name, "peer", port, *tags, *options, *LONG_TIMEOUTS)
+        wait(f"{name} to join", lambda: self.get(f"members/127.0.0.1:{port}"))
 
     def start_web(self, zone):
         """Starts `web-ZONE`, whose instance is unhealthy while the file `broken-ZONE` exists."""
@@ -94,8 +84,8 @@ class ViewsTest(PageCase):
         Select(self.browser.find_element(By.NAME, "by")).select_by_visible_text("zone")
         self.expect("#content", "^zone=a 1 of 1 available .* zone=b 1 of 1 available .* zone=c 1 of 1 available")
 
-        (self.directory / "broken-b").touch()
-        kill(self.nodes["web-c"])
+        (self.programs.directory / "broken-b").touch()
+        self.nodes["web-c"].kill()
         zones = "^zone=b 0 of 1 available, 1 unhealthy .* zone=c no instance, 1 lost .* zone=a 1 of 1 available"
         self.expect("#content", zones)
         self.assert_view_readable("zones")
@@ -119,7 +109,7 @@ class ViewsTest(PageCase):
         self.expect_view("services/web?by=meta.version", "^version unknown .* version=2 0 of 1 .* version=1 1 of 1 ")
 
         # The instance that returns at the same address is no loss any more.
-        self.start("web-c", *self.nodes["web-c"].args[1 : -len(LONG_TIMEOUTS)])
+        self.nodes["web-c"].start()
         self.expect("#summary", "^2 of 3 available, 1 unhealthy$")
 
     def test_keyboard_reaches_an_instance_and_keeps_its_focus(self):
@@ -140,7 +130,7 @@ class ViewsTest(PageCase):
         self.assertIn("web-b", link.find_element(By.XPATH, "ancestor::tr").text)
 
         # The unhealthy instance moves to the top.
-        (self.directory / "broken-b").touch()
+        (self.programs.directory / "broken-b").touch()
         self.expect(ROWS, "web-b unhealthy .* web-a healthy")
         self.assertEqual(self.focused(), link)
         self.press(Keys.ENTER)
@@ -162,7 +152,7 @@ class ViewsTest(PageCase):
         self.visit("elections?by=tag.zone")
         self.expect("#content", r"^zone=a 1 of 1 with a confirmed leader .* cron first leads token \d+")
         self.start_peer("second", "b", "--campaign", "cron", "--service", "web:8000")
-        kill(self.nodes["first"])
+        self.nodes["first"].kill()
         self.expect("#content", r"^zone=b .* cron second leads token \d+")
         self.assert_view_readable("elections")
         self.browser.find_element(By.LINK_TEXT, "cron").click()
@@ -196,21 +186,21 @@ class ViewsTest(PageCase):
         shard = owners.index("worker-b")
         self.browser.all("#owners canvas")[0].send_keys(Keys.HOME, Keys.ARROW_RIGHT * shard)
         self.expect("#owners", rf"^shard {shard}: worker-b, token \d+")
-        kill(self.nodes["worker-b"])
+        self.nodes["worker-b"].kill()
         self.expect("#owners", rf"^shard {shard}: worker-a, token \d+")
         self.browser.refresh()
         self.expect("#history", f"^History of shard {shard} .*worker-a.* worker-b died .* evidence .*worker-b")
         self.assert_view_readable("shard")
 
         self.expect_view("shard-groups/mail?shard=16383", r"^shard 16383: worker-a, token \d+", "#owners")
-        kill(self.nodes["worker-a"])
+        self.nodes["worker-a"].kill()
         self.expect("#owners", "^shard 16383 has no owner")
         self.expect("#summary", "^16384 shards, 16384 without an owner$")
         self.assert_view_readable("largest-group")
 
     def move_shards_without_a_new_view(self):
         """Moves shards to a new candidate of a present member, and returns the time that the page shows for it."""
-        http = f"127.0.0.1:{reserve_port(self)}"
+        http = f"127.0.0.1:{self.programs.port()}"
         self.start_peer("first", "a", "--shard-group", "jobs:4")
         self.start_peer("second", "b", "--http", http)
         self.visit("")
@@ -240,7 +230,7 @@ class ViewsTest(PageCase):
         self.expect("#panel", f"^{missing}.* shard group jobs: 2 shards moved from first to second")
         self.start_web("a")
         self.expect_view("services/web", f"web-a healthy .* {missing}")
-        (self.directory / "broken-a").touch()
+        (self.programs.directory / "broken-a").touch()
         self.expect(ROWS, "web-a unhealthy")
         self.expect_view("shard-groups/jobs", f"first 2 shards .* second 2 shards .* {missing}")
         self.expect_tab("events", "web-a: web is unhealthy")

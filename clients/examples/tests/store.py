@@ -6,8 +6,7 @@ import threading
 from collections import Counter
 from typing import NamedTuple
 
-from cluster import ROOT
-from processes import DEADLINE_SECONDS
+from processes import DEADLINE_SECONDS, ROOT
 
 # A holder is settled when the store has received this many writes in a row from it, which takes a second.
 SETTLED_WRITES = 10
@@ -21,7 +20,7 @@ class Write(NamedTuple):
 
 class Store:
     def __init__(self, cluster, is_ipv6=False):
-        process = cluster.run("store", [ROOT / "target/debug/examples/fenced_store"])
+        process = cluster.start("store", ROOT / "target/debug/examples/fenced_store")
         self.port = int(process.wait_for_output(r"listening on .*:(\d+)\n")[1])
         host, family = ("[::1]", socket.AF_INET6) if is_ipv6 else ("127.0.0.1", socket.AF_INET)
         self.listener = cluster.enter_context(socket.create_server((host.strip("[]"), 0), family=family))

@@ -4,7 +4,8 @@ import json
 import subprocess
 
 import pytest
-from cluster import BUILT, PROGRAM
+from cluster import BUILT
+from processes import PROGRAM
 
 
 def test_benchmark_compares_the_go_client_with_a_member():

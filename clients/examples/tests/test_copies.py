@@ -1,12 +1,12 @@
 """Runs copies of the examples as a user would: with other work in `write`, or with a store at another address."""
 
 import re
-from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
-from cluster import EXAMPLES, ROOT, Cluster, HttpCandidate, Process
-from processes import run, wait_until
+from cluster import EXAMPLES, Cluster, HttpCandidate
+from processes import ROOT, run, wait_until
+from programs import Programs
 from store import Store
 from stub_peer import StubPeer
 
@@ -90,11 +90,10 @@ def test_stop_signal_withdraws_the_candidate(tmp_path, name):
 @every_example
 def test_replaced_work_stops_at_the_deadline(tmp_path, name):
     command = build(tmp_path, name, with_work(name, PRINTING_WORK))
-    with ExitStack() as stack:
+    with Programs(tmp_path) as programs:
         # A pause of a real peer can also fail a renewal, which stops the work without any deadline.
-        peer = stack.enter_context(StubPeer(valid_ms=1000))
-        client = Process([*command, peer.url, "unused"], tmp_path / "client.txt", {})
-        stack.callback(client.kill)
+        peer = programs.enter_context(StubPeer(valid_ms=1000))
+        client = programs.start("client", *command, peer.url, "unused")
         client.wait_for_output("^working")
         peer.valid_ms = 0
         peer.wait_for_renewals(12)  # They outlast the last valid one.

@@ -111,7 +111,7 @@ def test_client_that_ignores_its_deadline_fails_the_check(tmp_path):
 
 def test_examples_print_why_the_peer_rejects_them(tmp_path):
     with Cluster(tmp_path, has_leases=False, token="secret") as cluster:
-        _, url = cluster.start_peer()
+        url = f"http://127.0.0.1:{cluster.start_peer()[1]}"
         for command in [*LEADERS.values(), ["node", EXAMPLES / "shards.mjs"]]:
-            client = cluster.run("client", [*command, url, Store(cluster).address], PEER_TOKEN="wrong")
+            client = cluster.start("client", *command, url, Store(cluster).address, PEER_TOKEN="wrong")
             client.wait_for_output('"detail":"[^"]*token')

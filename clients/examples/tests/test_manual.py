@@ -4,15 +4,15 @@ import json
 import re
 
 import processes
-from cluster import ROOT, Cluster
-from processes import wait_until
+from cluster import Cluster
+from processes import ROOT, wait_until
 
 
 def test_curl_commands_do_what_the_page_says(tmp_path):
     page = (ROOT / "docs/integrate/any-language.md").read_text()
     commands = re.findall(r"```sh\n(curl .*?)\n```", page, re.DOTALL)
     with Cluster(tmp_path, has_leases=False) as cluster:
-        _, url = cluster.start_peer()
+        url = f"http://127.0.0.1:{cluster.start_peer()[1]}"
         commands = [command.replace("localhost:8080", url) + " --noproxy '*' --fail-with-body" for command in commands]
         campaign, renew, end, find_leader, join, release, find_owner, register, report, find, deregister = commands
 
@@ -20,7 +20,7 @@ def test_curl_commands_do_what_the_page_says(tmp_path):
             return json.loads(processes.run("sh", "-c", command, env=variables).stdout or "null")
 
         def start(command):
-            stream = cluster.run("curl", ["sh", "-c", f"exec {command}"])
+            stream = cluster.start("curl", "sh", "-c", f"exec {command}")
             return stream, line(stream, "waiting")["candidate"]
 
         def line(stream, event):

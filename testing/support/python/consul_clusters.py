@@ -4,13 +4,14 @@ With `COTERIE_TEST_AGAINST=consul`, the tests of real programs run against Consu
 fault of the test.
 """
 
+import abc
 import dataclasses
 import os
-import subprocess
-import unittest
+from functools import partial
+from pathlib import Path
+from typing import Any
 
-from processes import PROGRAM
-from programs import HOST, Programs, request, wait_for
+from programs import HOST, Process, Programs, ProgramsTest, Response, request, wait_for
 
 AGAINST_CONSUL = os.environ.get("COTERIE_TEST_AGAINST") == "consul"
 
@@ -29,37 +30,36 @@ class Agent:
     port: int
     dns_port: int
     token: str | None
-    process: subprocess.Popen | None = None
+    process: Process = dataclasses.field(init=False, repr=False, compare=False)
 
     @property
-    def address(self):
+    def address(self) -> str:
         return f"{HOST}:{self.port}"
 
-    def request(self, method, path, body=None):
+    def request(self, method: str, path: str, body: object = None) -> Response:
         return request(self.port, method, f"/v1/{path}", body, {"X-Consul-Token": self.token} if self.token else {})
 
-    def get(self, path):
+    def get(self, path: str) -> Any:
         return self.request("GET", path).json()
 
-    def put(self, path, body=None):
+    def put(self, path: str, body: object = None) -> None:
         self.request("PUT", path, body).ok()
 
-    def register(self, service, backend, **fields):
+    def register(self, service: str, backend: Any, **fields: object) -> None:
         """Registers a backend with an HTTP check."""
         check = {"HTTP": f"http://{HOST}:{backend.port}/health", "Interval": "1s", "Timeout": "30s"}
         registration = {"ID": backend.name, "Name": service, "Address": HOST, "Port": backend.port, "Check": check}
         self.put("agent/service/register", registration | fields)
 
-    def passing(self, service):
+    def passing(self, service: str) -> list[str]:
         """Returns the IDs of the service's instances whose checks pass."""
         return sorted(entry["Service"]["ID"] for entry in self.get(f"health/service/{service}?passing"))
 
 
-class Cluster:
-    def __init__(self, programs, token=None):
+class Cluster(abc.ABC):
+    def __init__(self, programs: Programs, token: str | None = None) -> None:
         self.programs = programs
         self.token = token
-        self.server_port = programs.port()
         self.server, self.one, self.two = (
             Agent(name, programs.port(), programs.port(), token) for name in ("server", *ZONES)
         )
@@ -68,10 +68,16 @@ class Cluster:
         for agent in (self.one, self.two):
             agent.process = self.start_agent(agent)
         for agent in (self.server, self.one, self.two):
-            wait_for(f"the nodes at {agent.name}", lambda agent=agent: self.zones(agent), ZONES)
+            wait_for(f"the nodes at {agent.name}", partial(self.zones, agent), ZONES)
+
+    @abc.abstractmethod
+    def start_server(self) -> None: ...
+
+    @abc.abstractmethod
+    def start_agent(self, agent: Agent) -> Process: ...
 
     @staticmethod
-    def zones(agent):
+    def zones(agent: Agent) -> dict[str, str]:
         nodes = agent.get("catalog/nodes")
         return {node["Node"]: node["Meta"]["zone"] for node in nodes if "zone" in (node["Meta"] or {})}
 
@@ -79,56 +85,50 @@ class Cluster:
 class Coterie(Cluster):
     """With a token, the cluster is secure."""
 
-    def start_server(self):
-        self.programs.write("seeds.csv", f"{HOST},{self.server_port}\n")
+    def start_server(self) -> None:
+        [port] = self.programs.write_seed_list(1)
         if self.token:
-            self.programs.run(PROGRAM, "keygen", "--config", "seeds.csv")
-            self.create_join_token("join.token")
-        self.server.process = self.start_node("seed", (HOST, self.server_port), self.server)
+            self.programs.run(self.programs.program, "keygen")
+            self.programs.create_token("join.token", "--reusable")
+        self.server.process = self.start_node("seed", (HOST, port), self.server)
 
-    def create_join_token(self, file):
-        key = f"seed_{HOST}_{self.server_port}.key"
-        self.programs.run(PROGRAM, "token", "--key-file", key, "--reusable", "--to", file)
-
-    def start_agent(self, agent):
+    def start_agent(self, agent: Agent) -> Process:
         return self.start_peer(agent, "--tag", f"zone={ZONES[agent.name]}")
 
-    def start_with_definitions(self, agent, directory):
+    def start_with_definitions(self, agent: Agent, directory: Path) -> Process:
         return self.start_peer(agent, "--services-dir", directory, "--enable-script-checks")
 
-    def start_peer(self, agent, *options, at=None):
+    def start_peer(self, agent: Agent, *options: object, at: tuple[str, int] | None = None) -> Process:
         """`at` is the member's IP address and port. Its Consul API is on 127.0.0.1 in any case."""
-        options += ("--messages", 0, "--tag", f"name={agent.name}")
+        options += ("--tag", f"name={agent.name}")
         if self.token:
             options += ("--token-file", "join.token")
         return self.start_node("peer", at or (HOST, self.programs.port()), agent, *options)
 
-    def start_node(self, role, at, agent, *options):
+    def start_node(self, role: str, at: tuple[str, int], agent: Agent, *options: object) -> Process:
         if self.token:
             options += ("--http-token", self.programs.write(f"{agent.name}.token", self.token))
-        return self.programs.start(
-            f"coterie-{agent.name}",
-            *(PROGRAM, role, *at, "--config", "seeds.csv", "--log-file", "none"),
-            *("--consul", agent.port, "--dns", agent.dns_port, "--dns-domain", "consul"),
-            # The programs under test can take every core for seconds.
-            *("--failure-timeout", "10s", *options),
-        )
+        options += ("--consul", agent.port, "--dns", agent.dns_port, "--dns-domain", "consul", "--log-file", "none")
+        # The programs under test can take every core for seconds.
+        options += ("--failure-timeout", "10s")
+        return self.programs.start_node(f"coterie-{agent.name}", role, at[1], *options, host=at[0])
 
 
 class Consul(Cluster):
-    def start_server(self):
+    def start_server(self) -> None:
+        self.server_port = self.programs.port()
         settings = {"server": True, "bootstrap": True, "performance": {"raft_multiplier": 1}}
         self.server.process = self.start_node(self.server, self.server_port, settings)
 
-    def start_agent(self, agent):
+    def start_agent(self, agent: Agent) -> Process:
         settings = {"retry_join": [f"{HOST}:{self.server_port}"], "node_meta": {"zone": ZONES[agent.name]}}
         return self.start_node(agent, self.programs.port(), settings)
 
-    def start_with_definitions(self, agent, directory):
+    def start_with_definitions(self, agent: Agent, directory: Path) -> Process:
         settings = {"retry_join": [f"{HOST}:{self.server_port}"], "enable_local_script_checks": True}
         return self.start_node(agent, self.programs.port(), settings, "-config-dir", directory)
 
-    def start_node(self, agent, gossip_port, settings, *options):
+    def start_node(self, agent: Agent, gossip_port: int, settings: dict[str, Any], *options: object) -> Process:
         ports = {"http": agent.port, "dns": agent.dns_port, "serf_lan": gossip_port, "serf_wan": -1, "grpc": -1}
         settings |= {
             "node_name": agent.name,
@@ -146,21 +146,13 @@ class Consul(Cluster):
         return self.programs.start(f"consul-{agent.name}", "consul", "agent", "-config-file", file, *options)
 
 
-class ClusterTest(unittest.TestCase):
-    """Gives each test a new cluster. A wait that times out shows the end of every program's output."""
+class ClusterTest(ProgramsTest):
+    """Gives each test a new cluster."""
 
-    token = None
+    token: str | None = None
+    wait_for = staticmethod(wait_for)
 
-    def setUp(self):
-        self.programs = self.enterContext(Programs())
-        try:
-            self.cluster = (Consul if AGAINST_CONSUL else Coterie)(self.programs, self.token)
-        except AssertionError as error:
-            self.fail(f"{error}{self.programs.log_tails()}")
+    def setUp(self) -> None:
+        super().setUp()
+        self.cluster = (Consul if AGAINST_CONSUL else Coterie)(self.programs, self.token)
         self.server, self.one, self.two = self.cluster.server, self.cluster.one, self.cluster.two
-
-    def wait_for(self, description, read, expected=True):
-        try:
-            wait_for(description, read, expected)
-        except AssertionError as error:
-            raise AssertionError(f"{error}{self.programs.log_tails()}") from None

@@ -27,7 +27,7 @@ class WaitError(AssertionError):
 
 
 def wait_until(
-    description: str, condition: Callable[[], T], timeout: float = DEADLINE_SECONDS, interval: float = 0.1
+    description: str, condition: Callable[[], T | None], timeout: float = DEADLINE_SECONDS, interval: float = 0.1
 ) -> T:
     """Returns the first true result of `condition`. The times are in seconds."""
     deadline = time.monotonic() + timeout
@@ -39,14 +39,14 @@ def wait_until(
 
 
 @contextmanager
-def reserved_port(option: int = socket.SO_REUSEADDR) -> Iterator[int]:
+def reserved_port(option: int = socket.SO_REUSEADDR, host: str = "127.0.0.1") -> Iterator[int]:
     """Binds a TCP port on loopback without listening.
 
     A program that sets the same socket option can bind the port, also after a restart. Linux gives it to no other.
     """
     with socket.socket() as reservation:
         reservation.setsockopt(socket.SOL_SOCKET, option, 1)
-        reservation.bind(("127.0.0.1", 0))
+        reservation.bind((host, 0))
         yield reservation.getsockname()[1]
 
 

@@ -1,4 +1,4 @@
-"""Starts programs on free loopback ports, and sends them HTTP requests."""
+"""The launcher of the Python test suites. It starts programs on free loopback ports, and sends them HTTP requests."""
 
 import contextlib
 import dataclasses
@@ -6,13 +6,15 @@ import email.message
 import http.client
 import json
 import os
-import socket
-import subprocess
-import sys
+import re
+import signal
 import tempfile
+import unittest
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
-from processes import CommandError, WaitError, kill, reserved_port, run, spawn, wait_until
+from processes import PROGRAM, CommandError, WaitError, kill, reserved_port, run, spawn, wait_until
 
 # Vault and Traefik need many seconds to start on a busy machine.
 DEADLINE = 90.0
@@ -27,29 +29,12 @@ ENVIRONMENT = {
     and "PROXY" not in name.upper()
 } | {"CHECKPOINT_DISABLE": "1"}
 
-# Answers /health with the status in the file argv[3], and every other path with the name argv[2].
-# It listens at the address argv[4], or at 127.0.0.1.
-BACKEND = """
-import http.server, pathlib, sys
 
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        body = f'backend_info{{name="{sys.argv[2]}"}} 1\\n' if self.path == "/metrics" else sys.argv[2]
-        self.send_response(int(pathlib.Path(sys.argv[3]).read_text()) if self.path == "/health" else 200)
-        self.send_header("Content-Type", "text/plain")
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-host = sys.argv[4] if len(sys.argv) > 4 else "127.0.0.1"
-http.server.ThreadingHTTPServer((host, int(sys.argv[1])), Handler).serve_forever()
-"""
-
-
-def wait_for(description, read, expected=True):
+def wait_for(description: str, read: Callable[[], object], expected: object = True) -> None:
     """Calls `read` until it returns `expected`. A program that does not answer yet is asked again."""
-    last = None
+    last: object = None
 
-    def is_expected():
+    def is_expected() -> bool:
         nonlocal last
         try:
             last = read()
@@ -73,16 +58,18 @@ class Response:
     headers: email.message.Message
     text: str
 
-    def ok(self):
+    def ok(self) -> "Response":
         if not 200 <= self.status < 300:
             raise NotOk(f"status {self.status}: {self.text}")
         return self
 
-    def json(self):
+    def json(self) -> Any:
         return json.loads(self.ok().text)
 
 
-def request(port, method, path, body=None, headers=None, host=HOST):
+def request(
+    port: int, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None, host: str = HOST
+) -> Response:
     """Sends one request. A body that is not a string is sent as JSON."""
     if body is not None and not isinstance(body, str):
         body = json.dumps(body)
@@ -92,66 +79,96 @@ def request(port, method, path, body=None, headers=None, host=HOST):
         return Response(response.status, response.headers, response.read().decode())
 
 
-@dataclasses.dataclass
-class Backend:
-    """A web server that answers with its name."""
+class Process:
+    """A command that can be started repeatedly. It runs in the directory of `log`, and appends its output to it."""
 
-    name: str
-    port: int
-    status_file: Path
-    process: subprocess.Popen | None = None
+    def __init__(self, command: tuple[object, ...], log: Path, environment: dict[str, str]) -> None:
+        self.command, self.log, self.environment = command, log, environment
+        log.touch()
+        self.start()
 
-    def set_health_status(self, status):
-        draft = self.status_file.with_suffix(".new")
-        draft.write_text(str(status))
-        draft.replace(self.status_file)
+    def start(self) -> None:
+        self.skip_output()
+        self.child = spawn(self.command, self.log, cwd=self.log.parent, env=self.environment)
+
+    def skip_output(self) -> None:
+        self.skipped = self.log.stat().st_size
+
+    def output(self) -> str:
+        """Returns the output since the last call of `start` or `skip_output`."""
+        return self.log.read_bytes()[self.skipped :].decode(errors="replace")
+
+    def wait_for_output(self, pattern: str) -> re.Match[str]:
+        return wait_until(f"{pattern!r} in {self.log}", lambda: re.search(pattern, self.output(), re.MULTILINE))
+
+    def kill(self) -> None:
+        kill(self.child)
+
+    def pause(self) -> None:
+        self.child.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self.child.send_signal(signal.SIGCONT)
+
+    def terminate(self) -> None:
+        self.child.terminate()
+        assert self.child.wait(DEADLINE) == 0, f"{self.log} ends with an error"
 
 
 class Programs(contextlib.ExitStack):
-    """Owns a directory, ports and processes. Closing it kills the processes."""
+    """Owns ports, processes and, by default, a temporary directory. Closing it kills the processes."""
 
-    def __init__(self):
+    def __init__(self, directory: Path | None = None, program: Path = PROGRAM) -> None:
         super().__init__()
-        self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="coterie-consul-")))
+        self.directory = directory or Path(self.enter_context(tempfile.TemporaryDirectory(prefix="coterie-")))
+        self.program = program.absolute()
 
-    def port(self):
-        return self.enter_context(reserved_port())
+    def port(self, host: str = HOST) -> int:
+        return self.enter_context(reserved_port(host=host))
 
-    def port_at(self, host):
-        """Reserves a port of another loopback address."""
-        reservation = self.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((host, 0))
-        return reservation.getsockname()[1]
-
-    def write(self, name, content):
+    def write(self, name: str, content: object) -> Path:
         """Writes text, or any other value as JSON, and returns the path."""
         path = self.directory / name
         path.write_text(content if isinstance(content, str) else json.dumps(content))
         return path
 
-    def start(self, name, *command):
-        environment = ENVIRONMENT | {"HOME": str(self.directory)}
-        process = spawn(command, self.directory / f"{name}.log", cwd=self.directory, env=environment)
-        self.callback(kill, process)
+    def start(self, name: str, *command: object, **variables: str) -> Process:
+        environment = ENVIRONMENT | {"HOME": str(self.directory)} | variables
+        process = Process(command, self.directory / f"{name}.log", environment)
+        self.callback(process.kill)
         return process
 
-    def run(self, *command):
+    def run(self, *command: object) -> str:
         """Runs a command that must succeed, and returns its output."""
-        return run(*command, cwd=self.directory, env=ENVIRONMENT, timeout=DEADLINE).stdout
+        return str(run(*command, cwd=self.directory, env=ENVIRONMENT, timeout=DEADLINE).stdout)
 
-    def log(self, name):
+    def write_seed_list(self, seeds: int) -> list[int]:
+        """Writes the seed list that every command reads by default, and returns its ports."""
+        self.seed_ports = [self.port() for _ in range(seeds)]
+        self.write("config.csv", "".join(f"{HOST},{port}\n" for port in self.seed_ports))
+        return self.seed_ports
+
+    def create_token(self, file: str, *options: object) -> None:
+        """Signs a token with the key that `coterie keygen` has made for the first seed."""
+        self.run(self.program, "token", "--key-file", f"seed_{HOST}_{self.seed_ports[0]}.key", "--to", file, *options)
+
+    def start_node(self, name: str, role: str, port: int, *options: object, host: str = HOST) -> Process:
+        """Starts a `seed`, or a `peer` that sends no demo messages."""
+        quiet = ("--messages", 0) if role == "peer" else ()
+        return self.start(name, self.program, role, host, port, *quiet, *options)
+
+    def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text(errors="replace")
 
-    def log_tails(self):
+    def log_tails(self) -> str:
         """Returns the last lines of every program's output."""
         logs = sorted(path.stem for path in self.directory.glob("*.log"))
         return "".join(f"\n--- {name}\n" + "\n".join(self.log(name).splitlines()[-8:]) for name in logs)
 
-    def backend(self, name, host=HOST):
-        backend = Backend(name, self.port_at(host), self.directory / f"{name}.status")
-        backend.set_health_status(200)
-        arguments = (backend.port, name, backend.status_file, host)
-        backend.process = self.start(name, sys.executable, "-c", BACKEND, *arguments)
-        wait_for(f"backend {name}", lambda: request(backend.port, "GET", "/", host=host).text, name)
-        return backend
+
+class ProgramsTest(unittest.TestCase):
+    """Gives each test a launcher. If the test fails, pytest shows the end of every program's output."""
+
+    def setUp(self) -> None:
+        self.programs = self.enterContext(Programs())
+        self.addCleanup(lambda: print(self.programs.log_tails()))
