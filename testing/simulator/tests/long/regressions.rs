@@ -234,3 +234,9 @@ fn gossip_flood_with_small_outboxes() {
     assert!(marks.get("gossip_left_out") > 0);
     assert_eq!(marks.get("connections_cut_off"), 0);
 }
+
+/// A session may request two views per second. A rejoiner's fetch exceeded that, and the peer retried without a pause.
+#[test]
+fn rejoiner_with_few_views_per_second() {
+    run_pinned("rejoiner_with_few_views_per_second");
+}
