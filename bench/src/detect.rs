@@ -158,15 +158,16 @@ impl Bench<'_> {
     fn measure(&mut self, rounds: usize, readers: usize) -> Result<Vec<Round>, Failure> {
         self.cluster.start_all()?;
         let peers = self.cluster.indexes_of(Role::Peer);
-        let mut joining: BTreeSet<usize> = peers.iter().copied().collect();
+        let mut starting: BTreeSet<usize> = (0..self.cluster.nodes.len()).collect();
         let mut serving = Vec::new();
-        self.wait("all peers to join", |index, event| {
+        self.wait("all nodes to start", |index, event| {
             match event.event.as_str() {
-                "JOINED" => drop(joining.remove(&index)),
+                // A seed logs no death that was committed before it knew a leader.
+                "JOINED" | "LEADER" => drop(starting.remove(&index)),
                 "LISTENING" if event.get("http") != "off" => serving.push(event.get("http").to_owned()),
                 _ => {}
             }
-            joining.is_empty()
+            starting.is_empty()
         })?;
         serving.iter().cycle().take(readers).try_for_each(|address| read_events(address))?;
         let mut results = Vec::new();
