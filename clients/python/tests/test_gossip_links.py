@@ -13,7 +13,7 @@ from support import FaultTest, ScriptedSeed, Server, Worker, until, within_deadl
 from test_member import DEADLINE, ROOT
 
 import coterie
-from coterie import MemberId, Missed, signing, wire
+from coterie import MemberId, Missed, keepalive, signing, wire
 from coterie.gossip import frames
 from coterie.gossip.frames import Entry, Head, Rumor
 from coterie.gossip.sequences import Span
@@ -93,11 +93,21 @@ class ScriptedNeighbourTest(FaultTest):
     async def test_burst_of_basic_neighbour_causes_no_ping(self):
         self.set("gossip.shell.BUSY_PING_INTERVAL", 0)
         self.set("keepalive.PING_AFTER", 600)
+        self.set("keepalive.INCOMPLETE_PING_AFTER", 600)
         reader, link = self.member.messages(), await self.link(begins=False)
         link.say("GOSSIP", frames.basic_fields(Rumor(OTHER, 1, b"x" * (1 << 19))))
         await contents(reader, 1)
         link.say("PING")
         self.assertEqual([it["type"] for it in await hear(link, "PONG")], ["PONG"])
+
+    def test_only_a_frame_that_stays_incomplete_causes_a_ping(self):
+        connection, deadlines = mock.Mock(written_at=0, partly_heard_at=lambda: 1), keepalive.Keepalive()
+        for now, is_next_frame, pings in [(1, True, 0), (2, True, 0), (3, False, 1)]:
+            with mock.patch.object(keepalive, "time", **{"monotonic.return_value": now}):
+                if is_next_frame:
+                    deadlines.watch(connection, may_ping=True)
+                deadlines.check(OTHER.address)
+            self.assertEqual(connection.say.call_count, pings)
 
     async def test_evicted_text_is_not_replayed(self):
         self.set("recent.KEEP_TIME", 600)
