@@ -195,19 +195,24 @@ async fn burst_before_a_leave_arrives_without_a_notice() {
     let cluster = TestCluster::start(1).await.unwrap();
     let [one, two, _three] = join_three(&cluster).await;
     let mut messages = two.messages();
-    let burst = async {
-        for _ in 0..1_500 {
-            one.broadcast("burst").await.unwrap();
+    let send = async |count| {
+        for _ in 0..count {
+            with_deadline("a broadcast", one.broadcast("burst")).await.unwrap();
         }
-        one.leave().await;
-        let mut sequences = Vec::new();
-        while sequences.len() < 1_500 {
-            sequences.push(messages.next_or_missed().await.unwrap().unwrap().sequence);
-        }
-        sequences.sort_unstable();
-        sequences
     };
-    assert!(with_deadline("the burst", burst).await.into_iter().eq(1..=1_500));
+    let mut progress = two.messages();
+    send(1_450).await;
+    // A leave waits only 5 s for a confirmation, and a receiver on a busy machine can fall further behind.
+    while with_deadline("a message", progress.next()).await.unwrap().sequence < 1_450 {}
+    send(50).await;
+    with_deadline("the leave", one.leave()).await;
+    let mut sequences = Vec::new();
+    while sequences.len() < 1_500 {
+        sequences
+            .push(with_deadline("a message", messages.next_or_missed()).await.unwrap().unwrap().sequence);
+    }
+    sequences.sort_unstable();
+    assert!(sequences.into_iter().eq(1..=1_500));
 }
 
 #[tokio::test(flavor = "multi_thread")]

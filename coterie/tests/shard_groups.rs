@@ -27,8 +27,10 @@ async fn candidate(member: &LocalMember, shards: u32) -> Candidacy {
 }
 
 async fn take(candidacy: &mut Candidacy, count: usize) -> Vec<Shard> {
-    let shards: Vec<Shard> = with_deadline("the shards", candidacy.take(count).collect()).await;
-    assert_eq!(shards.len(), count);
+    let mut shards = Vec::new();
+    while shards.len() < count {
+        shards.push(with_deadline("a shard", StreamExt::next(candidacy)).await.unwrap());
+    }
     shards
 }
 

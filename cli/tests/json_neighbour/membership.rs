@@ -163,8 +163,8 @@ fn registration_times_out_until_quorum_returns() {
 
 #[test]
 fn quick_json_restart_keeps_incarnation() {
-    // The JSON peer has no neighbours, so no peer notices the restart.
-    let mut cluster = native_cluster(3, 0);
+    // The JSON peer has no neighbours, so no peer notices the restart. The seeds would after their default timeouts.
+    let mut cluster = TestCluster::form_with_long_timeouts(3, 0, &[]);
     let mut program = JsonPeer::joined(&cluster);
     let me = program.me();
     program.kill();

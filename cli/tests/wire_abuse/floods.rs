@@ -1,15 +1,16 @@
 //! Floods of requests and of partial frames.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coterie_common::clock::sleep_thread;
 use coterie_common::limits::WRITE_TIME_MAX;
 use coterie_local_cluster::LogEvent;
-use coterie_test_support::DEADLINE;
+use coterie_test_support::{DEADLINE, POLL_INTERVAL};
 use socket2::{Domain, Socket, Type};
 
 use super::shared::{
@@ -18,7 +19,6 @@ use super::shared::{
 };
 use super::sockets::{connect, json_frame, ping, read_message, wait_for_close};
 use crate::common::ClusterLogs;
-use crate::common::wait_until;
 
 /// Opens a connection on which the kernel buffers few answers. By default it takes about 50,000 before the node's own
 /// queue starts to fill. The node's send buffer follows the segment size.
@@ -31,40 +31,46 @@ fn connect_with_small_buffers(to: SocketAddr) -> TcpStream {
     socket.into()
 }
 
+/// Sends pings until the node closes the connection. Each write has a deadline of its own.
+fn ping_until_closed(mut stream: TcpStream) {
+    stream.set_write_timeout(Some(DEADLINE)).expect("the socket option is supported");
+    let many: Vec<u8> = json_frame(&ping()).repeat(500);
+    let write = |_| {
+        // A closing node discards its input for half a second. Without a pause, it could discard all pings.
+        sleep_thread(POLL_INTERVAL);
+        stream.write_all(&many).err()
+    };
+    let error = (0..2_000).find_map(write).expect("a node must not queue a million answers");
+    let is_closed = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+    assert!(is_closed, "the node did not close the connection: {error}");
+}
+
 #[test]
 fn client_that_never_reads_is_disconnected() {
     let mut cluster = native_cluster(1, 2);
     wait_for_links(&mut cluster);
-    let seed = cluster.socket(0);
-    let before = counter(seed, "connections_cut_off");
-    let floods: Vec<JoinHandle<()>> = [0, cluster.peers()[0]]
-        .map(|node| {
-            let address = cluster.socket(node);
-            std::thread::spawn(move || {
-                let mut stream = connect_with_small_buffers(address);
-                stream
-                    .set_write_timeout(Some(Duration::from_millis(100)))
-                    .expect("the socket option is supported");
-                let many: Vec<u8> = json_frame(&ping()).repeat(500);
-                let mut left = &many[..];
-                // Send only whole frames, so that the client's only fault is that it does not read.
-                wait_until(&format!("node {node} to close the connection"), || match stream.write(left) {
-                    Ok(count) => {
-                        left = if count == left.len() { &many[..] } else { &left[count..] };
-                        false
-                    }
-                    Err(error) => {
-                        !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
-                    }
-                });
-            })
-        })
-        .into();
-    wait_until("the seed to count the closed connection", || counter(seed, "connections_cut_off") > before);
+    let (seed, peer) = (cluster.socket(0), cluster.socket(cluster.peers()[0]));
+    let floods = [seed, peer]
+        .map(|node| std::thread::spawn(move || ping_until_closed(connect_with_small_buffers(node))));
     let _newcomer = assert_serves(&mut cluster, "with a stalled reader");
-    let ends: Vec<bool> = floods.into_iter().map(|flood| flood.join().is_ok()).collect();
+    let ends = floods.map(|flood| flood.join().is_ok());
     assert_eq!(ends, [true, true], "both the seed and the peer must close the connection");
     assert_no_panics(&mut cluster);
+}
+
+/// If the client read nothing, the kernel could close the connection before a slow seed has filled its queue.
+#[test]
+fn overflow_of_a_slow_reader_is_counted() {
+    let cluster = native_cluster(1, 0);
+    let stream = connect_with_small_buffers(cluster.socket(0));
+    let mut reader = stream.try_clone().unwrap();
+    std::thread::spawn(move || {
+        while reader.read_exact(&mut [0; 512]).is_ok() {
+            sleep_thread(Duration::from_millis(100));
+        }
+    });
+    ping_until_closed(stream);
+    assert_eq!(counter(cluster.socket(0), "connections_cut_off"), 1);
 }
 
 #[test]

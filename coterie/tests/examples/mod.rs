@@ -7,6 +7,7 @@ mod queue;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -16,7 +17,7 @@ use coterie::testing::TestCluster;
 use coterie_common::clock::Clock;
 use coterie_test_support::DEADLINE;
 use coterie_test_support::http::{get, http_request, send};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 /// A timer that expires after `DEADLINE`.
 struct Deadline(Clock);
@@ -50,7 +51,18 @@ impl ExampleCluster {
     }
 
     fn run(&self, name: &str, arguments: &[&str]) -> Example {
-        let mut child = Command::new(program(name))
+        let mut command = Command::new(program(name));
+        // Tests pause examples, and the kernel may send SIGHUP to a whole process group that has a paused member.
+        command.process_group(0);
+        #[expect(
+            unsafe_code,
+            reason = "Ctrl-C does not reach that group, so the example must end with the test"
+        )]
+        // SAFETY: The closure makes one system call and allocates nothing.
+        unsafe {
+            command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
+        }
+        let mut child = command
             .args(arguments)
             .env("COTERIE_CONFIG", self.path().join("config.txt"))
             .stdin(Stdio::piped())

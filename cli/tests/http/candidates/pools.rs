@@ -86,9 +86,13 @@ fn slow_requests_leave_connections_for_probes_and_renewals() {
 
 #[test]
 fn full_port_evicts_releases_whose_bodies_stall() {
-    let (_cluster, [peer]) = form(&[], &[]);
+    let (mut cluster, [peer]) = form(&[], &[]);
+    wait_until("the peer to be ready", || get(peer, "/ready").0 == 200);
     let head = "POST /v1/candidates/a/release HTTP/1.1\r\nHost: peer\r\nContent-Length: 2\r\n\r\n";
+    // The connections wait in the backlog, so the timeout of the first body does not run while the others connect.
+    cluster.pause(1);
     let mut stalled: Vec<TcpStream> = (0..300).map(|_| begin(peer, head)).collect();
+    cluster.resume(1);
     wait_until("the peer to be ready", || get(peer, "/ready").0 == 200);
     // The timeout of the body would have sent status 408.
     assert_eq!(stalled[0].read(&mut [0]).unwrap(), 0);
