@@ -1,11 +1,13 @@
 //! Real processes do the main job: they join, gossip, detect kills and pauses, and restart. Each larger feature has one test.
 
-use crate::common::{ClusterLogs, TestCluster};
+use crate::common::candidate::Candidate;
+use crate::common::http::{get, http_address, json};
+use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, wait_until};
 
 /// Each seed logs each registration once, and all seeds log it with the same epoch.
 #[test]
 fn seeds_log_the_same_history() {
-    let mut cluster = TestCluster::form(3, 5, &["--messages", "0"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(3, 5, &[]);
     let all_nodes: Vec<usize> = (0..8).collect();
     cluster
         .wait_for("a view of five", 0, &cluster.peers(), |_, e| e.event == "VIEW" && e.get("members") == "5");
@@ -29,7 +31,9 @@ fn seeds_log_the_same_history() {
 
 #[test]
 fn broadcast_reaches_every_peer_once() {
-    let mut cluster = TestCluster::form(3, 6, &["--messages", "3", "--message-interval", "100ms"]);
+    let options = [&["--messages", "3", "--message-interval", "100ms"], &LONG_TIMEOUTS[..]].concat();
+    let mut cluster = TestCluster::prepare(3, 6, &LONG_TIMEOUTS, &options);
+    cluster.start_all();
     let peers = cluster.peers();
     let mark = cluster.mark();
     cluster.write_stdin(peers[0], "repeated message");
@@ -58,7 +62,7 @@ fn broadcast_reaches_every_peer_once() {
 
 #[test]
 fn killed_peer_is_confirmed_at_one_epoch() {
-    let mut cluster = TestCluster::form(3, 6, &["--messages", "0"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(3, 6, &[]);
     let mark = cluster.mark();
     let victim = cluster.peers()[2];
     let dead = cluster.address(victim);
@@ -96,7 +100,7 @@ fn stalled_peer_is_removed_and_rejoins() {
 
 #[test]
 fn restarted_seed_catches_up() {
-    let mut cluster = TestCluster::form(3, 2, &["--messages", "0"]);
+    let mut cluster = TestCluster::form_with_long_timeouts(3, 2, &[]);
     let seed = cluster.seeds()[1];
     cluster.kill(seed);
     let mark = cluster.mark();
@@ -108,4 +112,53 @@ fn restarted_seed_catches_up() {
     // The seed logs the entries that it missed as one `VIEW` line, not as new events.
     cluster.wait_for("the seed to catch up", mark, &[seed], |_, e| e.event == "VIEW" && e.get("died") == "1");
     assert!(cluster.events_of(mark, seed).iter().all(|e| e.event != "DEAD_CONFIRMED"));
+}
+
+#[test]
+fn secure_cluster_removes_and_readmits_a_killed_peer() {
+    let mut cluster = TestCluster::form_secure_with(3, 2, &LONG_TIMEOUTS);
+    let mark = cluster.mark();
+    cluster.kill(4);
+    cluster.wait_for_death(mark, cluster.address(4), &[0, 1, 2, 3]);
+    cluster.start(4);
+    cluster.wait_for("the peer to rejoin", mark, &[4], |_, e| e.event == "JOINED");
+}
+
+/// Starts a seed and the peers 1 and 2. Each peer serves HTTP and advertises the service `web`.
+fn two_peers() -> TestCluster {
+    let cluster = TestCluster::form_with_long_timeouts(1, 2, &["--http", "0", "--service", "web:8000"]);
+    for peer in cluster.peers() {
+        wait_until("the peer to be ready", || get(http_address(&cluster, peer), "/ready").0 == 200);
+    }
+    cluster
+}
+
+/// Starts a candidate for `target` at each peer, and kills the first. The second must take over with a higher token.
+fn assert_takeover(target: &str) {
+    let mut cluster = two_peers();
+    let first = Candidate::start(http_address(&cluster, 1), target);
+    let token = first.expect("leading").token();
+    let second = Candidate::start(http_address(&cluster, 2), target);
+    cluster.kill(1);
+    assert!(second.expect("leading").token() > token);
+}
+
+#[test]
+fn killed_leader_gets_a_successor() {
+    assert_takeover("/v1/elections/jobs/candidates?ttl=60s");
+}
+
+#[test]
+fn shard_of_a_killed_owner_moves() {
+    assert_takeover("/v1/shard-groups/jobs/candidates?shards=1&ttl=60s");
+}
+
+#[test]
+fn service_loses_the_instance_of_a_killed_peer() {
+    let mut cluster = two_peers();
+    let reader = http_address(&cluster, 2);
+    let instances = || json(reader, "/v1/services/web")["instances"].as_array().unwrap().len();
+    wait_until("both instances", || instances() == 2);
+    cluster.kill(1);
+    wait_until("one instance", || instances() == 1);
 }
