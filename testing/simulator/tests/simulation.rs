@@ -34,8 +34,9 @@ fn injected_bug_violates_an_invariant() {
 #[test]
 fn rng_seed_determines_the_run() {
     let report = |number| run(&Plan::generate(number), None).unwrap();
-    assert_eq!(report(7), report(7));
-    assert_ne!(report(7).digest, report(8).digest);
+    let first = report(7);
+    assert_eq!(first, report(7));
+    assert_ne!(first.digest, report(8).digest);
 }
 
 /// A printed plan gives the same run as its number.

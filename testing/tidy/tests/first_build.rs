@@ -8,12 +8,14 @@ use super::sources::{read, root};
 /// Returns each crate that cargo selects with `arguments`, together with its features.
 fn crates(arguments: &[&str]) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo
-        .args(["tree", "--frozen", "--no-dedupe", "--prefix", "none", "--format", "{p} {f}"])
-        .args(arguments);
+    cargo.args(["tree", "--frozen", "--prefix", "none", "--format", "{p} {f}"]).args(arguments);
     let output = cargo.current_dir(root()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+    String::from_utf8(output.stdout)
+        .unwrap()
+        .lines()
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
 }
 
 /// Cargo builds a crate again if its features differ, and with it every crate that depends on it.
