@@ -31,6 +31,13 @@ fn report_skipped(reason: &str) {
     let _ = writeln!(std::io::stderr(), "not run: {reason}");
 }
 
+/// Returns a command for `lab` itself. The tested program may be `coterie`, which lacks the lab's subcommands.
+fn lab_command() -> std::process::Command {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lab"));
+    command.env(coterie_local_cluster::process::DIES_WITH, std::process::id().to_string());
+    command
+}
+
 fn containers() -> Option<HostKind> {
     match std::env::var("COTERIE_IMAGE") {
         Ok(image) => {
@@ -64,8 +71,9 @@ fn namespaces_with_disks() -> Option<HostKind> {
 #[test]
 fn compose_file_starts_and_scales() {
     // This test needs neither root nor network faults.
-    if let Ok(image) = std::env::var("COTERIE_IMAGE") {
-        compose::compose_file_starts_and_scales(&image);
+    match std::env::var("COTERIE_IMAGE") {
+        Ok(image) => compose::compose_file_starts_and_scales(&image),
+        Err(_) => report_skipped("Compose: COTERIE_IMAGE does not name an image"),
     }
 }
 

@@ -2,14 +2,17 @@
 
 use serde_json::Value;
 
-use super::common::run;
+use super::lab_command;
 
 /// The time limit for recovery. It exceeds every measured value, and is still acceptable to a user.
 const RECOVERY_MS_MAX: f64 = 3_000.0;
 
 pub(crate) fn cluster_recovers_from_leader_and_peer_faults() {
     let faults = "kill,pause,mute,deadlock,starve,descriptors";
-    let output = run(&["matrix", "--faults", faults, "--victims", "peer,leader", "--rounds", "1", "--json"]);
+    let output = lab_command()
+        .args(["matrix", "--faults", faults, "--victims", "peer,leader", "--rounds", "1", "--json"])
+        .output()
+        .unwrap();
     let json: Value = serde_json::from_slice(&output.stdout).unwrap();
     let lines = json["results"].as_array().unwrap();
     assert_eq!(lines.len(), 12, "{json}{}", String::from_utf8_lossy(&output.stderr));

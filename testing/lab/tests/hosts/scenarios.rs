@@ -7,7 +7,7 @@ use coterie_common::clock::{sleep_thread, wall};
 use coterie_lab::HostKind;
 
 use super::Hosts;
-use super::common::{ClusterLogs, command, wait_until};
+use super::common::{ClusterLogs, wait_until};
 
 /// The time limit for confirming a death on every node, under any network fault.
 const DEATH_TIME_MAX: Duration = Duration::from_secs(5);
@@ -476,7 +476,7 @@ pub(crate) fn dropped_lab_cleans_up(kind: HostKind) {
 }
 
 pub(crate) fn killed_lab_process_cleans_up(kind: HostKind) {
-    let mut command = command();
+    let mut command = super::lab_command();
     command.args(["hosts", "--seeds", "1", "--peers", "2", "--deaths", "1"]);
     let is_containers = matches!(kind, HostKind::Containers { .. });
     if let HostKind::Containers { image } = kind {

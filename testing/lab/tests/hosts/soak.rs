@@ -2,11 +2,14 @@
 
 use serde_json::Value;
 
-use super::common::run;
+use super::lab_command;
 
 pub(crate) fn wan_delay_and_loss_remove_no_member() {
     let network_args = ["--network", "wan", "--delay", "65ms", "--jitter", "20ms", "--loss", "1"];
-    let output = run(&[&["soak", "--peers", "3", "--for", "15s", "--json"], &network_args[..]].concat());
+    let output = lab_command()
+        .args([&["soak", "--peers", "3", "--for", "15s", "--json"], &network_args[..]].concat())
+        .output()
+        .unwrap();
     let json: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(json["complete"], true, "{json}{}", String::from_utf8_lossy(&output.stderr));
     let line =
