@@ -1,14 +1,5 @@
 # Builds an image that contains only the static `coterie` binary, which can run as a seed or as a peer, and its licences.
-ARG RUST_IMAGE=docker.io/library/rust:1-slim-bookworm
-
-# The workspace with empty sources. An edit of a source file does not change it, so the dependencies stay in the cache.
-FROM ${RUST_IMAGE} AS skeleton
-WORKDIR /skeleton
-COPY . .
-RUN find . ! -type d ! -name 'Cargo.*' ! -name '*.rs' -delete \
- && find . -path '*/src/*' -name '*.rs' ! -name lib.rs ! -name main.rs ! -path '*/src/bin/*' -delete \
- && find . -type d -empty -delete \
- && find . -name '*.rs' -exec sh -c 'for file; do echo "#![allow(warnings)] fn main() { }" >"$file"; done' sh {} +
+ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-bookworm
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /build
@@ -18,14 +9,12 @@ ARG PROFILE=release
 # Symbols are stripped through RUSTFLAGS, because the profile's `strip` setting does not apply to a package that has its own
 # profile overrides. Packed relocations make the program smaller, and need glibc 2.36 or later in RUST_IMAGE.
 ENV RUSTFLAGS="-C target-feature=+crt-static -C strip=symbols -C link-arg=-Wl,-z,pack-relative-relocs"
-COPY --from=skeleton /skeleton .
-RUN cargo build --profile "$PROFILE" --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')"
 COPY . .
-# Cargo compares timestamps, and the sources are older than the build of the empty ones.
-RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
- && cargo build --profile "$PROFILE" --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
+# The step deletes its intermediate files, because Docker would spend up to a minute on saving them in the layer.
+RUN cargo build --profile "$PROFILE" --locked --package coterie-cli --target "$(rustc -vV | sed -n 's/^host: //p')" \
  && mkdir -p /image/data /image/logs \
- && cp target/*/*/coterie /image/
+ && cp target/*/*/coterie /image/ \
+ && rm -rf target "${CARGO_HOME:-$HOME/.cargo}/registry"
 
 FROM scratch
 # The user is a numeric ID because the image has no /etc/passwd. New volumes inherit their owner from these directories.

@@ -29,19 +29,18 @@ x-seed-variables: &seed-variables
 x-peer: &peer
   <<: *node
   volumes: ["./logs:/logs:z", *list]
-  depends_on:
-    seed1: { condition: service_healthy }
-    seed2: { condition: service_healthy }
-    seed3: { condition: service_healthy }
+  # A peer retries until the seeds have a leader, so it need not wait for their first health check.
+  depends_on: [seed1, seed2, seed3]
   environment: &peer-variables
     COTERIE_HTTP: 0.0.0.0:8080
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt
 
+# Docker starts several processes for each check. With an interval of 1 s, they would cost far more than the nodes.
 x-health: &health
-  interval: 1s
+  interval: 10s
   timeout: 2s
-  retries: 3
+  retries: 2
   start_period: 30s
 
 services:
@@ -52,7 +51,7 @@ services:
     build:
       context: .
       args:
-        RUST_IMAGE: ${RUST_IMAGE:-docker.io/library/rust:1-slim-bookworm}
+        RUST_IMAGE: ${RUST_IMAGE:-docker.io/library/rust:1.95-slim-bookworm}
         # This builds fast and runs slowly. For production, run `docker build` without it.
         PROFILE: dev
     user: "0:0"

@@ -18,9 +18,9 @@ x-web: &web
   networks: [coterie]
   depends_on:
     site: { condition: service_completed_successfully }
-    seed1: { condition: service_healthy }
-    seed2: { condition: service_healthy }
-    seed3: { condition: service_healthy }
+    seed1: { condition: service_started }
+    seed2: { condition: service_started }
+    seed3: { condition: service_started }
   environment:
     COTERIE_CONFIG: /etc/coterie/seeds.csv
     COTERIE_LOG_FILE: /logs/outputfile_peer_{port}.txt

@@ -45,3 +45,16 @@ fn examples_show_the_workspace_release() {
         assert!(count > 0, "no example has {prefix:?}");
     }
 }
+
+/// Docker does not refresh a base image, so a tag without the minor version may name a compiler that is too old.
+#[test]
+fn base_image_has_the_tested_compiler() {
+    for file in ["Dockerfile", "docker-compose.yml"] {
+        let text = read(&root().join(file));
+        assert_eq!(
+            Vec::from_iter(numbers_after(&text, "/rust:")),
+            [env!("CARGO_PKG_RUST_VERSION")],
+            "{file}"
+        );
+    }
+}
