@@ -9,6 +9,9 @@ export CARGO_INCREMENTAL=0
 # A failure in CI may be hard to repeat, so its backtrace has line numbers.
 export CARGO_PROFILE_DEV_DEBUG=line-tables-only
 PATH=$PWD/target/python/bin:$PATH:$PWD/target/tools/bin:/usr/sbin
+export PYTHONPATH=$PWD/testing/support/python
+# The features that enable the tests of .ci/full and .ci/search.
+export SLOW_FEATURES=coterie-lab/hosts,coterie-cli/benchmarks,coterie-seed/benchmarks,coterie-simulator/long-tests
 
 step() { printf '\n== %s (%s s)\n' "$*" "$SECONDS"; }
 
@@ -21,38 +24,22 @@ as_root() {
   if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
 }
 
-# install_debian COMMAND PACKAGE...: installs the packages unless the command is already there.
+# install_debian PACKAGE...: installs the packages unless all are there. The lock keeps the lanes of .ci/full apart.
 install_debian() {
-  # Without the lock, the command could belong to a package that is not configured yet.
-  (lock_installations && command -v "$1" >/dev/null) && return
-  shift
-  install_debian_packages "$@"
+  [ "$(dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>&1 | sort -u)" != installed ] || return 0
+  as_root flock --close /run/lock/coterie-ci env DEBIAN_FRONTEND=noninteractive \
+    sh -c 'apt-get update -qq && apt-get install -qq -y --no-install-recommends "$@"' sh "$@" >/dev/null
 }
 
-# Waits until no other part of .ci/full installs anything. Call it in a subshell, whose end releases the lock.
-lock_installations() {
-  mkdir -p target
-  exec 9>target/installations.lock
-  flock 9
+# install_conda NAME: installs the programs of .ci/conda-NAME.txt from conda-forge into target/NAME.
+install_conda() {
+  local list=.ci/conda-$1.txt directory=$PWD/target/$1
+  cmp -s "$list" "$directory/installed.txt" && return
+  command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs $list"
+  rm -rf "$directory"
+  micromamba create --quiet --yes --prefix "$directory" --override-channels --channel conda-forge --file "$list"
+  cp "$list" "$directory/installed.txt"
 }
-
-install_debian_packages() (
-  lock_installations
-  as_root apt-get update -qq
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" >/dev/null 9>&-
-)
-
-# install_conda LIST DIRECTORY: installs the programs of the list from conda-forge.
-install_conda() (
-  lock_installations
-  cmp -s "$1" "$2/installed.txt" && return
-  command -v micromamba >/dev/null || fail "micromamba is not on the PATH; it installs $1"
-  rm -rf "$2"
-  micromamba create --quiet --yes --prefix "$PWD/$2" --override-channels --channel conda-forge --file "$1"
-  cp "$1" "$2/installed.txt"
-)
-
-install_conda_tools() { install_conda .ci/conda-packages.txt target/tools; }
 
 # Installs .ci/requirements.txt into a virtual environment.
 install_python_tools() {
@@ -64,9 +51,7 @@ install_python_tools() {
   cp .ci/requirements.txt target/python/installed.txt
 }
 
-install_browser() {
-  install_debian chromedriver chromium chromium-driver fonts-dejavu-core
-}
+install_browser() { install_debian chromium chromium-driver fonts-dejavu-core; }
 
 require_docker() {
   docker version >/dev/null 2>&1 || fail "no Docker engine answers; this check runs containers"

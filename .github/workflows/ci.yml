@@ -7,10 +7,6 @@ on:
   schedule:
     - cron: "17 3 * * 1"
   workflow_dispatch:
-    inputs:
-      parts:
-        description: Parts of .ci/full, separated by spaces. Leave empty to run all of them.
-        required: false
 
 permissions:
   contents: read
@@ -18,7 +14,8 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    # The run starts without a cache, as in a fresh clone. This is twice its time on two cores.
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
@@ -42,8 +39,18 @@ jobs:
           grep -q '^confirmed everywhere ' demo.txt
       - run: cargo test --locked --workspace --no-run
 
-  full:
+  slow:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        # The searches are split, because a job may take at most six hours.
+        command:
+          - .ci/full
+          - .ci/search runs nodes properties
+          - .ci/search fuzz python_fuzz
+          - .ci/search faults benchmarks old_upgrades
+          - .ci/search inherited install wasm platforms
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -52,19 +59,8 @@ jobs:
           # The upgrade tests take earlier releases from the history.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - name: Run .ci/full as root, because some parts create network namespaces
-        env:
-          PARTS: ${{ inputs.parts }}
-          # Full-length fuzzing takes two hours, so it runs only on request.
-          COTERIE_FUZZ_SECONDS: ${{ github.event_name == 'schedule' && 60 || 600 }}
-          COTERIE_FUZZ_PROFILE: optimized
-          COTERIE_SIM_RUNS: 2000
-          COTERIE_NODE_RUNS: 1000
-          COTERIE_RELEASES: ca2e877 5f91e979 fcc609fa
-          COTERIE_PROGRAMS: ""
-        run: |
-          read -ra parts <<<"$PARTS"
-          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full "${parts[@]}"
+      - name: Run as root, because some parts create network namespaces
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
 
   # This check is not in .ci/full, because it needs a database that not every machine can reach.
   advisories:
@@ -77,5 +73,5 @@ jobs:
       - name: Check Cargo.lock against the RustSec database
         run: |
           . .ci/lib.sh
-          install_conda_tools
+          install_conda tools
           cargo deny --locked --workspace --all-features check advisories

@@ -1,4 +1,4 @@
-//! The benchmarks that load the machine or take long. `.ci/full benchmarks` runs them one at a time, optimized.
+//! The benchmarks that load the machine or take long. `.ci/search benchmarks` runs them one at a time, optimized.
 //!
 //! A benchmark fails if it sees a wrong result, such as the removal of a live member. No test asserts a speed.
 

@@ -6,7 +6,7 @@
 //! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
 //!
 //! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_F8074E71`.
-//! `.ci/full upgrade` builds and tests the last release, and those in `COTERIE_RELEASES`.
+//! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 

@@ -1,7 +1,7 @@
 //! A stub for the parts of the `base2histogram` crate that openraft uses.
 //!
 //! Coterie does not use this crate. Releases up to 0.2.0 told applications to substitute it through `[patch.crates-io]`,
-//! so it must stay at this path, and openraft must compile against it. `.ci/full install` checks both.
+//! so it must stay at this path, and openraft must compile against it. `.ci/search install` checks both.
 
 use std::fmt;
 use std::marker::PhantomData;
