@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::sources::{CRATES, code_of, files_below, read, relative_path, root, scripts, sources_of};
 
 /// The documents outside the manual.
-const OTHER_DOCUMENTS: [&str; 9] = [
+const OTHER_DOCUMENTS: [&str; 11] = [
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
@@ -16,6 +16,8 @@ const OTHER_DOCUMENTS: [&str; 9] = [
     "clients/python/README.md",
     "coterie/README.md",
     "released/README.md",
+    "testing/lab/README.md",
+    "testing/simulator/README.md",
 ];
 
 /// Returns the pages of the manual, relative to the repository's root.
@@ -156,7 +158,7 @@ fn documented_packages_exist() {
 }
 
 /// Returns the names of all test functions and golden scripts.
-pub(crate) fn tests() -> BTreeSet<String> {
+fn tests() -> BTreeSet<String> {
     let mut tests = tests_in(&[sources_of(&CRATES), sources_of(&["testing/fuzz/tests"])].concat());
     tests.extend(scripts().iter().map(|path| path.file_stem().unwrap().to_string_lossy().into_owned()));
     tests
