@@ -51,7 +51,8 @@ install_python_tools() {
   cp .ci/requirements.txt target/python/installed.txt
 }
 
-install_browser() { install_debian chromium chromium-driver fonts-dejavu-core; }
+# Ubuntu lacks these packages, but its hosted runners have a browser.
+install_browser() { [ -x /usr/bin/chromedriver ] || install_debian chromium chromium-driver fonts-dejavu-core; }
 
 require_docker() {
   docker version >/dev/null 2>&1 || fail "no Docker engine answers; this check runs containers"

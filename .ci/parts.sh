@@ -6,6 +6,7 @@
 export COTERIE_FIRST_SEED=${COTERIE_FIRST_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 export COTERIE_IMAGE=coterie:tested
 OWN_PROGRAM=${COTERIE_TESTED_PROGRAM:+$(realpath "$COTERIE_TESTED_PROGRAM")}
+[ -z "$OWN_PROGRAM" ] || export COTERIE_TESTED_PROGRAM=$OWN_PROGRAM
 
 # Each line has the name of a part, `passed`, `failed` or `interrupted`, the commit and the seconds.
 RESULTS=$PWD/target/${0##*/}-results.txt
@@ -57,6 +58,12 @@ build_release() {
     CARGO_PROFILE_OPTIMIZED_DEBUG=false env --chdir "target/$1" \
     cargo build --locked --profile optimized --target-dir ../releases -p coterie-cli --bin coterie
   install -D target/releases/optimized/coterie "$program"
+}
+
+install_packaging_tools() {
+  install_debian dpkg-dev lintian
+  PATH=$PWD/target/cargo-tools/bin:$PATH
+  cargo install --locked cargo-deb --version 3.8.0 --debug --root target/cargo-tools
 }
 
 require_root() {

@@ -37,7 +37,7 @@ jobs:
         run: |
           cargo coterie up --for 30s --kill-after 10s | tee demo.txt
           grep -q '^confirmed everywhere ' demo.txt
-      - run: cargo test --locked --workspace --no-run
+      - run: cargo test --locked --workspace --no-run --tests --test system
 
   slow:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -47,7 +47,7 @@ jobs:
         # The searches are split, because a job may take at most six hours.
         command:
           - .ci/full
-          - .ci/search runs nodes properties
+          - .ci/search runs nodes properties debian
           - .ci/search fuzz python_fuzz
           - .ci/search faults benchmarks old_upgrades
           - .ci/search inherited install wasm platforms

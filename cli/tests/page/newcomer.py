@@ -1,7 +1,7 @@
 """What the README's first lines promise a newcomer, with a stopwatch: get the sources, start a cluster, open its page, kill a
 peer there, and see how that was found.
 
-`target/python/bin/python cli/tests/page/newcomer.py`; it compiles everything anew, so nothing else should run beside it.
+`. .ci/lib.sh; python cli/tests/page/newcomer.py`; it compiles everything anew, so nothing else should run beside it.
 """
 
 from __future__ import annotations

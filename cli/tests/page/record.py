@@ -1,5 +1,6 @@
 """Makes the pictures that move, of `up` on a terminal and of the simulator: record.py DIR, after `cargo build
 --release` and `testing/simulator/wasm/build target/page`. Wants `selenium`, `termtosvg` and `pillow`.
+It needs `testing/support/python` on `PYTHONPATH`.
 """
 
 from __future__ import annotations

@@ -254,13 +254,13 @@ fn repeated_requests_are_served_once() {
 fn leave_waits_until_one_neighbour_has_the_broadcasts() {
     let mut network = with_isolated_member();
     network.drops = |_, to, _| to == 1;
-    network.broadcast(0, 3, 10);
+    network.broadcast(0, 1_500, 10);
     network.input(0, Input::Stop);
     network.run(4);
     assert!(!network.nodes[0].has_exited);
     network.link(2, 0);
     assert!(network.nodes[0].has_exited && network.nodes[0].warnings.is_empty());
-    assert_complete(&network, 2, 1..=3);
+    assert_complete(&network, 2, 1..=1_500);
 }
 
 #[test]

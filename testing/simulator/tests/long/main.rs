@@ -10,5 +10,8 @@ mod leases;
 mod networks;
 mod races;
 mod regressions;
+// With the feature `long-tests`, this module sweeps the round trip.
+#[path = "../slow_links.rs"]
+mod slow_links;
 mod suspicions;
 mod sweeps;
