@@ -14,7 +14,7 @@ use coterie_seed::raft::Store;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::http::{get, json};
+use crate::common::http::get;
 use crate::common::manifest;
 use crate::common::{DEADLINE, became_true, command, unique_ip, wait_until};
 
@@ -30,6 +30,16 @@ struct Seed {
     address: Address,
     http: SocketAddr,
     log: Tail,
+}
+
+/// Returns the first answer other than 503, which must be a success. A seed's HTTP server has a low priority, so on a busy
+/// machine its own session with the seed can time out.
+fn json(seed: SocketAddr, path: &str) -> Value {
+    let mut answer = None;
+    became_true(|| answer.insert(get(seed, path)).0 != 503);
+    let (status, _, body) = answer.unwrap();
+    assert_eq!(status, 200, "{path}: {body}");
+    body.parse().unwrap()
 }
 
 /// Returns whether `actual` has every key and item of `expected`. Later releases may add keys.
@@ -103,7 +113,7 @@ impl Stored {
         });
         let last_epoch = self.expected["view"]["epoch"].as_u64();
         wait_until("the seed to serve its last stored epoch", || {
-            get(seed.http, "/v1/view").0 == 200 && json(seed.http, "/v1/view")["epoch"].as_u64() >= last_epoch
+            json(seed.http, "/v1/view")["epoch"].as_u64() >= last_epoch
         });
         let view = json(seed.http, "/v1/view");
         let ended = json(seed.http, "/v1/ended");
