@@ -37,7 +37,7 @@ jobs:
         run: |
           cargo coterie up --for 30s --kill-after 10s | tee demo.txt
           grep -q '^confirmed everywhere ' demo.txt
-      - run: cargo test --locked --workspace --no-run --tests --test system
+      - run: cargo test --locked --workspace --no-run --lib --test integration --test system
 
   slow:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
