@@ -13,7 +13,8 @@ use coterie_local_cluster::NodeProcess;
 use redb::{Database, Key, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::Value;
 
-use crate::common::http::{get, json};
+use super::stores::json;
+use crate::common::http::get;
 use crate::common::{command, unique_ip, wait_until};
 
 const STORED_IP: &str = "127.77.38.1";
