@@ -17,7 +17,7 @@ const LISTED_MAX: usize = 20;
 pub(crate) struct Workload {
     catalog: Catalog,
     lost_services: Vec<String>,
-    /// The members that the seeds cannot reach, and whose removal waits for a lease.
+    /// The members that the seeds cannot reach, and whose removal waits for a lease or pause tolerance.
     pub(crate) unreachable: Vec<Address>,
     /// The elections whose last candidate has failed.
     pub(crate) stopped_elections: Vec<String>,
@@ -199,7 +199,8 @@ mod tests {
             Vec::from_iter(work.describe("").into_iter().map(|it| (it.is_outage, it.is_warning, it.text)))
         };
         let expected = |is_outage, text: &str| {
-            let member = "member 10.0.0.1:1 is unreachable; its removal waits for its lease";
+            let member =
+                "member 10.0.0.1:1 is unreachable; its removal waits for its lease or pause tolerance";
             let stopped = "election mail: stopped, because its last candidate has failed";
             [(false, true, member), (true, false, stopped), (is_outage, false, text)]
                 .map(|it| (it.0, it.1, it.2.to_owned()))

@@ -1,7 +1,9 @@
 //! Formats the evidence of a death as a text timeline.
 
-use coterie_common::Timestamp;
+use std::time::Duration;
+
 use coterie_common::message::{Evidence, Stages};
+use coterie_common::{Finding, Timestamp};
 
 /// Converts the timestamps of a death to microseconds since its first step.
 ///
@@ -86,6 +88,20 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
         evidence.seeds.len()
     );
     [title].into_iter().chain(steps.into_iter().map(line)).collect()
+}
+
+/// Returns the lines that follow the timeline: the member's pause tolerance, and the advice for a death without a report.
+pub(crate) fn remarks(evidence: &Evidence, tolerance: Option<Duration>) -> Vec<String> {
+    let is_silent =
+        evidence.seeds.iter().all(|seed| seed.finding == Finding::Silent) && !evidence.cause.is_break();
+    let tolerance = tolerance.map(|time| {
+        let effect = if is_silent { "" } else { ", which covers only silence, and not a crash" };
+        format!("it had a pause tolerance of {time:?}{effect}")
+    });
+    let unreported = evidence.reporter.is_none().then(|| {
+        format!("no neighbour reported it; if it was still running, check for a firewall between the seeds and {}", evidence.dead.address)
+    });
+    tolerance.into_iter().chain(unreported).collect()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Address, Ended, Ending, Incarnation};
 use coterie_integrations::{EvidenceJson, query_confirmation_times};
 
-use crate::evidence::timeline;
+use crate::evidence::{remarks, timeline};
 use crate::history::{HistoryArgs, print_history};
 use crate::member_name::{find_dead_member, resolve_address};
 use crate::seed_client::{AnySeed, print, staleness_warning};
@@ -123,19 +123,21 @@ async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathForm
         };
         let evidence = session.request(SessionMessage::EvidenceRequest(tombstone.id), is_evidence).await?;
         let evidence = evidence.ok_or_else(|| unknown(&session))?;
-        Ok((evidence, session.status().await?, roster.into_inner()))
+        let tolerance = session.pause_tolerances(Some(tombstone.id)).await?.remove(&tombstone.id);
+        Ok((evidence, tolerance, session.status().await?, roster.into_inner()))
     });
-    let (evidence, status, roster) = evidence.await?;
+    let (evidence, tolerance, status, roster) = evidence.await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
     let members = roster.members.iter().map(|(member, _)| &**member);
     let confirmed = query_confirmation_times(&seed.auth()?, &status, members, evidence.dead).await;
     let output = match format {
-        DeathFormat::Text => timeline(&evidence, &confirmed).join("\n"),
-        DeathFormat::Json => {
-            serde_json::to_string(&EvidenceJson::new(*evidence, confirmed)).map_err(Failure::running)?
+        DeathFormat::Text => {
+            [timeline(&evidence, &confirmed), remarks(&evidence, tolerance)].concat().join("\n")
         }
+        DeathFormat::Json => serde_json::to_string(&EvidenceJson::new(*evidence, tolerance, confirmed))
+            .map_err(Failure::running)?,
         DeathFormat::Perfetto => perfetto(&evidence, &confirmed).to_string(),
         DeathFormat::Shiviz => shiviz(&evidence).join("\n"),
     };

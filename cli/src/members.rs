@@ -10,7 +10,7 @@ use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
 use crate::seed_client::{AnySeed, print, staleness_warning};
-use crate::snapshot::{Snapshot, fetch};
+use crate::snapshot::{Snapshot, observe};
 use crate::versions::{describe, survey_all};
 use crate::wording::mark;
 
@@ -41,7 +41,7 @@ pub struct MembersArgs {
 enum MembersFormat {
     /// A summary line, then one line per member
     Table,
-    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree`
+    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree` and any `pause_tolerance_ms`
     Json,
     /// A header row, then one row per member; tags are space-separated key=value pairs
     Csv,
@@ -52,6 +52,8 @@ struct MemberWithDegree<'a> {
     #[serde(flatten)]
     member: MemberJson<'a>,
     degree: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_tolerance_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     build: Option<BuildJson>,
 }
@@ -92,8 +94,11 @@ pub(crate) fn tags_cell(tags: &Tags) -> String {
 /// Prints the members in one seed's view.
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, versions, format } = args;
-    let Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. } =
-        fetch(&seed, linearizable).await?;
+    let read = seed.query(async |mut session| {
+        Ok((observe(&mut session, linearizable).await?, session.pause_tolerances(None).await?))
+    });
+    let (Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. }, tolerances) =
+        read.await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
@@ -111,13 +116,13 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let lines = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
                 let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
-                let tags = format_tags(&member.tags);
+                let tags = format_tags(&member.tags); let tolerance = tolerances.get(&member.id).map(|time| format!(" pause_tolerance={time:?}")).unwrap_or_default();
                 // Every tag has an equals sign, so none can imitate these words.
                 let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
                 let draining = mark(is_draining, "draining");
                 let unreachable = mark(failures.unreachable.contains(&member.id), "unreachable");
                 format!(
-                    "{address} incarnation={incarnation} degree={degree}{build}{draining}{unreachable}{tags}"
+                    "{address} incarnation={incarnation} degree={degree}{build}{tolerance}{draining}{unreachable}{tags}"
                 )
             });
             let head = format!("epoch {epoch}, {} members", members.len());
@@ -127,6 +132,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let linked = members.iter().map(|(member, degree)| MemberWithDegree {
                 member: MemberJson::new(member, &catalog),
                 degree: *degree,
+                pause_tolerance_ms: tolerances.get(&member.id).map(|time| time.as_millis() as u64),
                 build: build_of(member).map(BuildJson::from),
             });
             let members: Vec<MemberWithDegree<'_>> = linked.collect();

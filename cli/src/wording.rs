@@ -26,8 +26,12 @@ pub(crate) fn describe_unreachable(members: &[impl ToString]) -> Option<String> 
     let named = listed(members, NAMED_MEMBERS_MAX);
     match members.len() {
         0 => None,
-        1 => Some(format!("member {named} is unreachable; its removal waits for its lease")),
-        _ => Some(format!("members {named} are unreachable; their removal waits for their leases")),
+        1 => {
+            Some(format!("member {named} is unreachable; its removal waits for its lease or pause tolerance"))
+        }
+        _ => Some(format!(
+            "members {named} are unreachable; their removal waits for their leases or pause tolerances"
+        )),
     }
 }
 

@@ -190,6 +190,9 @@ pub const FORWARDED_MAX: Knob<usize> = Knob::new("FORWARDED_MAX", 8_192);
 /// The maximum number of open ballots at the leader: 64 registrations from each of 64 seeds.
 pub const BALLOTS_MAX: Knob<usize> = Knob::new("BALLOTS_MAX", 4_096);
 
+/// The longest pause tolerance. It equals the longest lease, so neither delays a failover by more.
+pub const PAUSE_TOLERANCE_MAX: Duration = Duration::from_secs(60);
+
 /// The number of deaths whose evidence the registry keeps.
 pub const DEATHS_KEPT: usize = 1_000;
 

@@ -52,10 +52,13 @@ impl fmt::Display for Effort {
 /// The start times of a probe's connections, as fractions of its connect timeout.
 ///
 /// The first retries come early, because packet loss is the most common cause of silence. At 20% loss, one connection
-/// in three does not open at once. All eight then fail in 3 of 10,000 probes. Five would all fail in 6 of 1,000, which
+/// in three does not open at once. Eight then all fail in 3 of 10,000 probes. Five would all fail in 6 of 1,000, which
 /// removed live members in simulations. After a connection to the target broke, the timeout is a quarter as long, so
 /// the connections are evenly and closely spaced.
-const SCHEDULE_AFTER_SILENCE: [f64; 8] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.28, 0.40, 0.53];
+///
+/// The last connections find a target whose network returns late in the probe. The kernel would repeat the earlier ones
+/// only after a second.
+const SCHEDULE_AFTER_SILENCE: [f64; 9] = [0.0, 0.03, 0.07, 0.12, 0.19, 0.32, 0.53, 0.78, 0.96];
 const SCHEDULE_AFTER_BREAK: [f64; 8] = [0.0, 0.12, 0.24, 0.36, 0.48, 0.60, 0.72, 0.84];
 
 /// The number of open, silent connections at which a probe stops opening more.
@@ -106,11 +109,11 @@ impl ProbeOrder {
 
     /// Returns the start time of each connection, relative to the start of the probe.
     pub fn connect_schedule(&self) -> Vec<Duration> {
-        let parts =
-            if self.connect_timeout < self.timeout { SCHEDULE_AFTER_BREAK } else { SCHEDULE_AFTER_SILENCE };
+        let parts: &[f64] =
+            if self.connect_timeout < self.timeout { &SCHEDULE_AFTER_BREAK } else { &SCHEDULE_AFTER_SILENCE };
         let parts = match self.effort {
             Effort::FirstOnly => &parts[..1],
-            Effort::Whole => &parts[..],
+            Effort::Whole => parts,
         };
         let mut times: Vec<Duration> = Vec::with_capacity(parts.len());
         for part in parts {
@@ -273,7 +276,7 @@ mod tests {
         let ms = |order: ProbeOrder| -> Vec<u128> {
             order.connect_schedule().iter().map(Duration::as_millis).collect()
         };
-        assert_eq!(ms(order(800, MS, Effort::Whole)), [0, 24, 56, 96, 152, 224, 320, 424]);
+        assert_eq!(ms(order(800, MS, Effort::Whole)), [0, 24, 56, 96, 152, 256, 424, 624, 768]);
         assert_eq!(ms(order(200, MS, Effort::Whole)), [0, 24, 48, 72, 96, 120, 144, 168]);
         assert_eq!(ms(order(200, 40 * MS, Effort::Whole)), [0, 40, 80, 120, 160, 200, 240, 280]);
         assert_eq!(ms(order(200, MS, Effort::FirstOnly)), [0]);

@@ -13,9 +13,11 @@
 //! their released messages. ARCHITECTURE.md lists the steps for adding a kind of record.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::PAUSE_TOLERANCE_MAX;
 use crate::shard_group::{self, Candidacy, FailingCandidacies, ShardChanges, ShardTable};
 use crate::{
     Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances,
@@ -29,16 +31,20 @@ pub enum RecordKind {
     ShardGroups,
     /// A member's instances of services. They are published in the catalog, so this kind has no topics.
     Instances,
+    /// The time for which a member may be silent. Only the seeds read it, so this kind has no topics.
+    PauseTolerance,
 }
 
 impl RecordKind {
     /// Every kind.
-    pub const ALL: [RecordKind; 2] = [RecordKind::ShardGroups, RecordKind::Instances];
+    pub const ALL: [RecordKind; 3] =
+        [RecordKind::ShardGroups, RecordKind::Instances, RecordKind::PauseTolerance];
 
     /// Returns the first cluster version that has this kind.
     pub fn version(self) -> Version {
         match self {
             RecordKind::ShardGroups | RecordKind::Instances => Version::FIFTH,
+            RecordKind::PauseTolerance => Version::SEVENTH,
         }
     }
 
@@ -47,6 +53,7 @@ impl RecordKind {
         match self {
             RecordKind::ShardGroups => "shard groups",
             RecordKind::Instances => "instances",
+            RecordKind::PauseTolerance => "pause tolerances",
         }
     }
 
@@ -54,7 +61,7 @@ impl RecordKind {
     pub fn has_topics(self) -> bool {
         match self {
             RecordKind::ShardGroups => true,
-            RecordKind::Instances => false,
+            RecordKind::Instances | RecordKind::PauseTolerance => false,
         }
     }
 }
@@ -72,6 +79,8 @@ pub enum Record {
     InstanceChanges(InstanceChanges),
     /// The member's candidacies, if the work of one has failed.
     FailingShardGroups(Box<FailingCandidacies>),
+    /// The milliseconds for which the member may be silent before the seeds remove it. Zero means no tolerance.
+    PauseTolerance(u32),
 }
 
 impl Record {
@@ -80,6 +89,7 @@ impl Record {
         match self {
             Record::ShardGroups(_) | Record::FailingShardGroups(_) => RecordKind::ShardGroups,
             Record::Instances(_) | Record::InstanceChanges(_) => RecordKind::Instances,
+            Record::PauseTolerance(_) => RecordKind::PauseTolerance,
         }
     }
 
@@ -88,14 +98,14 @@ impl Record {
         match self {
             Record::ShardGroups(candidacies) => candidacies,
             Record::FailingShardGroups(record) => &record.candidacies,
-            Record::Instances(_) | Record::InstanceChanges(_) => &[],
+            Record::Instances(_) | Record::InstanceChanges(_) | Record::PauseTolerance(_) => &[],
         }
     }
 
     /// Returns the first cluster version that has this form of a record.
     pub fn version(&self) -> Version {
         match self {
-            Record::ShardGroups(_) => self.kind().version(),
+            Record::ShardGroups(_) | Record::PauseTolerance(_) => self.kind().version(),
             Record::Instances(instances) => {
                 instances.iter().map(ServiceInstance::version).fold(self.kind().version(), Version::max)
             }
@@ -108,11 +118,23 @@ impl Record {
         let result = match self {
             Record::ShardGroups(candidacies) => return shard_group::check_candidacies(candidacies),
             Record::FailingShardGroups(record) => return record.check(),
+            Record::PauseTolerance(millis) => {
+                return check_pause_tolerance(Duration::from_millis((*millis).into()));
+            }
             Record::Instances(instances) => check_instances(instances),
             Record::InstanceChanges(changes) => changes.check(),
         };
         result.map_err(|error| Rejection::new(RejectReason::BadRequest, error.to_string()))
     }
+}
+
+/// Checks that a pause tolerance is within its limit.
+pub fn check_pause_tolerance(time: Duration) -> Result<(), Rejection> {
+    if time <= PAUSE_TOLERANCE_MAX {
+        return Ok(());
+    }
+    let detail = format!("the pause tolerance of {time:?} exceeds the limit of {PAUSE_TOLERANCE_MAX:?}");
+    Err(Rejection::new(RejectReason::BadRequest, detail))
 }
 
 /// A replacement of one of a member's records.

@@ -41,6 +41,8 @@ pub enum RejectReason {
     NotAllowed,
     /// The seed has granted the member a lease, which may still be valid.
     LeaseGranted,
+    /// The member is silent, but its pause tolerance has not passed. Only votes at cluster version 7 have this reason.
+    PauseTolerance,
 }
 
 impl RejectReason {
@@ -63,6 +65,7 @@ impl RejectReason {
             RejectReason::Superseded => "superseded",
             RejectReason::NotAllowed => "not_allowed",
             RejectReason::LeaseGranted => "promised",
+            RejectReason::PauseTolerance => "pause_tolerance",
         }
     }
 
@@ -82,6 +85,7 @@ impl RejectReason {
             | RejectReason::Alive
             | RejectReason::CannotProbe
             | RejectReason::Superseded
+            | RejectReason::PauseTolerance
             | RejectReason::LeaseGranted => true,
         }
     }
@@ -100,6 +104,12 @@ impl Rejection {
     /// Creates a rejection with `detail`.
     pub fn new(reason: RejectReason, detail: impl Into<String>) -> Self {
         Rejection { reason, detail: detail.into() }
+    }
+
+    /// Returns the answer to a correct report about a member that has since returned. Its reason is one that older
+    /// reporters know. Newer ones recognise the detail, so that must not change.
+    pub fn returned_from_pause() -> Self {
+        Rejection::new(RejectReason::Alive, "it has returned within its pause tolerance")
     }
 
     /// Returns the text for a user: the detail, or the reason if there is no detail.

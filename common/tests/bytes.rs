@@ -19,12 +19,12 @@ use coterie_common::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, ContentDigest, Credentials,
     DeathProposal, DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures,
     Head, History, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage,
-    LogPosition, MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages, OwnAction,
-    OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration, Relay,
-    Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor, RumorId,
-    SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
-    SharedRoster, SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate, TransferMessage,
-    ViewDigest, Vote, VoteReply,
+    LogPosition, MarkCount, MemberChange, MemberProgress, MemberReport, MeshMessage, OriginSummary, Outages,
+    OwnAction, OwnRequest, ProbeCapacity, Reachability, ReachabilityProposal, RegisterProposal, Registration,
+    Relay, Renewal, RenewalBallotMessage, RenewalMessage, ResourceUse, Revocation, Revoked, Roster, Rumor,
+    RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
+    SharedRoster, SilenceMessage, SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate,
+    TransferMessage, ViewDigest, Vote, VoteReply,
 };
 use coterie_common::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
@@ -867,6 +867,33 @@ fn state_messages() -> [Message; 2] {
     [request, digest].map(|message| Message::Session(SessionMessage::State(message)))
 }
 
+fn silence_messages() -> [Message; 4] {
+    let member = MemberId { address: at(1), incarnation: Incarnation(3) };
+    let session = |message| Message::Session(SessionMessage::Silence(message));
+    [
+        session(SilenceMessage::TolerancesRequest(None)),
+        session(SilenceMessage::Tolerances([(member, Duration::from_secs(6))].into())),
+        session(SilenceMessage::Marks(MarkCount {
+            epoch: Epoch(9),
+            members: 4,
+            includes_receiver: true,
+            ..MarkCount::default()
+        })),
+        Message::Mesh(MeshMessage::MemberReturned(member)),
+    ]
+}
+
+#[test]
+fn silence_messages_keep_their_bytes() {
+    let encoded = silence_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
+    assert_eq!(
+        encoded,
+        ["0504500000", "0504500101007f00000101030600", "0504500209040100", "050511007f0000010103"]
+    );
+    assert!(silence_messages().iter().all(|message| message.version() == Version::SEVENTH));
+    assert_eq!(hex(&codec::to_bytes(&Record::PauseTolerance(6_000))), "04fb7017");
+}
+
 #[test]
 fn state_messages_keep_their_bytes() {
     let encoded = state_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
@@ -916,6 +943,7 @@ fn every_message_kind_is_covered() {
             .chain(fifth_version())
             .chain(sixth_version())
             .chain(state_messages())
+            .chain(silence_messages())
             .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

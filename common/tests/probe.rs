@@ -73,10 +73,10 @@ async fn mute_listener_is_found_silent() {
     probe_until_silent(TIMEOUT, |opened| opened > 0).await;
 }
 
-/// A busy suspect must not get more load. A probe that is too short for retransmissions opens all eight connections.
+/// A busy suspect must not get more load. A probe that is too short for retransmissions opens all nine connections.
 #[tokio::test]
 async fn probe_stops_at_three_silent_connections() {
-    for (timeout, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 8)] {
+    for (timeout, expected) in [(Duration::from_millis(700), 3), (Duration::from_millis(300), 9)] {
         probe_until_silent(timeout, |opened| {
             assert!(opened <= expected, "{opened} connections within {timeout:?}");
             opened == expected

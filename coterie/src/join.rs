@@ -10,6 +10,7 @@ use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
 use coterie_common::net::token_file::read_token;
 use coterie_common::network::NetworkKind;
+use coterie_common::record::check_pause_tolerance;
 use coterie_common::{Role, Timeouts, timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::Options;
@@ -44,7 +45,7 @@ pub fn join(address: impl Into<String>) -> Join {
 /// # Errors
 ///
 /// - [`Error::Usage`] if the address is invalid or is a seed's, the seed list is missing or invalid, the token is
-///   malformed, or the seed list has keys and the `tls` feature is off.
+///   malformed, the pause tolerance exceeds 60 s, or the seed list has keys and the `tls` feature is off.
 /// - [`Error::TooLong`] if the tags exceed 16 KiB.
 /// - [`Error::System`] if the port cannot be bound, or the member's thread or log file cannot be created.
 /// - [`Error::NotAdmitted`] if the seeds reject the member permanently or the timeout expires.
@@ -132,6 +133,18 @@ impl Join {
         self
     }
 
+    /// Lets this member be silent for `time`, at most 60 s, before the seeds remove it. The default is zero.
+    ///
+    /// While the member is paused or cut off, its instances are unavailable, but it keeps its incarnation, leaderships and
+    /// shards. If its host has failed, those wait for the same time. A crash of the process is detected as quickly as
+    /// without a tolerance.
+    ///
+    /// It needs cluster version 7, and has no effect if the seeds grant leases.
+    pub fn pause_tolerance(mut self, time: Duration) -> Self {
+        self.core.pause_tolerance = time;
+        self
+    }
+
     /// Sets the failure timeout, the base value from which probe and ping timeouts scale.
     ///
     /// The default is 800 ms. The value is clamped to between 50 ms and 60 s. Use the same value on all nodes of a
@@ -168,6 +181,8 @@ impl Join {
     /// Validates the options, binds the listener, and returns it with the options for the peer.
     async fn prepare(mut self, startup: &Startup) -> Result<(Bound, Options), Error> {
         check_tags(&self.core.tags)?;
+        check_pause_tolerance(self.core.pause_tolerance)
+            .map_err(|rejection| Error::Usage(rejection.detail))?;
         if let Some(file) = &mut self.core.token_file {
             self.core.token = Some(read_token(file).map_err(|failure| Error::Usage(failure.to_string()))?);
             // The application may change its working directory.

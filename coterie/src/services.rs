@@ -25,7 +25,8 @@ impl LocalMember {
     /// [`view`](Self::view), so it has no instance of a member whose departure the view shows. While the seeds have no
     /// quorum, the member keeps its last catalog.
     ///
-    /// A restore of the seeds is the exception. The member then keeps its last catalog, with the former member IDs, until
+    /// The exceptions are a restore of the seeds, and an outage in which they have lost this member and most others. The
+    /// member then keeps its last catalog, with the former member IDs, until
     /// the members have had time to rejoin. That catalog shows no change, not even this member's own.
     ///
     /// From the first call of this method or of [`catalog_changes`](Self::catalog_changes) on, the seeds push each

@@ -90,7 +90,8 @@ fn unreachable_leader_and_owner_are_not_shown_as_working() {
     assert_contains(&get(seed, "/metrics").2, &["\ncoterie_members_unreachable 0\n"]);
     cluster.kill(worker);
     wait_until("the mark", || output(&cluster, "members").contains(" unreachable"));
-    let member = format!("member {address} is unreachable; its removal waits for its lease");
+    let member =
+        format!("member {address} is unreachable; its removal waits for its lease or pause tolerance");
     let election = format!("election cron: {address} is first, but is unreachable");
     let group = format!("shard group jobs: 4 shards on 1 candidate; unreachable owner {address} (4 shards)");
     assert_contains(

@@ -5,6 +5,7 @@ pub(crate) mod failures;
 mod history;
 mod leases;
 mod library;
+mod pauses;
 mod peers;
 mod quorum;
 pub(crate) mod secure;

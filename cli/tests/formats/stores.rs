@@ -34,7 +34,7 @@ struct Seed {
 
 /// Returns the first answer other than 503, which must be a success. A seed's HTTP server has a low priority, so on a busy
 /// machine its own session with the seed can time out.
-fn json(seed: SocketAddr, path: &str) -> Value {
+pub(super) fn json(seed: SocketAddr, path: &str) -> Value {
     let mut answer = None;
     became_true(|| answer.insert(get(seed, path)).0 != 503);
     let (status, _, body) = answer.unwrap();

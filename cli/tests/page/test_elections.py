@@ -90,7 +90,7 @@ class ElectionsTest(PageCase):
         self.expect("#agreement", "^election cron has stopped, election jobs has an unreachable leader and 1 more$")
         self.expect("#elections", "cron: stopped, because its last .* jobs: p1 is first, but is unreachable$")
         self.expect("#shards", "1 without an owner; unreachable owner p1; failing shard 3; failing candidate <img")
-        self.expect_tab("members", f"{P1} .* unreachable; its removal waits for its lease {P2}")
+        self.expect_tab("members", f"{P1} .* unreachable; its removal waits for its lease or pause tolerance {P2}")
         script = "return labels.length > 0 && !labels.some((label) => label.includes('leads'))"
         wait("no leader's label", lambda: self.browser.execute_script(script))
         self.assertEqual(self.browser.all("#shards img"), [])

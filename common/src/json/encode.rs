@@ -164,6 +164,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::Renewal(_)
         | SessionMessage::History(_)
         | SessionMessage::State(_)
+        | SessionMessage::Silence(_)
         | SessionMessage::SeedsRequest
         | SessionMessage::Transfer(_)
         | SessionMessage::RecordUpdated(_)

@@ -200,6 +200,10 @@ pub enum MeshMessage {
         /// The origin.
         actor: Box<super::history::Actor>,
     },
+
+    // ---- version 7 ----
+    /// A seed's notice to the leader that this marked member has sent a message, so that a probe may clear its mark.
+    MemberReturned(MemberId),
 }
 
 impl MeshMessage {
@@ -219,6 +223,7 @@ impl MeshMessage {
             MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) | MeshMessage::Actor { .. } => {
                 Version::SIXTH
             }
+            MeshMessage::MemberReturned(_) => Version::SEVENTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),

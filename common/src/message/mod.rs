@@ -36,6 +36,7 @@ mod roster;
 mod rumor;
 mod seeds;
 mod session;
+mod silence;
 mod soft_state;
 mod state;
 mod sync;
@@ -72,6 +73,7 @@ pub use session::{
     Credentials, DeathReport, Links, MemberProgress, Outages, Registration, SeedMetrics, SeedStatus,
     SessionMessage,
 };
+pub use silence::{MarkCount, SilenceMessage};
 pub use soft_state::{ProbeCapacity, SoftState};
 pub use state::StateMessage;
 pub use sync::{Expired, Head, OriginSummary, Span, SyncMessage};

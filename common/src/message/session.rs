@@ -330,6 +330,8 @@ pub enum SessionMessage {
     Transfer(super::TransferMessage),
     /// Both ends: requests or returns a digest of the seed's applied state.
     State(super::StateMessage),
+    /// Both ends: requests or returns pause tolerances, or counts marked members.
+    Silence(super::SilenceMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -436,7 +438,9 @@ impl SessionMessage {
             SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
                 Version::SIXTH
             }
-            SessionMessage::Transfer(_) | SessionMessage::State(_) => Version::SEVENTH,
+            SessionMessage::Transfer(_) | SessionMessage::State(_) | SessionMessage::Silence(_) => {
+                Version::SEVENTH
+            }
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

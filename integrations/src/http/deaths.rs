@@ -117,6 +117,9 @@ pub struct EvidenceJson {
     jurors: Vec<JurorJson>,
     /// The probe results of the seeds that voted for the death.
     seeds: Vec<SeedFindingJson>,
+    /// The pause tolerance that the member had stated, in milliseconds. Absent if it had none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_tolerance_ms: Option<u64>,
     /// The time of each stage.
     stages: StagesJson,
     /// When each node learned of the death. At most 100 nodes are queried; nodes without a record are omitted.
@@ -125,7 +128,11 @@ pub struct EvidenceJson {
 
 impl EvidenceJson {
     /// Combines the evidence with the time at which each node learned of the death.
-    pub fn new(evidence: Evidence, confirmed: Vec<(String, Timestamp)>) -> Self {
+    pub fn new(
+        evidence: Evidence,
+        pause_tolerance: Option<std::time::Duration>,
+        confirmed: Vec<(String, Timestamp)>,
+    ) -> Self {
         let Evidence { dead, epoch, cause, reporter, jurors, ballot: _, seeds, stages } = evidence;
         let juror = |JurorVote { juror, dead, at }| {
             let address = juror.address.to_string();
@@ -147,6 +154,7 @@ impl EvidenceJson {
             reporter: reporter.map(|address| address.to_string()),
             jurors: jurors.into_iter().map(juror).collect(),
             seeds: seeds.into_iter().map(found).collect(),
+            pause_tolerance_ms: pause_tolerance.map(|time| time.as_millis() as u64),
             stages: StagesJson {
                 suspected: suspected.as_ref().map(Timestamp::to_string),
                 reported: reported.as_ref().map(Timestamp::to_string),
@@ -202,7 +210,7 @@ pub(crate) async fn death(
     let unknown =
         || Problem::not_found(format!("no record of a death for incarnation {number}; see /v1/deaths"));
     let (tombstone, _) = shared.ended().await?.find(is_match).ok_or_else(unknown)?;
-    let evidence = *shared.seeds().evidence(tombstone.id).await?.ok_or_else(unknown)?;
+    let (evidence, tolerance) = shared.seeds().evidence(tombstone.id).await?.ok_or_else(unknown)?;
     let status = shared.seeds().any_status().await?;
     let view = shared.view()?;
     let confirmed = query_confirmation_times(
@@ -212,7 +220,7 @@ pub(crate) async fn death(
         tombstone.id,
     )
     .await;
-    Ok(Json(EvidenceJson::new(evidence, confirmed)))
+    Ok(Json(EvidenceJson::new(evidence, tolerance, confirmed)))
 }
 
 /// Whether the member died, as opposed to leaving or being replaced.

@@ -1,6 +1,7 @@
 //! Queries the seeds for data that only they have: history, evidence, status and the candidates of shard groups.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use coterie_common::history::{HistoryPart, HistoryQuery};
@@ -77,13 +78,23 @@ impl<'a> SeedClient<'a> {
         Ok(all.into_values().rev().collect())
     }
 
-    /// Fetches the evidence for the death of `dead`, if the seed still has it.
-    pub(crate) async fn evidence(self, dead: MemberId) -> Result<Option<Box<Evidence>>, Problem> {
+    /// Fetches the evidence for the death of `dead` and its pause tolerance, if the seed still has them.
+    pub(crate) async fn evidence(
+        self,
+        dead: MemberId,
+    ) -> Result<Option<(Evidence, Option<Duration>)>, Problem> {
         let is_answer = |message| match message {
             SessionMessage::Evidence(evidence) => Some(evidence),
             _ => None,
         };
-        self.request(SessionMessage::EvidenceRequest(dead), is_answer).await
+        let (evidence, mut session) =
+            self.request_with_session(SessionMessage::EvidenceRequest(dead), is_answer).await?;
+        let Some(evidence) = evidence else { return Ok(None) };
+        let tolerances = session
+            .pause_tolerances(Some(dead))
+            .await
+            .map_err(|failure| Problem(StatusCode::SERVICE_UNAVAILABLE, failure.to_string()))?;
+        Ok(Some((*evidence, tolerances.get(&dead).copied())))
     }
 
     /// Fetches the departures from the first seed that answers.

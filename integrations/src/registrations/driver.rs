@@ -187,7 +187,7 @@ async fn keep_probing(store: Registrations, id: RegistrationId, serial: u64, pro
             Err(CheckFailure { reason, .. }) => (Health::Unhealthy, reason),
         };
         let now = store.0.clock.now();
-        let health = results.handle(now, found);
+        let health = results.handle(now, found, results.tracker.is_held(now) && is_service_down(&store, &id));
         let has_failed = found == Health::Unhealthy;
         let is_held = !has_failed && results.tracker.is_held(now);
         let output =
@@ -199,6 +199,14 @@ async fn keep_probing(store: Registrations, id: RegistrationId, serial: u64, pro
         }
         sleep(if results.tracker.is_starting() { start_retry.next_delay() } else { probe.interval }).await;
     }
+}
+
+/// Returns whether a service that depends on the checks of `id` has no available instance. All depend on those of the node.
+fn is_service_down(store: &Registrations, id: &RegistrationId) -> bool {
+    let table = store.table();
+    let mut affected =
+        table.registrations.values().filter(|it| it.id != Node && (it.id == *id || *id == Node));
+    affected.any(|it| store.0.host.is_service_down(&it.definition.service))
 }
 
 /// Turns the results of a probe into the health of its check. The first result counts at once.
@@ -216,10 +224,10 @@ impl ProbeResults {
         ProbeResults { tracker, health: Health::Unhealthy, failures: 0, degraded_fall: probe.degraded_fall }
     }
 
-    pub(super) fn handle(&mut self, now: Instant, found: Health) -> Health {
+    pub(super) fn handle(&mut self, now: Instant, found: Health, is_service_down: bool) -> Health {
         let has_passed = found != Health::Unhealthy;
         self.failures = if has_passed { 0 } else { self.failures.saturating_add(1) };
-        self.health = match self.tracker.handle_result(now, has_passed) {
+        self.health = match self.tracker.handle_result(now, has_passed, is_service_down) {
             Some(HealthChange::Healthy) => found,
             Some(HealthChange::Unhealthy { .. }) => Health::Unhealthy,
             None if self.health == Health::Unhealthy => Health::Unhealthy,

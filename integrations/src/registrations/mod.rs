@@ -51,6 +51,9 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
     /// Returns the peer's plain services, and whether it is draining.
     fn advertisement(&self) -> Advertisement;
 
+    /// Returns whether the catalog has no available instance of `service`.
+    fn is_service_down(&self, service: &str) -> bool;
+
     /// Starts the peer's maintenance mode without waiting.
     fn start_draining(&self) -> Result<(), ServiceError>;
 

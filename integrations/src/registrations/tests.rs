@@ -43,6 +43,10 @@ impl InstanceHost for Host {
         Advertisement::default()
     }
 
+    fn is_service_down(&self, _: &str) -> bool {
+        false
+    }
+
     fn start_draining(&self) -> Result<(), ServiceError> {
         unreachable!("the table never drains the peer")
     }
@@ -354,7 +358,7 @@ fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
     let run = |options: Value, found: &[Health]| {
         let check = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap();
         let mut results = ProbeResults::new(&check.probe.unwrap());
-        found.iter().map(|found| results.handle(Instant::START, *found)).collect::<Vec<_>>()
+        found.iter().map(|found| results.handle(Instant::START, *found, false)).collect::<Vec<_>>()
     };
     let found = [Degraded, Healthy, Unhealthy, Unhealthy, Unhealthy, Healthy, Healthy];
     let expected = [Degraded, Healthy, Healthy, Degraded, Unhealthy, Unhealthy, Healthy];

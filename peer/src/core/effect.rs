@@ -228,6 +228,11 @@ pub enum Input {
         /// The connection.
         connection: ConnectionId,
     },
+    /// This host has ended a connection because it made no progress.
+    ConnectionTimedOut {
+        /// The connection.
+        connection: ConnectionId,
+    },
     /// The shell closed a connection because the other end reads too slowly. This is not evidence of a death.
     SendQueueOverflowed {
         /// The connection.

@@ -19,6 +19,8 @@
 //! shard_groups this peer's candidacies and shards              changes topics
 //! scope        the scope under which this member was admitted
 //! rejoin       whether the view is complete enough to serve
+//! cut_off      whether the seeds have lost most of the view
+//! tolerance    this peer's pause tolerance, and its last pause
 //! ```
 //!
 //! A module reads only the modules listed beside it, and returns any result that concerns another. Only `routes` passes
@@ -31,6 +33,7 @@ pub mod config;
 mod console;
 mod context;
 mod counters;
+mod cut_off;
 mod demo;
 mod effect;
 mod elections;
@@ -51,6 +54,7 @@ mod seeds;
 mod services;
 mod shard_groups;
 mod token;
+mod tolerance;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -105,6 +109,9 @@ pub struct Peer {
     /// Until when that stop then waits for the seeds to commit the failures of work, or to send an offered admission.
     report_deadline: Option<Instant>,
     rejoin: Rejoin,
+    cut_off: cut_off::CutOff,
+    tolerance: tolerance::ToleranceSender,
+    own_pause: tolerance::OwnPause,
     /// Whether the application reads the catalog.
     reads_services: bool,
     demo: Demo,
@@ -136,6 +143,9 @@ impl Peer {
             stop_deadline: None,
             report_deadline: None,
             rejoin: Rejoin::default(),
+            cut_off: cut_off::CutOff::default(),
+            tolerance: tolerance::ToleranceSender::default(),
+            own_pause: tolerance::OwnPause::default(),
             reads_services: true,
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
@@ -152,10 +162,12 @@ impl Peer {
     pub fn step(&mut self, now: Instant, input: Input) -> Vec<Effect> {
         // A deadline that was already past when it was set does not indicate a stall.
         let expected_wake = self.deadline.max(self.cx.now);
+        let last_step = self.cx.now;
         self.cx.begin_step(now);
         // Detect a stall first, so that pings left unanswered during it do not count as missed.
         if let Some(stall) = self.failure.handle_wake(&mut self.cx, expected_wake) {
             self.seeds.handle_stall(now, stall);
+            self.own_pause.record(now, last_step, stall);
         }
         self.check_lease_lapse();
         self.handle_input(input);
@@ -195,6 +207,7 @@ impl Peer {
             .min(self.services_deadline())
             .min(self.instances_deadline())
             .min(self.token_deadline())
+            .min(self.tolerance_deadline())
             .min(self.shard_groups_deadline());
         let gossip = if self.membership.id().is_some() { self.gossip.deadline(now) } else { Instant::NEVER };
         own.min(modules).min(gossip).min(demo).min(rejoin).min(warnings).min(requests)

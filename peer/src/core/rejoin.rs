@@ -5,13 +5,15 @@
 //! member of the former view is back with its services, and otherwise with the period. A recovery that keeps all members
 //! needs no rule of its own, because its first view already has them.
 //!
+//! The same applies after the seeds have removed or marked this peer together with most others (`cut_off`).
+//!
 //! A peer that first joins during a seed's period has no former view, and so waits for a whole period.
 
 use std::collections::BTreeMap;
 
 use coterie_common::rejoin::RejoinPeriod;
 use coterie_common::{
-    Address, Catalog, Certainty, Change, Epoch, Event, Instant, MemberId, RunId, Timeouts, View,
+    Address, Catalog, Certainty, Change, Endpoint, Epoch, Event, Instant, MemberId, RunId, Timeouts, View,
 };
 
 /// The state of this peer's rejoin period.
@@ -26,6 +28,8 @@ struct Wait {
     stale_epoch: Option<Epoch>,
     /// Whether the epochs were reset. The seeds may then list members from an older copy, which have yet to rejoin.
     is_reset: bool,
+    /// Whether the history continues, and the seeds have only failed to reach the members.
+    is_cut_off: bool,
     /// The epoch of the view that was last compared with `former`.
     compared: Option<Epoch>,
     /// `None` while members cannot rejoin, as far as this peer knows.
@@ -38,6 +42,7 @@ struct FormerMember {
     run_id: RunId,
     has_advertisement: bool,
     has_instances: bool,
+    was_available: bool,
 }
 
 impl Rejoin {
@@ -58,12 +63,26 @@ impl Rejoin {
             let has_instances = !catalog.registered_by(member.id).is_empty();
             (
                 member.id.address,
-                FormerMember { id: member.id, run_id: member.life, has_advertisement, has_instances },
+                FormerMember {
+                    id: member.id,
+                    run_id: member.life,
+                    has_advertisement,
+                    has_instances,
+                    was_available: is_available(catalog, member.id),
+                },
             )
         });
         let former = self.0.take().map_or_else(|| Some(members.collect()), |wait| wait.former);
         let stale_epoch = keeps_view.then_some(view.epoch);
-        self.0 = Some(Wait { former, stale_epoch, is_reset: !keeps_view, compared: None, period: None });
+        self.0 = Some(Wait { former, stale_epoch, is_reset: !keeps_view, ..Wait::default() });
+    }
+
+    /// Starts withholding the views after `view`, because the seeds have lost this peer and most others.
+    pub(crate) fn handle_cut_off(&mut self, view: &View, catalog: &Catalog) {
+        if !self.is_withholding() {
+            self.handle_new_history(view, catalog, true);
+            self.0.get_or_insert_default().is_cut_off = true;
+        }
     }
 
     /// Extends the period while members arrive, and stops waiting for those that the seeds have seen depart.
@@ -75,6 +94,10 @@ impl Rejoin {
         let Some(former) = &mut wait.former else { return };
         for change in changes {
             let address = match change.event {
+                Event::Left(id) if wait.is_cut_off => Some(id.address),
+                Event::Died(id, _) if wait.is_cut_off => {
+                    former.get(&id.address).filter(|member| member.id != id).map(|_| id.address)
+                }
                 // A restore reports the former members in these two ways. Only a later incarnation has really departed.
                 Event::Left(id) | Event::Died(id, Certainty::Forgotten) => {
                     former.get(&id.address).filter(|member| member.id != id).map(|_| id.address)
@@ -116,17 +139,31 @@ impl Rejoin {
     }
 }
 
+fn is_available(catalog: &Catalog, member: MemberId) -> bool {
+    catalog.endpoints_of(member).iter().any(Endpoint::is_available)
+}
+
 impl Wait {
     fn are_all_back(&self, view: &View, catalog: &Catalog) -> bool {
         let is_back = |former: &FormerMember| {
             view.at(former.id.address).is_some_and(|member| {
                 let must_rejoin = self.is_reset && member.life == former.run_id && member.life != RunId::NONE;
+                // A marked member has its records, but none of its instances is available.
+                let is_marked = self.is_cut_off && former.was_available && !is_available(catalog, member.id);
                 !must_rejoin
+                    && !is_marked
                     && (!former.has_advertisement || catalog.advertised_by(member.id).is_some())
                     && (!former.has_instances || !catalog.registered_by(member.id).is_empty())
             })
         };
-        self.former.as_ref().is_some_and(|former| former.values().all(is_back))
+        // The first pushes of an outage may have depleted the withheld catalog, so a fuller one replaces it.
+        let is_fuller = |former: &BTreeMap<Address, FormerMember>| {
+            view.members().filter(|it| is_available(catalog, it.id)).count()
+                > former.values().filter(|it| it.was_available).count()
+        };
+        self.former
+            .as_ref()
+            .is_some_and(|former| former.values().all(is_back) || (self.is_cut_off && is_fuller(former)))
     }
 }
 

@@ -10,7 +10,7 @@ use coterie_common::clock::Clock;
 use coterie_common::election::{InvalidName, check_name};
 use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX, TAG_BYTES_MAX};
 use coterie_common::net::Failure;
-use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration};
+use coterie_common::net::options::{HostPort, NodeArgs, parse, parse_duration, parse_pause_tolerance};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::startup::Startup;
@@ -131,6 +131,14 @@ pub struct MemberArgs {
     #[arg(long, value_name = "TIME", env = "COTERIE_JOIN_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = "Membership")]
     join_timeout: Option<Duration>,
+
+    /// Stay a member through a pause or a network outage of this length, up to 60s [example: 6s]
+    ///
+    /// A silent member leaves service discovery at once, but keeps its leaderships and shards for this time. A crash is
+    /// detected as quickly as without it. It needs cluster version 7, and has no effect if the seeds grant leases.
+    #[arg(long, value_name = "TIME", env = "COTERIE_PAUSE_TOLERANCE", value_parser = parse_pause_tolerance)]
+    #[arg(help_heading = "Membership")]
+    pause_tolerance: Option<Duration>,
 }
 
 /// Run a peer: a cluster member that gossips with its neighbours and detects their failures
@@ -348,6 +356,7 @@ impl MemberArgs {
                 ping_misses: node.ping_misses.unwrap_or_else(|| node.network.ping_misses()),
                 patience: node.timeouts(),
                 join_timeout: self.join_timeout,
+                pause_tolerance: self.pause_tolerance.unwrap_or_default(),
                 token,
                 token_file: self.token_file.clone(),
                 ..Config::default()

@@ -91,6 +91,10 @@ impl InstanceHost for PeerHost {
         self.0.services().desired()
     }
 
+    fn is_service_down(&self, service: &str) -> bool {
+        self.0.services().is_down(service)
+    }
+
     fn start_draining(&self) -> Result<(), ServiceError> {
         self.0.services().update_with_notes(|own, notes| {
             own.is_draining = true;

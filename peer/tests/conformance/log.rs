@@ -108,10 +108,12 @@ impl Log {
                 );
             }
             "tag" => self.update(port, [("role".to_owned(), tag.to_owned())].into()),
-            "advertise" => {
+            "advertise" | "mark" => {
                 let member = self.members[&port].id;
-                let advertisement = web(tag.parse().unwrap_or(80));
-                self.set_services(ServiceUpdate::new(member, 1, advertisement));
+                let mut advertisement = web(tag.parse().unwrap_or(80));
+                advertisement.services.values_mut().for_each(|service| service.is_healthy = kind != "mark");
+                let last = self.services.get(&port).map_or(0, |(last, _)| last.sequence);
+                self.set_services(ServiceUpdate::new(member, last + 1, advertisement));
             }
             "campaign" => self.set_campaigns(port, &[1]),
             "grant" => self.group.grant(self.members[&port].id, tag.parse().unwrap()),

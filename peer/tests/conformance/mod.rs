@@ -233,6 +233,9 @@ impl Program {
             "id" => self.peer.incarnation().iter().map(|it| it.0.to_string()).collect(),
             "resets" => vec![self.resets.to_string()],
             "services" => catalog.instances("web").map(|instance| short(instance.member)).collect(),
+            "available" => {
+                catalog.available("web").iter().map(|it| it.member.address.port().to_string()).collect()
+            }
             "active" => vec![if self.is_active { "yes" } else { "no" }.to_owned()],
             "leader" => {
                 let leaders = self.peer.known_leaders();

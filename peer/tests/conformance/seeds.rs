@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::message::{
-    CloseReason, ContentDigest, Joiner, Lease, LogPosition, OwnAction, Registration, SeedId, SeedMetrics,
-    SeedStatus, SessionMessage, TransferMessage,
+    CloseReason, ContentDigest, Joiner, Lease, LogPosition, MarkCount, OwnAction, Registration, SeedId,
+    SeedMetrics, SeedStatus, SessionMessage, SilenceMessage, TransferMessage,
 };
 use coterie_common::record::{Record, RecordAnswer};
 use coterie_common::rejoin::REJOIN_WARNING;
@@ -91,6 +91,13 @@ impl Seeds {
                     (None, "view") => log.view(),
                     (None, "seeds") => vec![log.seed_list()],
                     (None, "leaders") => log.leaders().into_iter().collect(),
+                    _ if step.option("marks").is_some() => {
+                        let (epoch, members) =
+                            (Epoch(log.epoch.0 + 1), step.option("marks").unwrap().parse().unwrap());
+                        let count =
+                            MarkCount { epoch, members, includes_receiver: true, ..MarkCount::default() };
+                        vec![SessionMessage::Silence(SilenceMessage::Marks(count))]
+                    }
                     (None, other) => panic!("unknown message {other:?}"),
                 };
                 self.send(self.slot_of(word(1).parse().unwrap()).expect("the seed has no session"), messages);

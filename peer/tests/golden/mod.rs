@@ -133,6 +133,7 @@ impl Player {
             ping_misses: 3,
             token: words.key("token-file").map(token),
             hand_over_timeout: Config::default().hand_over_timeout,
+            pause_tolerance: Duration::ZERO,
             token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: words.key("signs").is_some(),
             max_version: version(words.key("max-version").unwrap_or("1")),
@@ -405,6 +406,7 @@ impl script::Player for Player {
                     if is_json { (Wire::Json, words.from(2)) } else { (Wire::Native, words.from(1)) };
                 match words.at(0) {
                     "ended" => Input::ConnectionEnded { connection },
+                    "timed-out" => Input::ConnectionTimedOut { connection },
                     "queue-overflow" => Input::SendQueueOverflowed { connection },
                     "progress" => Input::LinkProgress { connection, progress: progress(words) },
                     "queue-drained" => Input::SendQueueDrained { connection },

@@ -118,9 +118,7 @@ impl Ballot {
         }
         match reply.rejection {
             // An abstention is final in this ballot. The seed can vote again in the retry.
-            Some(rejection)
-                if matches!(rejection.reason, RejectReason::CannotProbe | RejectReason::LeaseGranted) =>
-            {
+            Some(rejection) if rejection.reason == RejectReason::CannotProbe || is_withheld(&rejection) => {
                 self.abstained.insert(seed, rejection);
             }
             Some(rejection) => {
@@ -162,7 +160,12 @@ impl Ballot {
             Verdict::Rejected(most_common_rejection(&self.no))
         } else if self.sets.iter().any(|set| withheld_in(set) > set.len() - needed(set)) {
             // Without this the ballot would wait for a seed that is down, though its vote cannot make a majority.
-            Verdict::Undecided(RejectReason::LeaseGranted.into())
+            let reason = if self.waits_for_lease() {
+                RejectReason::LeaseGranted
+            } else {
+                RejectReason::PauseTolerance
+            };
+            Verdict::Undecided(reason.into())
         } else if self.sets.iter().flatten().all(|seed| self.has_answered(seed)) {
             Verdict::Undecided(most_common_rejection(&self.abstained))
         } else if now >= self.ends {
@@ -172,17 +175,19 @@ impl Ballot {
         }
     }
 
-    /// Returns the seeds that withheld their vote because they have granted a lease.
+    /// Returns the seeds that withheld their vote.
     fn withheld(&self) -> impl Iterator<Item = SeedId> {
-        self.abstained
-            .iter()
-            .filter(|(_, rejection)| rejection.reason == RejectReason::LeaseGranted)
-            .map(|(seed, _)| *seed)
+        self.abstained.iter().filter(|(_, rejection)| is_withheld(rejection)).map(|(seed, _)| *seed)
     }
 
     /// Returns whether a seed withheld its vote because it has granted a lease.
     pub(crate) fn waits_for_lease(&self) -> bool {
-        self.withheld().next().is_some()
+        self.abstained.values().any(|rejection| rejection.reason == RejectReason::LeaseGranted)
+    }
+
+    /// Returns whether a seed withheld its vote because of the member's pause tolerance.
+    pub(crate) fn waits_for_tolerance(&self) -> bool {
+        self.abstained.values().any(|rejection| rejection.reason == RejectReason::PauseTolerance)
     }
 
     /// Returns the yes votes received so far, for the log entry.
@@ -218,6 +223,11 @@ impl Ballot {
     pub fn ends(&self) -> Instant {
         self.ends
     }
+}
+
+/// Returns whether the seed would vote yes, but must wait first.
+fn is_withheld(rejection: &Rejection) -> bool {
+    matches!(rejection.reason, RejectReason::LeaseGranted | RejectReason::PauseTolerance)
 }
 
 /// Returns the most common rejection. Compares reasons only, because the details may differ between seeds. A tie goes

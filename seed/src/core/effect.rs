@@ -96,6 +96,8 @@ pub enum Input {
     SessionProgress(SessionId, coterie_common::transfer::Progress),
     /// A session has ended. The core may already have closed and forgotten it.
     SessionClosed(SessionId),
+    /// Like `SessionClosed`, if the remote host has closed or reset the connection.
+    SessionHungUp(SessionId),
     /// The outbound connection to another seed completed its handshake, so this seed can send to it. Messages may
     /// already have arrived on the inbound connection.
     SeedUp {

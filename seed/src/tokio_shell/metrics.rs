@@ -128,7 +128,7 @@ pub(super) fn leader_active_gauge(
 
 /// Returns the gauge that counts the unreachable members.
 pub(super) fn unreachable_gauge(failures: &Failures) -> Metric {
-    let help = "Number of members that a majority of the seeds has failed to reach, and whose removal waits for a lease";
+    let help = "Number of members that a majority of the seeds has failed to reach, and whose removal waits for a lease or pause tolerance";
     Metric::gauge("members_unreachable", help, failures.unreachable.len() as u64)
 }
 

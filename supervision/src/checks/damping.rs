@@ -3,6 +3,9 @@
 //! Each change is a log entry that reaches every member. Rise and fall counts absorb single results, but not a service
 //! that alternates slowly. A service that keeps failing is therefore held unhealthy for longer each time. Nothing
 //! delays the change to unhealthy.
+//!
+//! When a shared dependency fails, the holds of all instances coincide. An instance therefore skips its hold if its service
+//! has no available instance.
 
 use std::time::Duration;
 
@@ -19,6 +22,9 @@ const HOLD_MAX: Duration = Duration::from_secs(120);
 
 /// How long a service must stay healthy until its earlier failures no longer count.
 const STABLE_AFTER: Duration = Duration::from_secs(120);
+
+/// The shortest time between two skipped holds. It bounds the log entries of a service whose only instance flaps.
+const SKIP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A change of a service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,13 +61,27 @@ pub struct HealthTracker {
     /// How often the service has become unhealthy since it was last stable.
     failures: u32,
     holds: Backoff,
+    /// Whether the service had no available instance at some check since the last failed one, or at that one. The first
+    /// instance that returns then does not keep the others out, and get all their traffic.
+    is_needed: bool,
+    /// The earliest time at which a hold may be skipped.
+    next_skip: Instant,
 }
 
 impl HealthTracker {
     /// Creates a tracker that needs `fall` consecutive failures to become unhealthy, and `rise` passes to return.
     pub fn new(rise: u32, fall: u32) -> Self {
         let holds = Backoff::new(HOLD_FIRST, HOLD_MAX);
-        HealthTracker { rise, fall, state: State::Starting, streak: 0, failures: 0, holds }
+        HealthTracker {
+            rise,
+            fall,
+            state: State::Starting,
+            streak: 0,
+            failures: 0,
+            holds,
+            is_needed: false,
+            next_skip: Instant::START,
+        }
     }
 
     /// Returns whether no check has passed yet.
@@ -74,13 +94,26 @@ impl HealthTracker {
         matches!(self.state, State::Unhealthy { held_until } if now < held_until)
     }
 
-    /// Records the result of a check, and returns the change that it causes.
-    pub fn handle_result(&mut self, now: Instant, has_passed: bool) -> Option<HealthChange> {
+    /// Records the result of a check, and returns the change that it causes. `is_service_down` is whether the
+    /// catalog has no available instance of the service.
+    pub fn handle_result(
+        &mut self,
+        now: Instant,
+        has_passed: bool,
+        is_service_down: bool,
+    ) -> Option<HealthChange> {
+        self.is_needed = is_service_down || (self.is_needed && has_passed);
         let is_healthy = matches!(self.state, State::Healthy { .. });
         self.streak = if has_passed == is_healthy { 0 } else { self.streak.saturating_add(1) };
         let change = match self.state {
             State::Starting if has_passed => HealthChange::Healthy,
             State::Unhealthy { held_until } if self.streak >= self.rise && now >= held_until => {
+                HealthChange::Healthy
+            }
+            State::Unhealthy { .. }
+                if self.streak >= self.rise && self.is_needed && now >= self.next_skip =>
+            {
+                self.next_skip = now + SKIP_INTERVAL;
                 HealthChange::Healthy
             }
             State::Healthy { since } if self.streak >= self.fall => {
@@ -115,9 +148,14 @@ mod tests {
     }
 
     /// Feeds one result per second, `+` for a pass. Returns `H` and `U` for the changes, and `.` for no change.
+    /// `P` and `F` are a pass and a failure while the service has no available instance.
     fn changes(rise: u32, fall: u32, results: &str) -> String {
         let mut tracker = HealthTracker::new(rise, fall);
-        let step = |(second, result)| match tracker.handle_result(at(second), result == '+') {
+        let step = |(second, result)| match tracker.handle_result(
+            at(second),
+            matches!(result, '+' | 'P'),
+            result.is_alphabetic(),
+        ) {
             Some(HealthChange::Healthy) => 'H',
             Some(HealthChange::Unhealthy { .. }) => 'U',
             None => '.',
@@ -141,6 +179,20 @@ mod tests {
     }
 
     #[test]
+    fn hold_is_skipped_if_the_service_was_down_at_the_last_failure_or_since() {
+        assert_eq!(changes(1, 1, "+-+-+-+P"), "HUHUHU.H");
+        assert_eq!(changes(1, 1, "+-+-+-F+"), "HUHUHU.H");
+        assert_eq!(changes(1, 1, "+-+-+F-+"), "HUHUHU..");
+        assert_eq!(changes(2, 1, "+-++-++FPP"), "HU.HU.HU.H");
+    }
+
+    #[test]
+    fn only_instance_skips_one_hold_in_ten_seconds() {
+        let all = changes(1, 1, &"PF".repeat(500));
+        assert_eq!(all[100..].matches('H').count(), 90);
+    }
+
+    #[test]
     fn hold_runs_during_an_outage() {
         assert_eq!(changes(1, 1, "+-+-+------+"), "HUHUHU.....H");
     }
@@ -151,9 +203,10 @@ mod tests {
         let mut second = 0;
         let stable = STABLE_AFTER.as_secs();
         let holds = [1, 1, 1, 1, 1, 1, 1, 1, stable - 1, stable, 1, 1].map(|healthy_for| {
-            assert_eq!(tracker.handle_result(at(second), true), Some(HealthChange::Healthy));
+            assert_eq!(tracker.handle_result(at(second), true, false), Some(HealthChange::Healthy));
             second += healthy_for;
-            let Some(HealthChange::Unhealthy { hold }) = tracker.handle_result(at(second), false) else {
+            let Some(HealthChange::Unhealthy { hold }) = tracker.handle_result(at(second), false, false)
+            else {
                 panic!("a failure must take effect at once");
             };
             second += hold.as_secs();

@@ -6,7 +6,7 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 31] = [
+const LAYERS: [(&str, &[&str]); 33] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -24,6 +24,8 @@ const LAYERS: [(&str, &[&str]); 31] = [
     ("peer/src/core/scope", &["context"]),
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
+    ("peer/src/core/cut_off", &[]),
+    ("peer/src/core/tolerance", &["resend"]),
     ("peer/src/core/lost_work", &[]),
     ("peer/src/core/failed_numbers", &[]),
     ("peer/src/core/pauses", &[]),

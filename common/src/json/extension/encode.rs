@@ -8,7 +8,9 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{List, split};
 use super::{Id, JsonService};
-use crate::message::{CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage, TransferMessage};
+use crate::message::{
+    CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage, SilenceMessage, TransferMessage,
+};
 use crate::record::{RecordAnswer, TopicChanges, TopicUpdate};
 use crate::shard_group::ShardChanges;
 use crate::{
@@ -108,6 +110,10 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
         SessionMessage::Transfer(TransferMessage::Digest(digest)) => {
             json!({"type": "COTERIE_DIGEST", "epoch": digest.epoch, "digest": format!("{:016x}", digest.hash)})
         }
+        SessionMessage::Silence(SilenceMessage::Marks(count)) => json!({
+            "type": "COTERIE_MARKS", "epoch": count.epoch, "members": count.members,
+            "includes_receiver": count.includes_receiver,
+        }),
         SessionMessage::Leads(leads) => json!({"type": "COTERIE_LEADS", "leads": leads}),
         SessionMessage::Confirmed { member, epoch, is_member } => {
             with_id(json!({"type": "COTERIE_CONFIRMED", "epoch": epoch, "is_member": is_member}), *member)

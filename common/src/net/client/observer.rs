@@ -1,5 +1,6 @@
 //! A session with a seed, for a client that is not a member.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -8,13 +9,15 @@ use tokio::time::timeout;
 use crate::clock::Clock;
 use crate::limits::TRANSFER_PAUSE_MAX;
 use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
-use crate::message::{Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage};
+use crate::message::{
+    Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage, SilenceMessage,
+};
 use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::shard_group::GroupSummary;
-use crate::{Address, Build, Instant, Message, Token, Version, Wire};
+use crate::{Address, Build, Instant, MemberId, Message, Token, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -286,6 +289,23 @@ impl Observer {
         };
         self.failures = Failures::default();
         self.request(SessionMessage::ShardGroupsRequest, is_answer).await
+    }
+
+    /// Requests the pause tolerance of `member`, or those of all members. There are none below cluster version 7.
+    ///
+    /// Call it after another request, whose answer shows the seed's version.
+    pub async fn pause_tolerances(
+        &mut self,
+        member: Option<MemberId>,
+    ) -> Result<BTreeMap<MemberId, Duration>, Failure> {
+        if !self.supports(Version::SEVENTH) {
+            return Ok(BTreeMap::new());
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Silence(SilenceMessage::Tolerances(all)) => Some(all),
+            _ => None,
+        };
+        self.request(SessionMessage::Silence(SilenceMessage::TolerancesRequest(member)), is_answer).await
     }
 
     /// Requests the seed's status and events of the history. There are none below cluster version 6.

@@ -321,6 +321,15 @@ pub fn parse_lease(text: &str) -> Result<Duration, String> {
     parse_duration_within(text, &LEASE_RANGE)
 }
 
+/// Parses a pause tolerance, and checks its range. Zero means none.
+pub fn parse_pause_tolerance(text: &str) -> Result<Duration, String> {
+    match parse_any_duration(text) {
+        Ok(time) if time <= crate::limits::PAUSE_TOLERANCE_MAX => Ok(time),
+        Ok(_) => Err(format!("must be at most {:?}", crate::limits::PAUSE_TOLERANCE_MAX)),
+        Err(_) => Err("expected a duration with a unit, such as 6s".to_owned()),
+    }
+}
+
 /// Parses a log file pattern, and rejects unknown placeholders.
 fn parse_log_file(text: &str) -> Result<String, String> {
     let known = PLACEHOLDERS.iter().fold(text.to_owned(), |left, placeholder| left.replace(placeholder, ""));

@@ -11,6 +11,7 @@ mod warnings;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -186,10 +187,22 @@ where
     let arrival = Arrival::new(Arc::clone(&meter));
     let is_new = buffered.is_none();
     let frames = buffered.unwrap_or_default();
-    let reader = Reader { key, read, arrival, is_new, frames, auth, remote_key, inbox, message_bytes_max };
+    let timed_out = Arc::clone(&outbox.timed_out);
+    let reader = Reader {
+        key,
+        read,
+        arrival,
+        is_new,
+        frames,
+        auth,
+        remote_key,
+        inbox,
+        message_bytes_max,
+        timed_out: Arc::clone(&timed_out),
+    };
     tokio::spawn(reader.run(Arc::clone(&closing), outbox.recall()));
     tokio::spawn(async move {
-        write(key, writer, (meter, queue), lanes, drained).await;
+        write(key, writer, (meter, queue), lanes, drained, timed_out).await;
         closing.notify_one();
     });
     outbox
@@ -208,6 +221,7 @@ struct Reader<K> {
     remote_key: Option<PublicKey>,
     inbox: Inbox<K>,
     message_bytes_max: usize,
+    timed_out: Arc<AtomicBool>,
 }
 
 impl<K: Copy> Reader<K> {
@@ -284,13 +298,16 @@ impl<K: Copy> Reader<K> {
                 read = self.arrival.read(&mut self.read, self.frames.buffer(), is_inside) => read,
                 () = expire(&mut limit) => return Err(NO_MESSAGE.to_owned()),
             };
+            if matches!(read, Read::TooSlow | Read::TimedOut) {
+                self.timed_out.store(true, Ordering::Relaxed);
+            }
             match read {
                 Read::More => {}
                 Read::Progress(progress) => {
                     let _ = self.inbox.usual.try_send((self.key, ConnectionEvent::Progress(progress)));
                 }
                 Read::TooSlow => return Err("did not finish sending a message in time".to_owned()),
-                Read::Ended => return Ok(None),
+                Read::Ended | Read::TimedOut => return Ok(None),
             }
         }
     }

@@ -106,6 +106,8 @@ pub struct Outbox {
     abort: Arc<Notify>,
     remote: Option<Address>,
     is_from_this_host: bool,
+    /// Set by the reader or the writer before the connection ends.
+    pub(super) timed_out: Arc<AtomicBool>,
 }
 
 /// The error for a full outbox, which means that the remote end is not reading.
@@ -127,7 +129,10 @@ impl Outbox {
         let others = VecDeque::new();
         let lanes =
             Lanes { sent, urgent, others, unwritten: Arc::clone(&unwritten), abort: Arc::clone(&abort) };
-        (Outbox { queue, unwritten, closing, abort, remote, is_from_this_host }, lanes)
+        (
+            Outbox { queue, unwritten, closing, abort, remote, is_from_this_host, timed_out: Arc::default() },
+            lanes,
+        )
     }
 
     /// Returns the remote address, formatted for messages.
@@ -214,6 +219,11 @@ impl Outbox {
         self.unwritten.yields_between_fragments.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether this host has ended the connection because it made no progress.
+    pub fn has_timed_out(&self) -> bool {
+        self.timed_out.load(Ordering::Relaxed)
+    }
+
     /// Closes the connection at once, and discards the queued frames.
     pub fn abort(&self) {
         self.abort.notify_one();
@@ -283,6 +293,7 @@ pub(super) async fn write<K: Copy>(
     (meter, queue): (Arc<Meter>, SendQueue),
     lanes: Lanes,
     inbox: mpsc::Sender<(K, ConnectionEvent)>,
+    timed_out: Arc<AtomicBool>,
 ) {
     let abort = Arc::clone(&lanes.abort);
     let delivery = Delivery { meter, queue, unwritten: Arc::clone(&lanes.unwritten), begun: Notify::new() };
@@ -293,8 +304,8 @@ pub(super) async fn write<K: Copy>(
         drop(inbox.try_send((key, ConnectionEvent::Progress(progress))));
     };
     tokio::select! {
-        () = write_all(key, write, lanes, inbox, &delivery.begun) => {}
-        () = delivery.follow(report) => {}
+        () = write_all(key, write, lanes, inbox, &delivery.begun, &timed_out) => {}
+        () = delivery.follow(report) => timed_out.store(true, Ordering::Relaxed),
         () = extend_ack_timeout(queue, progressed) => {}
         () = abort.notified() => {}
     }
@@ -363,12 +374,19 @@ impl Delivery {
     }
 }
 
+/// Returns whether the kernel has given up its retransmissions. It reports the last ICMP error in place of the timeout.
+pub(super) fn is_kernel_timeout(error: &io::Error) -> bool {
+    use std::io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+    matches!(error.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
+}
+
 async fn write_all<K: Copy>(
     key: K,
     mut write: WriteHalf,
     mut lanes: Lanes,
     inbox: &mpsc::Sender<(K, ConnectionEvent)>,
     begun: &Notify,
+    timed_out: &AtomicBool,
 ) {
     let mut gathered = BytesMut::new();
     while let Some(first) = lanes.next().await {
@@ -393,7 +411,9 @@ async fn write_all<K: Copy>(
             }
             next = if end.is_some() || gathered.len() >= WRITE_BYTES { None } else { lanes.next_waiting() };
         }
-        if write_batch(&mut write, &gathered, begun).await.is_err() {
+        if let Err(error) = write_batch(&mut write, &gathered, begun).await {
+            // The kernel reports an error once, so the reader sees only an end.
+            timed_out.fetch_or(is_kernel_timeout(&error), Ordering::Relaxed);
             return;
         }
         lanes.unwritten.remove(frames, gathered.len());

@@ -24,7 +24,7 @@ export const blockedElections = (cluster) => {
   return [...new Set(all.flat())].filter((name) => 2 * all.filter((names) => names.includes(name)).length >= all.length);
 };
 
-/** Returns the addresses of the members that the seeds cannot reach, and whose removal waits for a lease. */
+/** Returns the addresses of the members that the seeds cannot reach, and whose removal waits for a lease or pause tolerance. */
 export const unreachableMembers = ({ seeds }) => seeds?.unreachable ?? [];
 
 /** Returns the names of the elections whose last candidate has failed, unless the page already knows a new leader. */

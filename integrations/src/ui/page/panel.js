@@ -152,7 +152,7 @@ export class Panel {
   /** What is to be said of a member but that it is well. */
   #stateOf({ name, state }) {
     if (this.#cluster.diverged.includes(name)) return state === 'well' ? DIVERGED : `${state}; ${DIVERGED}`;
-    if (state === 'unreachable') return 'unreachable; its removal waits for its lease';
+    if (state === 'unreachable') return 'unreachable; its removal waits for its lease or pause tolerance';
     if (state !== 'well') return state;
     const late = this.#cluster.agreement?.behind.find(({ address }) => address === name);
     if (late) return late.epoch === null ? 'no seed session' : `at epoch ${late.epoch}`;

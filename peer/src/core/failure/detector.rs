@@ -179,6 +179,11 @@ impl Detector {
         self.restart(now);
     }
 
+    /// Discards the estimate from which the timeouts follow.
+    pub(super) fn forget_round_trips(&mut self) {
+        self.round_trips = RoundTrips::new(self.wire, self.misses_allowed);
+    }
+
     /// Restarts the idle period without recording a frame.
     pub(super) fn restart(&mut self, now: Instant) {
         self.quiet_from = now;

@@ -125,6 +125,14 @@ impl LinkMonitor {
         }
     }
 
+    /// Replaces the round-trip estimate of a link with a new sample.
+    pub(super) fn measure_again(&mut self, cx: &mut Context, link: &Link) {
+        let detector = self.detector(link.id);
+        detector.forget_round_trips();
+        let nonce = detector.send_untracked_ping(cx.now);
+        cx.send(link.connection, Message::Ping { nonce });
+    }
+
     /// Removes the detector of a closed link.
     pub(super) fn end(&mut self, id: MemberId) {
         let detector = self.detectors.remove(&id);

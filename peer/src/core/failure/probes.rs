@@ -35,7 +35,7 @@ use crate::core::overlay::Overlay;
 /// The maximum number of requests that wait for one probe. It exceeds the size of a jury (a guess).
 const WAITING_REQUESTS_MAX: Knob<usize> = Knob::new("WAITING_REQUESTS_MAX", 64);
 
-/// The probe budget of a healthy peer: concurrent probes of eight connections each, and connections for twice as many
+/// The probe budget of a healthy peer: concurrent probes, and connections for about twice as many
 /// probes per second (initial estimates).
 const ALLOWANCE: Knob<Allowance> = Knob::new("ALLOWANCE", Allowance { probes: 16, connections: 256 });
 

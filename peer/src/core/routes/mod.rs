@@ -11,6 +11,7 @@ mod instances;
 mod membership;
 mod neighbours;
 mod records;
+mod rejoin;
 mod relocation;
 mod rollback;
 mod scope;
@@ -18,6 +19,7 @@ mod seeds;
 mod services;
 mod shard_groups;
 mod token;
+mod tolerance;
 
 use bytes::Bytes;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
@@ -48,6 +50,13 @@ impl Peer {
                     // Record the break first, because it shortens the connect timeout of the suspicion's probe.
                     self.failure.handle_link_broken(self.cx.now, id);
                     self.suspect(id, Cause::ConnectionLost);
+                }
+            }
+            Input::ConnectionTimedOut { connection } => {
+                // This is only silence. A break would end the neighbour's pause tolerance.
+                if let Some(id) = self.overlay.handle_connection_ended(&mut self.cx, connection) {
+                    self.failure.handle_link_closed(id);
+                    self.suspect(id, Cause::PingsMissed);
                 }
             }
             Input::SendQueueOverflowed { connection } => {
@@ -146,6 +155,7 @@ impl Peer {
         if self.membership.is_stopped() {
             return;
         }
+        self.poll_tolerance();
         self.poll_topics();
         self.poll_shard_groups();
         if self.membership.is_stopped() {

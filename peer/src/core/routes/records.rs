@@ -66,6 +66,9 @@ impl Peer {
             (RecordKind::ShardGroups, Err(rejection)) => {
                 self.shard_groups.handle_rejected(cx, topics, sequence, &rejection);
             }
+            (RecordKind::PauseTolerance, Ok(_)) => self.tolerance.handle_committed(sequence),
+            // The update is valid, so a later attempt can succeed.
+            (RecordKind::PauseTolerance, Err(_)) => {}
             (RecordKind::Instances, result) => self.instances.handle_answer(cx.now, sequence, result),
         }
     }

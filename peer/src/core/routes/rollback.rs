@@ -9,6 +9,7 @@ use coterie_common::{CatalogUpdate, Ended, Epoch, EventLine, Incarnation, Leader
 
 use crate::core::Counter;
 use crate::core::Peer;
+use crate::core::cut_off::CutOff;
 use crate::core::effect::{Effect, LossReason, SeedSlot};
 use crate::core::seeds::{Comparison, Part, PartEpochs, Rollback};
 use crate::core::topics::Topics;
@@ -88,6 +89,7 @@ impl Peer {
                 self.topics.handle_history_read(seed);
                 self.elections.handle_history_read();
                 self.shard_groups.handle_history_read();
+                self.tolerance.repeat();
             }
             Some(Comparison::Removed) => self.handle_own_removal(epoch, member.incarnation, 1),
             Some(Comparison::Diverged) => self.reset_epochs(epoch),
@@ -174,6 +176,9 @@ impl Peer {
         services: Option<&CatalogUpdate>,
     ) {
         let had_view = self.membership.view().epoch != Epoch(0);
+        if had_view && roster.epoch > self.membership.view().epoch {
+            self.check_cut_off(&self.membership.view().difference(&roster.view(), ended));
+        }
         let from = self.seeds.name_of(seed);
         let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
         if delta.is_some() {
@@ -188,20 +193,6 @@ impl Peer {
             }
         }
         self.handle_view_delta(delta);
-    }
-
-    /// Ends the rejoin period if it is due, and warns while it lasts.
-    pub(super) fn poll_rejoin(&mut self) {
-        if !self.rejoin.is_withholding() {
-            return;
-        }
-        let is_served = self.membership.is_member() && self.has_seed_quorum();
-        let (now, timeouts) = (self.cx.now, self.cx.config.timeouts());
-        self.rejoin.poll(now, timeouts, is_served, self.membership.view(), self.services.catalog());
-        let reason = || {
-            "it serves its former members and services, if any, until the members have rejoined".to_owned()
-        };
-        self.cx.set_warning("this peer's view is incomplete", self.rejoin.is_withholding().then(reason));
     }
 
     /// Handles a rollback that the seeds' view at epoch `theirs` proves.
@@ -243,6 +234,8 @@ impl Peer {
         self.elections.handle_cluster_changed(&mut self.cx);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::ClusterChanged);
         self.topics.forget_history();
+        self.tolerance.repeat();
+        self.cut_off = CutOff::default();
         if !is_successor {
             self.services.forget_history();
             self.instances.forget_history();

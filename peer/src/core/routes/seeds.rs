@@ -3,7 +3,9 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{CloseReason, CompactChange, Relay, SessionMessage, TransferMessage};
+use coterie_common::message::{
+    CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
+};
 use coterie_common::transfer::PROGRESS_NONCE;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
@@ -124,9 +126,10 @@ impl Peer {
                     &digest,
                 );
             }
+            SessionMessage::Silence(SilenceMessage::Marks(count)) => self.cut_off.handle_marks(count),
             SessionMessage::List(roster) => self.handle_list(seed, &roster),
             SessionMessage::Rejected { dead, rejection } => {
-                self.failure.handle_report_rejected(&mut self.cx, dead, &rejection);
+                self.failure.handle_report_rejected(&mut self.cx, &self.overlay, dead, &rejection);
             }
             SessionMessage::Dial(address) => {
                 self.overlay.repair(&mut self.cx, &self.membership, address);
@@ -235,6 +238,7 @@ impl Peer {
             | SessionMessage::ShardGroups(_)
             | SessionMessage::History(_)
             | SessionMessage::State(_)
+            | SessionMessage::Silence(SilenceMessage::TolerancesRequest(_) | SilenceMessage::Tolerances(_))
             | SessionMessage::SeedsRequest
             | SessionMessage::Transfer(
                 TransferMessage::Hold | TransferMessage::Fetch(_) | TransferMessage::DigestRequest,
@@ -256,6 +260,9 @@ impl Peer {
         if previous > known || (epoch > known && !self.services.expand_pending(seed)) {
             // Applying them out of order could keep a member that ended in the gap.
             return self.request_missed_changes(seed);
+        }
+        if epoch > known {
+            self.check_cut_off(&changes);
         }
         let services = self.services.take_pending(seed).filter(|_| epoch > known);
         let delta = self.membership.apply_changes(epoch, changes);
@@ -351,6 +358,8 @@ impl Peer {
         self.cx.count(Counter::OwnRemovals);
         self.handle_records_dropped();
         self.membership.log_declared_dead(&mut self.cx, incarnation, epoch);
+        self.explain_own_removal();
+        self.cut_off.set_removed(true);
         self.drop_links();
         let pause = self.membership.begin_rejoin(&mut self.cx, removed_count);
         // The sessions stay open, but the seeds must learn the new member ID.

@@ -27,6 +27,20 @@ impl SeedSessions {
         slot.version.min(slot.cluster_version) >= version
     }
 
+    /// Returns the highest cluster version that a seed with a quorum has announced on its current session.
+    pub(crate) fn cluster_version(&self) -> Option<Version> {
+        self.open()
+            .map(|seed| self.slots.get(seed))
+            .filter(|slot| slot.is_ready)
+            .map(|slot| slot.cluster_version)
+            .max()
+    }
+
+    /// Returns the shortest lease that a seed has announced on its latest session.
+    pub(crate) fn lease(&self) -> Option<std::time::Duration> {
+        self.slots.lease()
+    }
+
     /// Returns whether some seed knows this member, and each that does [has reached](Self::has_reached) `version`.
     pub(crate) fn have_all_reached(&self, version: Version) -> bool {
         self.introduced().next().is_some() && self.introduced().all(|seed| self.has_reached(seed, version))

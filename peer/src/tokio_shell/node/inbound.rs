@@ -207,12 +207,17 @@ impl Node {
             }
             ConnectionEvent::Ended(error) => {
                 let remote = connection.outbox.remote();
+                let has_timed_out = connection.outbox.has_timed_out();
                 self.remove_connection(id);
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     self.connection_warnings.report(self.clock.now(), &remote, &error);
                 }
-                self.step(Input::ConnectionEnded { connection: id });
+                self.step(if has_timed_out {
+                    Input::ConnectionTimedOut { connection: id }
+                } else {
+                    Input::ConnectionEnded { connection: id }
+                });
             }
         }
     }

@@ -44,6 +44,8 @@ struct Progress {
     instance_inputs: u64,
     /// The last of those times whose instances the seeds have accepted completely.
     accepted_input: u64,
+    /// Whether the published catalog is kept while members rejoin.
+    is_catalog_kept: bool,
 }
 
 /// The application's end: it changes this peer's advertisement and reads the catalog.
@@ -59,6 +61,16 @@ impl Services {
     /// stays while the seeds have no quorum or members are rejoining. The receiver closes when the peer stops.
     pub fn catalog(&self) -> watch::Receiver<Option<Arc<Catalog>>> {
         self.catalog.clone()
+    }
+
+    /// Returns whether this peer has a catalog in which `service` has no available instance. A catalog that it keeps while
+    /// members rejoin counts as such, because the seeds may have none.
+    pub fn is_down(&self, service: &str) -> bool {
+        let is_kept = self.progress.borrow().is_catalog_kept;
+        self.catalog
+            .borrow()
+            .as_ref()
+            .is_some_and(|catalog| is_kept || catalog.available_endpoints(service).is_empty())
     }
 
     /// Asks the seeds to push each withdrawal of an instance at once, for as long as this peer runs. Until then they
@@ -300,6 +312,7 @@ impl ServiceChannels {
             self.catalog.send_replace(Some(Arc::clone(catalog)));
         }
         let progress = Progress {
+            is_catalog_kept: core.complete_catalog().is_none(),
             revisions: self.revisions,
             advertisement: core.services_outcome(),
             refused_services: core.refused_services(),

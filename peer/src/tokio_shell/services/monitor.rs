@@ -49,7 +49,11 @@ impl Monitor {
             let failure =
                 self.check.run(SocketAddr::new(member.ip(), self.instance.port), timeout).await.err();
             let now = clock.now();
-            let change = health.handle_result(now, failure.is_none());
+            let change = health.handle_result(
+                now,
+                failure.is_none(),
+                self.handle.services().is_down(&self.instance.service),
+            );
             // A service starts unhealthy, so its failures change only the reason, up to the first one that has connected.
             if change.is_some() || is_starting {
                 self.publish(change == Some(HealthChange::Healthy), failure.as_ref().map(|it| it.kind));

@@ -111,6 +111,13 @@ impl BallotLimiter {
         is_allowed
     }
 
+    /// Like `try_acquire`, but leaves half of each limit to other ballots.
+    pub(super) fn try_acquire_spare(&mut self, now: Instant, limit: BallotLimit, open: usize) -> bool {
+        let has_spare_rate = now >= self.window_end
+            || self.max_per_timeout(now, limit).is_none_or(|max| self.opened * 2 < max);
+        has_spare_rate && self.try_acquire(now, limit, open * 2)
+    }
+
     /// Returns the lower of the two rate limits, or `None` if neither applies.
     fn max_per_timeout(&self, now: Instant, limit: BallotLimit) -> Option<usize> {
         if now >= self.limited_until {
@@ -210,6 +217,10 @@ mod tests {
         assert!((0..32).all(|open| limiter.try_acquire(Instant::START, limit, open)));
         assert!(!limiter.try_acquire(Instant::START, limit, 32));
         assert!(limiter.try_acquire(Instant::START, limit, 31), "one ballot has closed");
+        assert!(
+            limiter.try_acquire_spare(Instant::START, limit, 15)
+                && !limiter.try_acquire_spare(Instant::START, limit, 16)
+        );
     }
 
     #[test]

@@ -48,6 +48,9 @@ use crate::core::request::RequestId;
 pub(super) const DEATHS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("DEATHS_WAIT", (Duration::from_micros(250), Duration::from_millis(500)));
 
+/// The usual time between the votes that end a round and the last seed's probe result.
+const LAST_VOTE_MARGIN: Duration = Duration::from_millis(20);
+
 /// The open death ballots, at most one per member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deaths {
@@ -176,7 +179,8 @@ impl Deaths {
 
     /// Returns the members whose queued ballots should start now. Broken connections come first and are not limited,
     /// because one connection may be conclusive. Silent members follow, longest waiting first, as far as the limit
-    /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones.
+    /// allows. An undecided ballot rejoins the end of the queue, so it does not delay newer ones. Ballots that wait
+    /// for a pause tolerance go last, because their members get no traffic any more.
     #[must_use]
     pub(crate) fn poll_due(&mut self, cx: &Context, limit: BallotLimit) -> Vec<MemberId> {
         self.polled_at = cx.now;
@@ -186,7 +190,7 @@ impl Deaths {
             match open.state {
                 BallotState::Waiting(until) if until > cx.now => {}
                 BallotState::Waiting(_) if open.cause.is_break() => due.push(*dead),
-                BallotState::Waiting(until) => silent.push((until, *dead)),
+                BallotState::Waiting(until) => silent.push((open.ballot.waits_for_tolerance(), until, *dead)),
                 BallotState::Voting | BallotState::Passed(_) | BallotState::Proposed => {}
             }
         }
@@ -195,11 +199,14 @@ impl Deaths {
         }
         silent.sort_unstable();
         let voting = self.open.values().filter(|open| open.is_voting_on_silence()).count();
-        let allowed = silent
-            .into_iter()
-            .zip(voting..)
-            .take_while(|(_, voting)| self.limiter.try_acquire(cx.now, limit, *voting));
-        due.extend(allowed.map(|((_, dead), _)| dead));
+        let allowed = silent.into_iter().zip(voting..).take_while(|((is_tolerated, ..), voting)| {
+            if *is_tolerated {
+                self.limiter.try_acquire_spare(cx.now, limit, *voting)
+            } else {
+                self.limiter.try_acquire(cx.now, limit, *voting)
+            }
+        });
+        due.extend(allowed.map(|((_, _, dead), _)| dead));
         due
     }
 
@@ -315,6 +322,15 @@ impl Deaths {
                         );
                     }
                     open.schedule_retry(cx);
+                    if open.ballot.waits_for_tolerance() {
+                        // The next round needs new probes. A connection that broke during this one may end the tolerance.
+                        let pause = if open.broke_since {
+                            Duration::ZERO
+                        } else {
+                            PROBE_REUSE_TIME.get() + LAST_VOTE_MARGIN
+                        };
+                        open.state = BallotState::Waiting(cx.now + pause);
+                    }
                     if open.ballot.waits_for_lease()
                         && let BallotState::Waiting(until) = &mut open.state
                     {
@@ -414,6 +430,11 @@ impl Deaths {
         self.open
             .get(&dead)
             .is_some_and(|open| matches!(open.state, BallotState::Waiting(_) | BallotState::Voting))
+    }
+
+    /// Returns whether a ballot about `dead` is undecided, and no broken connection was reported.
+    pub(crate) fn is_undecided_on_silence(&self, dead: MemberId) -> bool {
+        self.is_undecided(dead) && !self.open[&dead].cause.is_break()
     }
 
     /// Returns the members with an open ballot.

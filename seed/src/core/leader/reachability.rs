@@ -131,6 +131,32 @@ impl ReachabilityBallots {
         proposals
     }
 
+    /// Opens a ballot on clearing the mark of a member that has shown a sign of life, unless one has just opened.
+    #[must_use]
+    pub(crate) fn open_clearing(
+        &mut self,
+        cx: &Context,
+        numbers: &mut BallotNumbers,
+        registry: &Registry,
+        member: MemberId,
+    ) -> Option<ReachabilityProposal> {
+        let change = registry.marks().next_change(member);
+        let new = new_ballot(cx, registry, member);
+        let own = self
+            .open
+            .range((member, BallotId { term: 0, number: 0 })..)
+            .take_while(|((id, _), _)| *id == member);
+        let last = own.map(|(_, open)| open).filter(|(subject, _)| *subject == change).last();
+        if !change.is_reachable
+            || last.is_some_and(|(_, last)| new.ends().since(last.ends()) < CLEARING_BACKOFF.get().0)
+        {
+            return None;
+        }
+        let ballot = numbers.next();
+        self.open.insert((member, ballot), (change, new));
+        Some(ReachabilityProposal { ballot, change })
+    }
+
     /// Returns the number of open ballots.
     pub(super) fn len(&self) -> usize {
         self.open.len()

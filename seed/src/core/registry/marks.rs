@@ -1,6 +1,6 @@
 //! The marks on members that a majority of the seeds has failed to reach.
 //!
-//! With leases, a removal waits until the member's lease has ended. A mark does not wait, so it may change nothing that a
+//! A removal waits for the member's lease or pause tolerance. A mark does not wait, so it may change nothing that a
 //! lease protects. It only makes the member's instances unavailable and keeps new shards away from it.
 
 use std::collections::BTreeMap;
@@ -40,6 +40,12 @@ impl Marks {
     /// Returns the index of the entry that last set or cleared the mark of `member`, or 0.
     pub fn changed_at(&self, member: MemberId) -> Epoch {
         self.unreachable.get(&member).or(self.cleared.get(&member)).copied().unwrap_or_default()
+    }
+
+    /// Returns the number of members of the view at `epoch` that are marked, or whose mark was cleared after it.
+    pub fn count_since(&self, epoch: Epoch) -> usize {
+        let cleared = self.cleared.iter().filter(|(_, at)| **at > epoch);
+        self.unreachable.iter().chain(cleared).filter(|(member, _)| member.incarnation.0 <= epoch.0).count()
     }
 
     /// Returns the only change that can be applied to `member` next.

@@ -31,6 +31,7 @@ mod succession;
 #[cfg(test)]
 mod test_cluster;
 mod tokens;
+mod tolerances;
 mod tombstones;
 mod voters;
 
@@ -55,6 +56,7 @@ pub use records::Records;
 pub(super) use seed_set::SeedSet;
 pub use shard_groups::ShardGroups;
 pub use succession::{restored_from, successor_index, successor_of};
+pub use tolerances::Tolerances;
 
 use capacity::ViewSize;
 use elections::Elections;
@@ -313,7 +315,7 @@ impl Registry {
                 Record::Instances(_) | Record::InstanceChanges(_) => {
                     self.update_instances(index, member, update, changes)
                 }
-                Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
+                Record::ShardGroups(_) | Record::FailingShardGroups(_) | Record::PauseTolerance(_) => {
                     self.update_record(index, member, update)
                 }
             },

@@ -13,6 +13,7 @@ use super::record_store::{EntryContext, RecordStore};
 use super::sections::{section, take_section};
 use super::shard_groups::{ShardGroups, ShardMove};
 use super::tokens::known_tokens::Bounds;
+use super::tolerances::Tolerances;
 
 /// The name of the snapshot's section with the sequence numbers.
 const SEQUENCES: &str = "record sequences";
@@ -27,6 +28,7 @@ pub struct Records {
     sequences: BTreeMap<(MemberId, RecordKind), u64>,
     shard_groups: ShardGroups,
     instances: Instances,
+    tolerances: Tolerances,
 }
 
 impl Records {
@@ -34,6 +36,7 @@ impl Records {
         match kind {
             RecordKind::ShardGroups => &self.shard_groups,
             RecordKind::Instances => &self.instances,
+            RecordKind::PauseTolerance => &self.tolerances,
         }
     }
 
@@ -41,12 +44,18 @@ impl Records {
         match kind {
             RecordKind::ShardGroups => &mut self.shard_groups,
             RecordKind::Instances => &mut self.instances,
+            RecordKind::PauseTolerance => &mut self.tolerances,
         }
     }
 
     /// Returns the shard groups.
     pub fn shard_groups(&self) -> &ShardGroups {
         &self.shard_groups
+    }
+
+    /// Returns the pause tolerances.
+    pub fn tolerances(&self) -> &Tolerances {
+        &self.tolerances
     }
 
     pub(super) fn instances(&self) -> &Instances {
@@ -69,6 +78,7 @@ impl Records {
                 Record::ShardGroups(_) | Record::FailingShardGroups(_) => {
                     self.shard_groups.update(index, member, &update.record, bounds);
                 }
+                Record::PauseTolerance(millis) => self.tolerances.set(member.id, *millis),
                 Record::Instances(instances) => {
                     self.instances.update(index, member.id, update.sequence, instances, budget, bounds);
                 }

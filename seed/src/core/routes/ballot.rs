@@ -39,6 +39,7 @@ impl Seed {
             MeshMessage::ReachabilityProposal(proposal) => {
                 self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, from, proposal);
             }
+            MeshMessage::MemberReturned(member) => self.handle_member_returned(member),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),
             MeshMessage::Vote(reply) => self.handle_vote(reply),
@@ -360,7 +361,12 @@ impl Seed {
         loop {
             // Close the rejected ballots first, to make room for queued ones.
             for (dead, rejection) in self.leader.deaths.poll_verdicts(&mut self.cx, &self.registry) {
-                self.reject_death(dead, &rejection);
+                if rejection.reason == RejectReason::Alive && self.is_within_tolerance(dead) {
+                    self.reject_death(dead, &Rejection::returned_from_pause());
+                    self.handle_member_returned(dead);
+                } else {
+                    self.reject_death(dead, &rejection);
+                }
             }
             let limit = self.ballot_limit();
             let due = self.leader.deaths.poll_due(&self.cx, limit);

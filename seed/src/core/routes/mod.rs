@@ -23,6 +23,7 @@ mod revocation;
 mod round_trips;
 mod seed_set;
 mod session;
+mod silence;
 mod startup;
 mod state;
 mod tokens;
@@ -47,7 +48,10 @@ impl Seed {
     pub(super) fn handle_input(&mut self, input: Input) {
         match input {
             Input::Wake => {}
-            Input::Session { session, wire, message } => self.handle_session(session, wire, message),
+            Input::Session { session, wire, message } => {
+                self.handle_session(session, wire, message);
+                self.notice_return(session);
+            }
             Input::Operator { session, wire, actor } => self.handle_operator(session, wire, actor),
             Input::SessionDrained(session) => {
                 self.sessions.handle_drained(&mut self.cx, &self.registry, &self.presence, session);
@@ -56,6 +60,7 @@ impl Seed {
                 self.sessions.handle_progress(&mut self.cx, session, progress);
             }
             Input::SessionClosed(session) => self.sessions.forget(session),
+            Input::SessionHungUp(session) => self.handle_hang_up(session),
             Input::SeedUp { seed, directory_id, address, key_changes } => {
                 self.handle_seed_up(seed, directory_id, address, key_changes);
             }

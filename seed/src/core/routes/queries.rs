@@ -145,6 +145,7 @@ impl Seed {
         if is_too_often || !self.leadership.has_known_leader() {
             return self.cx.count(Counter::RequestsDropped);
         }
+        self.announce_marks(id, self.sessions.member_on(id), epoch);
         self.sessions.send_changes_since(&mut self.cx, &self.registry, &self.presence, id, epoch);
     }
 

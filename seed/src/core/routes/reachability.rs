@@ -1,4 +1,5 @@
-//! Routes that mark a member as unreachable while its removal waits for a lease, and that clear the mark.
+//! Routes that mark a member as unreachable while its removal waits for a lease or a pause tolerance, and that clear
+//! the mark.
 //!
 //! ```text
 //! leader                                          seed
@@ -12,9 +13,7 @@
 //!   | Reachability entry -----------------------> |   publishes the member's own health again
 //! ```
 
-use coterie_common::message::{
-    MeshMessage, Reachability, ReachabilityProposal, SeedId, Subject, Vote, VoteReply,
-};
+use coterie_common::message::{MeshMessage, Reachability, ReachabilityProposal, Subject, Vote, VoteReply};
 use coterie_common::{Epoch, EventLine, Version};
 
 use crate::core::Seed;
@@ -29,7 +28,7 @@ impl Seed {
         let Subject::Death(member) = death.vote.subject else { return None };
         let is_needed = death.vote.finding.is_dead() == Some(true)
             && self.registry.version() >= Version::SIXTH
-            && self.can_hold_lease(member)
+            && (self.can_hold_lease(member) || self.has_pause_tolerance(member))
             && !self.registry.marks().is_unreachable(member);
         is_needed.then(|| {
             let subject = Subject::Reachability(self.registry.marks().next_change(member));
@@ -54,17 +53,17 @@ impl Seed {
         let limit = (self.voter.probe_capacity(&self.cx, &self.registry).probes as usize).div_ceil(2);
         let Leader { reachability, numbers, deaths, .. } = &mut self.leader;
         for proposal in reachability.poll_clearing(&self.cx, numbers, &self.registry, deaths, limit) {
-            for seed in self.registry.voters() {
-                self.send_reachability_proposal(seed, proposal);
-            }
+            self.send_reachability_proposal(proposal);
         }
     }
 
-    fn send_reachability_proposal(&mut self, to: SeedId, proposal: ReachabilityProposal) {
-        if to == self.leadership.me() {
-            self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, to, proposal);
-        } else if self.leadership.versions_of(&self.cx, to).max >= Version::SIXTH {
-            self.cx.send_to_seed(to, MeshMessage::ReachabilityProposal(proposal));
+    pub(super) fn send_reachability_proposal(&mut self, proposal: ReachabilityProposal) {
+        for to in self.registry.voters() {
+            if to == self.leadership.me() {
+                self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, to, proposal);
+            } else if self.leadership.versions_of(&self.cx, to).max >= Version::SIXTH {
+                self.cx.send_to_seed(to, MeshMessage::ReachabilityProposal(proposal));
+            }
         }
     }
 
@@ -89,6 +88,7 @@ impl Seed {
                     .log(line.with("incarnation", member.incarnation).with("epoch", self.registry.epoch()));
             }
         }
+        self.handle_marks_changed(changes);
         if self.leadership.leads() {
             let valid = records.iter().filter(|record| changes.contains(&record.change));
             self.leader.deaths.limiter.record_reachability(self.cx.now, valid, self.registry.members().len());

@@ -10,7 +10,7 @@ use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
     Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
-    SessionMessage, StateMessage, TransferMessage,
+    SessionMessage, SilenceMessage, StateMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -83,6 +83,7 @@ impl Seed {
                 | SessionMessage::ReportsRequest
                 | SessionMessage::ShardGroupsRequest
                 | SessionMessage::TokensRequest
+                | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
                 | SessionMessage::History(HistoryMessage::Request(_))
                 | SessionMessage::BackupRequest { .. }
         );
@@ -196,6 +197,7 @@ impl Seed {
                 self.handle_state_request(id, index);
             }
             SessionMessage::State(StateMessage::Digest { .. }) => self.cx.count(Counter::FramesOutOfPlace),
+            SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
@@ -284,7 +286,12 @@ impl Seed {
         match message {
             TransferMessage::Hold => self.sessions.hold_view(id),
             TransferMessage::Fetch(epoch) => match self.sessions.handle_fetch(id, *epoch) {
-                Some(member) => self.answer_admitted(id, member),
+                Some(member) => {
+                    if let Some(epoch) = epoch {
+                        self.announce_marks(id, None, *epoch);
+                    }
+                    self.answer_admitted(id, member);
+                }
                 None => self.cx.count(Counter::FramesOutOfPlace),
             },
             TransferMessage::DigestRequest if self.sessions.member_on(id).is_some() => {
@@ -308,6 +315,7 @@ impl Seed {
 
     fn handle_open(&mut self, id: SessionId, member: MemberId, run_id: RunId, epoch: Epoch) {
         if self.sessions.check_open(&mut self.cx, &self.registry, id, member, run_id) {
+            self.announce_marks(id, Some(member), epoch);
             self.sessions.handle_open(&mut self.cx, &self.registry, &self.presence, id, member, epoch);
             self.grant_for_last_ping(id);
         }
@@ -356,6 +364,9 @@ impl Seed {
             return self.sessions.send(&mut self.cx, id, rejected);
         };
         self.cx.log(report.line(report.dead, reporter.address));
+        if self.may_be_timeout(id, &report) {
+            report.cause = Cause::PingsMissed;
+        }
         self.forward(ForwardedRequest::Report { report, reporter }, Caller::Session(id));
     }
 

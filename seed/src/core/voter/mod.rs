@@ -21,6 +21,7 @@ mod joiner;
 mod leases;
 mod probes;
 mod revocations;
+mod tolerance;
 mod vote;
 
 use std::cmp::Ordering;
@@ -45,6 +46,7 @@ use cast::CastVotes;
 use leases::Leases;
 use probes::{ProbePurpose, ProbeResult, SeedProbes};
 use revocations::Revocations;
+use tolerance::SilentMembers;
 use vote::{vote, vote_on_death, vote_on_joiner};
 
 use crate::core::Counter;
@@ -82,6 +84,7 @@ pub(crate) struct Voter {
     health: LocalHealth,
     leases: Leases,
     revocations: Revocations,
+    silent_members: SilentMembers,
 }
 
 /// The state outside the voter on which a vote depends.
@@ -201,16 +204,22 @@ impl Voter {
         if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
             cx.count(Counter::VotesAliveByRecentTraffic);
             let found = ProbeResult { finding: Finding::Alive, ..ProbeResult::unprobed(cx.now) };
-            return Some(vote_on_death(cx.now, me, &proposal, found));
+            return Some(self.vote_on_death(cx, inputs, &proposal, found));
         }
         let found = self
             .probes
             .recent(cx.now, target)
-            .filter(|found| found.stays_fresh(cx.now, cx.config.timeouts()));
+            .filter(|found| found.stays_fresh(cx.now, cx.config.timeouts()))
+            // Silence from before a break cannot end a tolerance, but a new probe can.
+            .filter(|found| {
+                found.follows_a_break
+                    || !proposal.cause.is_break()
+                    || self.pause_tolerance(cx, registry, member.id).is_none()
+            });
         match found.map(|found| found.unless_received(last_received)) {
             // A probe that could not be made is repeated, because a port or file descriptor may be free by now.
             Some(found) if found.is_reusable(cx.now, proposal.cause) => {
-                Some(vote_on_death(cx.now, me, &proposal, found))
+                Some(self.vote_on_death(cx, inputs, &proposal, found))
             }
             Some(_) | None => {
                 let order = self.probe_order(cx, target, member.wire, conditions_for(proposal.cause));
@@ -219,6 +228,45 @@ impl Voter {
                 (!is_probed).then_some(abstention)
             }
         }
+    }
+
+    /// Returns the vote on a death. It is withheld while the member's pause tolerance lasts.
+    fn vote_on_death(
+        &mut self,
+        cx: &Context,
+        inputs: VoteInputs<'_>,
+        proposal: &DeathProposal,
+        found: ProbeResult,
+    ) -> VoteReply {
+        let mut reply = vote_on_death(cx.now, inputs.me, proposal, found);
+        if let Some(tolerance) = self.pause_tolerance(cx, inputs.registry, proposal.dead) {
+            let answered = (found.finding == Finding::Alive).then_some(found.ended);
+            if let Some(at) = answered.max(self.last_traffic(cx.now, inputs, proposal)) {
+                self.silent_members.record_alive(at, proposal.dead);
+            }
+            if self.silent_members.is_tolerated(proposal, found, tolerance) {
+                reply.rejection = Some(RejectReason::PauseTolerance.into());
+            }
+        }
+        reply
+    }
+
+    /// Returns the observations of the members with a pause tolerance, to add to them.
+    pub(crate) fn silent_members(&mut self) -> &mut SilentMembers {
+        &mut self.silent_members
+    }
+
+    /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member need not ask for them.
+    pub(crate) fn pause_tolerance(
+        &self,
+        cx: &Context,
+        registry: &Registry,
+        member: MemberId,
+    ) -> Option<Duration> {
+        let tolerance = *registry.records().tolerances().current().get(&member)?;
+        let takes_leases = !cx.config.lease.is_zero()
+            && (registry.member(member)?.wire == Wire::Native || self.has_ever_granted(member));
+        (!takes_leases).then_some(tolerance)
     }
 
     /// Probes an unreachable member. Neither a cached result nor the member's own messages can clear its mark.
@@ -409,7 +457,7 @@ impl Voter {
             }
             ProbePurpose::Death(leader, proposal) => {
                 let found = found.unless_received(self.last_traffic(now, inputs, &proposal));
-                Some(ProbeOutcome::Vote { leader, reply: vote_on_death(now, me, &proposal, found) })
+                Some(ProbeOutcome::Vote { leader, reply: self.vote_on_death(cx, inputs, &proposal, found) })
             }
             ProbePurpose::Reachability(leader, ReachabilityProposal { ballot, change }) => {
                 let reply = || vote(now, me, ballot, Subject::Reachability(change), found, None);

@@ -59,6 +59,8 @@ pub(super) struct ProbeResult {
     pub(super) ended: Instant,
     /// Whether a broken connection was known when the probe began. If not, an alive finding may predate the break.
     pub(super) follows_a_break: bool,
+    /// Whether the target's host accepted a connection.
+    pub(super) has_connected: bool,
 }
 
 impl ProbeResult {
@@ -71,6 +73,7 @@ impl ProbeResult {
             began: now,
             ended: now,
             follows_a_break: false,
+            has_connected: false,
         }
     }
 
@@ -236,7 +239,14 @@ impl SeedProbes {
         let is_inconclusive =
             evaluated == Finding::Silent && health.is_silence_local(now) && !follows_a_break;
         let finding = if is_inconclusive { Finding::CannotProbe } else { evaluated };
-        let found = ProbeResult { finding, host, began, ended, follows_a_break };
+        let found = ProbeResult {
+            finding,
+            host,
+            began,
+            ended,
+            follows_a_break,
+            has_connected: connect_time.is_some(),
+        };
         self.table.cache(target, ended, found);
         (found, running.waiters)
     }
@@ -370,6 +380,7 @@ mod tests {
     #[test]
     fn old_alive_result_does_not_answer_new_connection_loss() {
         let alive = ProbeResult {
+            has_connected: true,
             finding: Finding::Alive,
             follows_a_break: true,
             ..ProbeResult::unprobed(Instant::START)

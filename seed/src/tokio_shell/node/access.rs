@@ -156,6 +156,7 @@ impl Access<'_> {
             | SessionMessage::CapacityRequest
             | SessionMessage::History(_)
             | SessionMessage::State(_)
+            | SessionMessage::Silence(_)
             | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {

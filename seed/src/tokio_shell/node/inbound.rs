@@ -158,6 +158,7 @@ impl Node {
                 Ok(())
             }
             ConnectionEvent::Ended(error) => {
+                let has_error = error.is_some();
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
@@ -174,7 +175,12 @@ impl Node {
                     self.set_connection_warning(seed, Some(cause.to_owned()));
                 }
                 if let Some(connection) = self.connections.remove(id) {
-                    self.handle_closed(id, connection.kind);
+                    match connection.kind {
+                        ConnectionKind::Session(_) if !has_error && !connection.outbox.has_timed_out() => {
+                            self.step(Input::SessionHungUp(SessionId(id)));
+                        }
+                        kind => self.handle_closed(id, kind),
+                    }
                 }
                 Ok(())
             }

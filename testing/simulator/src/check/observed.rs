@@ -99,6 +99,8 @@ pub enum Observed<'a> {
     LeaseConfigured { lease: Duration },
     /// Some outgoing connections of a peer are cut, until the network is healed.
     OutgoingCut { peer: Address },
+    /// A seed has seen a peer's side close a session.
+    SessionHungUp { peer: Address },
     /// A running peer had the given view when all seeds were restored, or when a recovery lost entries.
     SurvivedRestore { peer: Address, view: &'a View },
     /// A peer that ran during a restore has leaders or a shard table that the present history lacks.
@@ -167,6 +169,8 @@ pub enum Observed<'a> {
     InstancesSet { peer: Address, instances: &'a [coterie_common::ServiceInstance] },
     /// A peer's view has changed to that of `epoch`, and the peer holds this catalog with it.
     CatalogHeld { peer: Address, epoch: Epoch, catalog: &'a Catalog },
+    /// A peer serves the catalog of its new view to other programs.
+    CatalogServed { peer: Address, catalog: &'a Catalog },
     /// The application of a peer starts a candidacy in a shard group. No other candidacy of the run has this ID.
     JoiningGroup { peer: Address, id: CandidacyId, group: &'a str },
     /// An application withdraws a candidacy.

@@ -34,6 +34,7 @@ mod not_silent;
 mod old_members;
 mod one_history;
 mod overlay;
+mod pause_tolerance;
 mod proportion;
 mod renewals;
 mod restores;
@@ -71,6 +72,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<durability::Durability>::default(),
         Box::<no_unilateral_death::NoUnilateralDeath>::default(),
         Box::<accuracy::Accuracy>::default(),
+        Box::<pause_tolerance::PauseTolerance>::default(),
         Box::new(calm::Calm),
         Box::<completeness::Completeness>::default(),
         Box::<restores::Restores>::default(),

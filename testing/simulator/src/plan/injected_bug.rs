@@ -195,6 +195,8 @@ pub enum InjectedBug {
     LeaderForgesRenewals,
     /// The entries that record a member's new token are dropped.
     RenewalsDropped,
+    /// Seeds vote for the death of a marked member without waiting for its pause tolerance.
+    VotesIgnoreTolerance,
 }
 
 impl InjectedBug {
@@ -221,6 +223,7 @@ impl InjectedBug {
             InjectedBug::RecentTrafficIgnored => &[("RECENT_FRAME", 0.0), ("RECENT_TRAFFIC_WINDOW", 0.0)],
             InjectedBug::NoRemovalSlowdown => &[("REJOINS_MIN", 1e6)],
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
+            InjectedBug::VotesIgnoreTolerance => &[("TOLERATED_PERCENT", 0.0)],
             InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             InjectedBug::SummariesOmitHead => &[SMALL_CACHE],
@@ -230,13 +233,14 @@ impl InjectedBug {
 
     /// The bugs that random runs detect, each with the invariant that detects it. The other bugs need specific
     /// scenarios, such as those in `testing/simulator/tests/long/races.rs`.
-    pub const ALL: [(InjectedBug, &'static str); 51] = [
+    pub const ALL: [(InjectedBug, &'static str); 52] = [
         (InjectedBug::PushLeavesOneOut, "agreement"),
         (InjectedBug::CommittedEntryLost, "durability"),
         (InjectedBug::VoteWithoutProbe, "no_unilateral_death"),
         (InjectedBug::LeaderForgesVotes, "no_unilateral_death"),
         (InjectedBug::BroadcastsNotVerified, "delivered_as_sent"),
         (InjectedBug::ProbeTimeoutTooShort, "accuracy"),
+        (InjectedBug::VotesIgnoreTolerance, "pause_tolerance"),
         (InjectedBug::AbsenceIsIgnored, "completeness"),
         (InjectedBug::RemovalNotSent, "comeback"),
         (InjectedBug::TagUpdatesDropped, "comeback"),

@@ -15,6 +15,7 @@ mod services;
 mod shard_groups;
 pub mod swarm;
 pub mod teams;
+mod tolerances;
 pub mod trigger;
 mod versions;
 
@@ -92,6 +93,7 @@ impl Plan {
             plan.faults.sort_by_key(|(at, _)| *at);
             broadcasts::add(rng_seed, &mut plan.swarm, &mut plan.faults);
             resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
+            plan.swarm.pause_tolerances = tolerances::generate(&plan);
         }
         plan
     }

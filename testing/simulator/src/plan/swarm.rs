@@ -159,6 +159,9 @@ pub struct Swarm {
     /// The groups of peers that join with a scoped token. They need a secure cluster of the latest version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub teams: Vec<Team>,
+    /// The pause tolerance of each peer that has one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pause_tolerances: BTreeMap<usize, Duration>,
 }
 
 /// The knob multipliers that make 30 sessions behave like 10,000, and make seeds keep only a few changes.
@@ -215,6 +218,7 @@ impl Swarm {
             old_programs: BTreeMap::new(),
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
+            pause_tolerances: BTreeMap::new(),
         };
         // Sampled last, so that the plans that tests name by RNG seed do not change.
         let [copy, mistake, set_tags] = SAMPLED_LAST;
@@ -267,6 +271,7 @@ impl Swarm {
             old_programs: BTreeMap::new(),
             outdated_for: OUTDATED_FOR,
             teams: Vec::new(),
+            pause_tolerances: BTreeMap::new(),
         }
     }
 }

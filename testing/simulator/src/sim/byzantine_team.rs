@@ -110,6 +110,8 @@ fn with_forbidden_items(mut action: OwnAction) -> OwnAction {
         OwnAction::Record(RecordUpdate { record: Record::Instances(instances), .. }) => {
             instances.extend(forbidden_instances());
         }
+        // No scope restricts a tolerance.
+        OwnAction::Record(RecordUpdate { record: Record::PauseTolerance(_), .. }) => {}
         OwnAction::Record(RecordUpdate { record: Record::InstanceChanges(changes), .. }) => {
             changes.changed.extend(forbidden_instances().map(Into::into));
         }

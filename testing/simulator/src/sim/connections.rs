@@ -150,7 +150,14 @@ impl Simulation {
         let dialler = connection.ends[0].host;
         self.traffic.connections.abandon(id, side);
         if is_there {
-            self.handle_connection_end(id, side, here, purpose, dialler);
+            match (here.host, purpose) {
+                (Host::Peer(index), _) if !matches!(purpose, Purpose::Session(_)) => self.step_peer(
+                    index,
+                    here.start,
+                    PeerInput::ConnectionTimedOut { connection: ConnectionId(id) },
+                ),
+                _ => self.handle_connection_end(id, side, here, purpose, dialler),
+            }
         }
     }
 
@@ -210,6 +217,10 @@ impl Simulation {
             Packet::End => {
                 let dialler = connection.ends[0].host;
                 self.traffic.connections.close(id, side);
+                if let (Host::Seed(index), Purpose::Session(_)) = (host, purpose) {
+                    self.observe(&Observed::SessionHungUp { peer: dialler.address() });
+                    return self.step_seed(index, start, SeedInput::SessionHungUp(SessionId(id)));
+                }
                 self.handle_connection_end(id, side, end, purpose, dialler);
             }
             Packet::Message(message) => self.handle_message(id, side, end, purpose, *message),

@@ -42,6 +42,14 @@ impl Simulation {
             max_version: self.max_version(Host::Peer(index)),
             started: Timestamp::default().after(self.now.since(Instant::START)),
             hand_over_timeout: HAND_OVER_TIMEOUT,
+            pause_tolerance: self
+                .plan
+                .swarm
+                .pause_tolerances
+                .get(&index)
+                .copied()
+                .filter(|_| self.max_version(Host::Peer(index)) >= coterie_common::Version::SEVENTH)
+                .unwrap_or_default(),
             ..Config::default()
         };
         let rng_seed = self.entropy();
@@ -125,6 +133,9 @@ impl Simulation {
                 session_slot.and_then(|slot| session_cluster(&self.traffic, &self.seeds, index, slot));
             let observed = Observed::ViewChanged { peer, start, from, view, source_cluster };
             self.checker.observe(self.now, &observed);
+            if let Some(catalog) = core.complete_catalog() {
+                self.checker.observe(self.now, &Observed::CatalogServed { peer, catalog });
+            }
             if let Some(catalog) = core.catalog() {
                 self.checker.observe(self.now, &Observed::CatalogHeld { peer, epoch: view.epoch, catalog });
             }
@@ -192,9 +203,9 @@ impl Simulation {
             }
             Effect::Close(id) => {
                 self.peers[index].drop_waiting(|input| match input {
-                    Input::Frame { connection, .. } | Input::ConnectionEnded { connection } => {
-                        *connection == id
-                    }
+                    Input::Frame { connection, .. }
+                    | Input::ConnectionEnded { connection }
+                    | Input::ConnectionTimedOut { connection } => *connection == id,
                     _ => false,
                 });
                 self.send(id.0, host, Packet::End);

@@ -166,7 +166,9 @@ impl Simulation {
             }
             Effect::Close { session, reason } => {
                 self.seeds[index].process.drop_waiting(|input| match input {
-                    Input::Session { session: of, .. } | Input::SessionClosed(of) => *of == session,
+                    Input::Session { session: of, .. }
+                    | Input::SessionClosed(of)
+                    | Input::SessionHungUp(of) => *of == session,
                     _ => false,
                 });
                 self.send_to_session(session, host, Message::Close(reason));

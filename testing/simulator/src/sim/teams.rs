@@ -79,6 +79,7 @@ impl Simulation {
             SessionMessage::RecordUpdated(RecordAnswer { kind, result: Ok(refused), .. }) => match kind {
                 RecordKind::ShardGroups => ("candidacies", reasons(refused)),
                 RecordKind::Instances => ("instances", reasons(refused)),
+                RecordKind::PauseTolerance => return,
             },
             _ => return,
         };

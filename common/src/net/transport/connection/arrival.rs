@@ -11,6 +11,7 @@ use tokio::time::{Sleep, sleep};
 
 use crate::limits::FRAME_TIME_MAX;
 use crate::net::transport::meter::Meter;
+use crate::net::transport::outbox::is_kernel_timeout;
 use crate::net::transport::stream::ReadHalf;
 use crate::transfer::{Lag, PROGRESS_INTERVAL, Progress};
 
@@ -21,6 +22,8 @@ pub(super) enum Read {
     Progress(Progress),
     TooSlow,
     Ended,
+    /// The kernel has given up its retransmissions.
+    TimedOut,
 }
 
 /// The measurement of the next message.
@@ -48,7 +51,11 @@ impl Arrival {
         let mut read = pin!(from.read_buf(buffer));
         poll_fn(|cx| {
             if let Poll::Ready(count) = read.as_mut().poll(cx) {
-                return Poll::Ready(if count.unwrap_or(0) == 0 { Read::Ended } else { Read::More });
+                return Poll::Ready(match count {
+                    Ok(1..) => Read::More,
+                    Err(error) if is_kernel_timeout(&error) => Read::TimedOut,
+                    Ok(0) | Err(_) => Read::Ended,
+                });
             }
             // Bytes that yield no input are an incomplete TLS record or TLS's own traffic, so no message need follow.
             let bytes = self.meter.read() - self.counted;

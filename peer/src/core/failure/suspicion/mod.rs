@@ -400,11 +400,23 @@ impl FailureDetection {
 
     /// Handles the seeds' rejection of a report. Drops the suspicion if the suspect is alive or is not a member. After
     /// any other rejection the report is retried.
-    pub(crate) fn handle_report_rejected(&mut self, cx: &mut Context, dead: MemberId, rejection: &Rejection) {
+    pub(crate) fn handle_report_rejected(
+        &mut self,
+        cx: &mut Context,
+        overlay: &Overlay,
+        dead: MemberId,
+        rejection: &Rejection,
+    ) {
         if !self.suspicions.contains_key(&dead) {
             return;
         }
         match rejection.reason {
+            // The report was right. Neither a cool-down nor the late pongs may delay the report of the next pause.
+            RejectReason::Alive if *rejection == Rejection::returned_from_pause() => {
+                if let Some(link) = overlay.link_with(dead.address) {
+                    self.links.measure_again(cx, link);
+                }
+            }
             RejectReason::Alive => self.cool_down.begin(cx.now, dead),
             RejectReason::NotMember => {}
             _ => return cx.count(Counter::ReportsUndecided),

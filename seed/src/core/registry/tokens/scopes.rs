@@ -269,6 +269,7 @@ impl Registry {
                 refused.retain(|(number, _)| candidacies.iter().any(|it| it.number == *number));
                 refused
             }
+            Record::PauseTolerance(_) => Refusals::new(),
             Record::InstanceChanges(changes) => {
                 self.records.instances().refusals(update.member, &changes.changed, scope, self.limits())
             }

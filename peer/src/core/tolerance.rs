@@ -1,0 +1,122 @@
+//! This peer's pause tolerance: its statement to the seeds, and the advice after a removal that it did not prevent.
+
+use std::time::Duration;
+
+use coterie_common::limits::PAUSE_TOLERANCE_MAX;
+use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::{Instant, MemberId};
+
+use crate::core::resend::Resend;
+
+/// The time after a pause within which a peer reconnects and learns of its removal.
+const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
+
+/// The part of a lease that covers no pause. The last renewal can precede the pause by a second, and the next one takes time.
+pub(crate) const LEASE_MARGIN: Duration = Duration::from_secs(2);
+
+/// The progress of the statement. Its value never changes, so a repeat has the same sequence number and costs no entry.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ToleranceSender {
+    sent_as: Option<MemberId>,
+    is_committed: bool,
+    resend: Resend,
+}
+
+impl ToleranceSender {
+    /// Returns when the next update of `me` is due.
+    pub(crate) fn deadline(&self, me: MemberId) -> Instant {
+        match (self.sent_as == Some(me), self.is_committed) {
+            (false, _) => Instant::START,
+            (true, false) => self.resend.due_at(),
+            (true, true) => Instant::NEVER,
+        }
+    }
+
+    /// Returns the attempt number and the update that is due.
+    pub(crate) fn next_update(
+        &mut self,
+        now: Instant,
+        member: MemberId,
+        tolerance: Duration,
+    ) -> (usize, RecordUpdate) {
+        if self.sent_as != Some(member) {
+            *self = ToleranceSender { sent_as: Some(member), ..ToleranceSender::default() };
+        }
+        let record = Record::PauseTolerance(u32::try_from(tolerance.as_millis()).unwrap_or(u32::MAX));
+        // An answer names no member. The incarnation tells it from the answer to an earlier one.
+        (self.resend.record_attempt(now), RecordUpdate { member, sequence: member.incarnation.0, record })
+    }
+
+    pub(crate) fn handle_committed(&mut self, sequence: u64) {
+        self.is_committed |= self.sent_as.is_some_and(|member| member.incarnation.0 == sequence);
+    }
+
+    /// Makes the update due again, because the seeds may have lost it.
+    pub(crate) fn repeat(&mut self) {
+        self.sent_as = None;
+    }
+}
+
+/// The longest recent time in which this peer did not run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwnPause {
+    ended_at: Instant,
+    /// The pause began between the last step and the deadline of the next one.
+    at_least: Duration,
+    at_most: Duration,
+}
+
+impl OwnPause {
+    /// Records a step at `now` that is `late`, after one at `last_step`.
+    pub(crate) fn record(&mut self, now: Instant, last_step: Instant, late: Duration) {
+        if late > self.at_least || now.since(self.ended_at) > REMOVAL_KNOWN_WITHIN {
+            *self = OwnPause { ended_at: now, at_least: late, at_most: now.since(last_step) };
+        }
+    }
+
+    /// Returns the warning for a removal that this peer learns of at `now`, if the pause explains it. A pause of at most
+    /// `harmless` does not.
+    pub(crate) fn explain_removal(
+        self,
+        now: Instant,
+        harmless: Duration,
+        has_leases: bool,
+    ) -> Option<String> {
+        if self.at_most <= harmless || now.since(self.ended_at) > REMOVAL_KNOWN_WITHIN {
+            return None;
+        }
+        let needed = Duration::from_secs(self.at_most.as_secs() + 1) + LEASE_MARGIN * has_leases.into();
+        let remedy = match has_leases {
+            _ if needed > PAUSE_TOLERANCE_MAX => {
+                format!("--pause-tolerance and --lease cover at most {PAUSE_TOLERANCE_MAX:?}")
+            }
+            true => format!("--lease {needed:?} on the seeds covers such a pause"),
+            false => {
+                format!("--pause-tolerance {needed:?} covers such a pause (`Join::pause_tolerance` in Rust)")
+            }
+        };
+        let length = (self.at_least + self.at_most).as_secs_f64() / 2.0;
+        Some(format!("this member was removed while it was paused for about {length:.1} s; {remedy}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_long_pause_explains_a_removal() {
+        let time = Duration::from_millis;
+        let explain = |gap, after, has_leases| {
+            let (mut pause, end) = (OwnPause::default(), Instant::START + time(gap));
+            pause.record(end, Instant::START, time(gap - 200));
+            pause.record(end + time(150), end, time(120));
+            pause.explain_removal(end + time(after), time(650), has_leases).unwrap_or_default()
+        };
+        assert!(explain(2_200, 200, false).contains("about 2.1 s; --pause-tolerance 3s covers"));
+        assert!(explain(2_200, 200, true).contains("; --lease 5s on the seeds"));
+        assert!(explain(61_000, 200, false).ends_with("cover at most 60s"));
+        assert_eq!(explain(600, 200, false), "");
+        assert_eq!(explain(2_200, 10_001, false), "");
+    }
+}
