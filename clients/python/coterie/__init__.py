@@ -39,6 +39,7 @@ def join(
     leases: bool = False,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
+    pause_tolerance: float = 0,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -51,8 +52,11 @@ def join(
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
     without `cryptography`, and the first two also with older seeds.
 
+    `pause_tolerance` is the number of seconds, up to 60, for which this member may be silent and stay a member. It needs
+    `cryptography` and cluster version 7, and has no effect while the member holds a lease.
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
-    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout)
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance)
     return Member(address, seed_entries(seeds), token, timeout, options)
 
 

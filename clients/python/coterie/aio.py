@@ -94,6 +94,7 @@ async def join(
     leases: bool = False,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
+    pause_tolerance: float = 0,
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -106,9 +107,12 @@ async def join(
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
     without `cryptography`, and the first two also with older seeds.
 
+    `pause_tolerance` is the number of seconds, up to 60, for which this member may be silent and stay a member. It needs
+    `cryptography` and cluster version 7, and has no effect while the member holds a lease.
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
     started_at = time.monotonic()
-    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout)
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance)
     member = Member(seed_entries(seeds), token, options)
     for name in options.used():
         member._extension.require(f"the argument `{name}`")
@@ -124,7 +128,7 @@ async def join(
             raise ValueError(f"{member.address} cannot be a member: {member._refusal}")
         remaining = SETTLE_TIMEOUT if timeout is None else started_at + timeout - time.monotonic()
         await member._extension.signal.wait_for(member._is_settled, min(remaining, SETTLE_TIMEOUT))
-        for name in replace(options, fast_detection=False).used():
+        for name in replace(options, fast_detection=False, pause_tolerance=0).used():
             member._extension.require(f"the argument `{name}`")
     except DeadlineError:
         # A download must not extend the caller's timeout.
@@ -524,6 +528,8 @@ class Member(Features):
 
     def _end_membership(self, reason: str, keep: Optional[Session] = None) -> None:
         """Closing the sessions drops their unread answers, and each registers again."""
+        if reason == "removed":
+            self._extension.explain_removal()
         self._extension.on_removed(reason)
         self._update_shards(self._view, is_complete=False)
         for session in self._sessions.values():
@@ -726,6 +732,8 @@ class Member(Features):
                 break
         if neighbour is not None:
             self._note_link_attempt()
+        # A link that this member has timed out shows only silence. A break would end the neighbour's pause tolerance.
+        cause = "pings_missed" if connection.is_closed or connection.has_timed_out else "connection_lost"
         self._keepalive.forget(connection)
         self._close(connection)
         await self._gossip.wait_until_handled(connection)
@@ -733,7 +741,7 @@ class Member(Features):
         if self._gossip.handle_closed(connection) and neighbour is not None:
             self._settle_speech()
             if message is None or message.get("type") != "COTERIE_CLOSE":
-                await self._look_after(neighbour, "connection_lost")
+                await self._look_after(neighbour, cause)
 
     def _on_link(self, connection: Connection, neighbour: Optional[str], message: Json) -> Optional[str]:
         """A message of a neighbour; returns who that is, which its first HELLO tells."""

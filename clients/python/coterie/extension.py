@@ -32,6 +32,8 @@ from .session import Session
 from .shard_group.candidacies import Candidacies
 from .shard_group.table import KIND as SHARD_GROUPS
 from .steps import Steps
+from .tolerance import KIND as PAUSE_TOLERANCE
+from .tolerance import OwnPause, ToleranceSender
 from .topics import Topics
 from .view import Change, MemberId
 from .view_sync import Host, ViewSync
@@ -90,6 +92,9 @@ class Extension:
         self._report_until = math.inf
         """Until when the leave waits for the commit of the failures."""
         self._reads_services = False
+        self._tolerance = ToleranceSender(options.pause_tolerance)
+        self._has_warned_of_tolerance = False
+        self._pause = OwnPause()
         self._resets = 0
         """The `resets` of the latest view."""
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -192,8 +197,14 @@ class Extension:
         self.lease.clear()
         self.signal.notify()
 
+    def explain_removal(self) -> None:
+        """Warns if this member's own pause explains its removal."""
+        warning = self._pause.explain_removal(self.lease_time, self.options.pause_tolerance)
+        if warning and not self.is_leaving:
+            _log.warning("%s %s", self._host.address, warning)
+
     def on_view(self, changes: list[Change]) -> None:
-        self.hold.on_view(self._host._view, self._host._history.roster, self.sync.catalog, changes)
+        self.hold.on_view(self._host._view, self._host._history.roster, self.sync.catalog, changes, self._host.address)
         own = self._host._view.members[self._host.address]
         if self._resets != self._host._view.resets:
             self._resets = self._host._view.resets
@@ -213,6 +224,7 @@ class Extension:
         self.elections.leaders = Leaders()
         self.candidacies.on_removed("cluster_changed")
         self.topics.forget_history()
+        self._tolerance.repeat()
         self.lease.clear()
         for session in self.sync.sessions():
             session.uncompared.clear()
@@ -227,6 +239,7 @@ class Extension:
 
     def on_history_read(self) -> None:
         self.elections.on_history_read()
+        self._tolerance.repeat()
         self.candidacies.sender.on_history_read()
 
     def record_exit(self, error: object) -> None:
@@ -370,6 +383,11 @@ class Extension:
                 self._on_lease(session, message)
         elif kind == "REJOINING":
             self.hold.on_rejoining()
+        elif kind == "MARKS":
+            self.hold.cut_off.on_marks(message)
+        elif kind == "RECORD_UPDATED" and message["kind"] == PAUSE_TOLERANCE.name:
+            if _error(message) is None:
+                self._tolerance.on_committed(message["sequence"])
         elif kind == "LEADERS":
             session.leaders = Leaders.parse(message)
         elif kind == "CAMPAIGNS_UPDATED":
@@ -424,6 +442,7 @@ class Extension:
 
     def _poll_at(self, due_at: float) -> None:
         self._polls_soon = due_at == 0
+        self._pause.on_run(max(0.0, due_at - time.monotonic()))
         if self._timer is not None:
             self._timer.cancel()
         if due_at < math.inf and not self.signal.has_ended:
@@ -465,6 +484,7 @@ class Extension:
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
+            deadlines.append(self._poll_tolerance(own))
             self._poll_elections(own)
             deadlines.append(self._poll_last_report())
             deadlines.append(self._poll_requests(own))
@@ -476,6 +496,20 @@ class Extension:
         deadlines.append(self.hold.poll(self.has_quorum(), timeout / DEFAULT_TIMEOUT))
         self._poll_at(min(deadlines))
         self.signal.notify()
+
+    def _poll_tolerance(self, own: MemberId) -> float:
+        """Sends the pause tolerance if it is due, or warns once if the cluster is too old. Returns when to repeat."""
+        if not self.options.pause_tolerance or self.is_leaving:
+            return math.inf
+        trusted, version = self.sync.trusted(), PAUSE_TOLERANCE.version
+        if sessions := [it for it in trusted if min(it.version, it.cluster_version) >= version]:
+            return self._tolerance.poll_update(own, lambda request, attempt: self._send(request, attempt, sessions))
+        is_too_old = any(it.is_settled for it in trusted) or self.unsupported(PAUSE_TOLERANCE)
+        if is_too_old and not self._has_warned_of_tolerance:
+            self._has_warned_of_tolerance = True
+            text = "%s: `pause_tolerance` has no effect below cluster version %d; %s"
+            _log.warning(text, self._host.address, version, _UPGRADE)
+        return math.inf
 
     def _poll_elections(self, own: MemberId) -> None:
         trusted = self.sync.trusted()

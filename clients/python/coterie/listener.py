@@ -11,6 +11,9 @@ from typing import Any
 
 from . import sockets
 
+BACKLOG = 4096
+"""The connections that the kernel accepts for a paused member. The probes of a long pause exceed asyncio's 100."""
+
 END_POLLS = 50
 """Sleeps of 1 ms in which the event loop can close the transports of ended sockets. It needs about three."""
 
@@ -41,6 +44,8 @@ class Listener:
             )
             on_failure.callback(server.close)
             await server.start_serving()
+            # The argument of `start_server` would also make asyncio accept this many in one step.
+            listening.listen(BACKLOG)
             on_failure.pop_all()
         return cls(listening, server)
 

@@ -15,6 +15,9 @@ TAG_BYTES_MAX = 16 << 10
 HAND_OVER_TIMEOUT = 30.0
 """Seconds that a leave waits by default for the release of the member's shards."""
 
+PAUSE_TOLERANCE_MAX = 60
+"""The longest pause tolerance in seconds."""
+
 Seeds = Iterable[str] | os.PathLike[str]
 
 
@@ -26,15 +29,19 @@ class Options:
     leases: bool = False
     fast_detection: bool = False
     hand_over_timeout: float = HAND_OVER_TIMEOUT
+    pause_tolerance: float = 0
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "tags", check_tags(self.tags))
         if not isinstance(self.hand_over_timeout, int | float) or not self.hand_over_timeout >= 0:
             raise ValueError(f"invalid hand_over_timeout {self.hand_over_timeout!r}: pass seconds, such as 30")
+        time = self.pause_tolerance
+        if isinstance(time, bool) or not isinstance(time, int | float) or not 0 <= time <= PAUSE_TOLERANCE_MAX:
+            raise ValueError(f"invalid pause_tolerance {time!r}: pass 0 to {PAUSE_TOLERANCE_MAX} seconds, such as 6")
 
     def used(self) -> list[str]:
         """Returns the names of the arguments that ask for a feature."""
-        return [name for name in ("tags", "leases", "fast_detection") if getattr(self, name)]
+        return [name for name in ("tags", "leases", "fast_detection", "pause_tolerance") if getattr(self, name)]
 
 
 def seed_entries(seeds: Seeds) -> list[str]:

@@ -38,7 +38,7 @@ class Record:
     """The complete state that a member wants the seeds to hold for it, or its difference from an earlier one."""
 
     kind: RecordKind
-    items: list[wire.Json] | wire.Json
+    items: list[wire.Json] | wire.Json | int
     signed: bytes
     """The items as the member signs them."""
 

@@ -1,16 +1,18 @@
 """Keeps the last complete catalog while the members rejoin seeds that have lost them.
 
-A restored cluster starts without members, although their services still run. The rules are those of the Rust peer.
+A restored cluster starts without members, although their services still run. Seeds that were cut off from most members
+have removed or marked them. The Rust twin is `peer/src/core/rejoin.rs`.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from .catalog import Catalog, records_of
+from .cut_off import CutOff
 from .history import Roster
 from .view import Change, MemberId, View
 
@@ -30,6 +32,7 @@ class _Awaited:
     run_id: int
     records: set[str]
     """The kinds of its records in the catalog."""
+    was_available: bool
 
 
 class RejoinHold:
@@ -37,6 +40,9 @@ class RejoinHold:
         self.catalog = Catalog()
         """The catalog that programs get."""
         self.is_holding = False
+        self.cut_off = CutOff()
+        self._is_cut_off = False
+        """Whether the history continues, and the seeds have only failed to reach the members."""
         self._live = View(), Roster(0, 0, {}), Catalog()
         self._awaited: dict[str, _Awaited] | None = None
         """The members of the held view that have not departed, or None if this member had no view."""
@@ -49,12 +55,16 @@ class RejoinHold:
         if not self._live[0].members:
             self.is_holding = True
 
-    def on_view(self, view: View, roster: Roster, catalog: Catalog, changes: Iterable[Change]) -> None:
+    def on_view(self, view: View, roster: Roster, catalog: Catalog, changes: Sequence[Change], own: str) -> None:
         former_view, former_roster, _ = self._live
         is_reset = view.resets != former_view.resets
         has_new_history = former_view.cluster is not None and (is_reset or view.cluster != former_view.cluster)
         if has_new_history and not self.is_holding:
             self._hold()
+        if has_new_history:
+            self.cut_off, self._is_cut_off = CutOff(), False
+        elif former_view.members:
+            self._check_cut_off(changes, own)
         if has_new_history or not former_view.members:
             self._started_at = time.monotonic()
         # Seeds that were restored from older copies list members that have not noticed that yet.
@@ -64,29 +74,59 @@ class RejoinHold:
             self._joined_at = time.monotonic()
         if self._awaited is not None:
             for change in changes:
-                if (awaited := self._awaited.get(change.member.address)) and _has_departed(awaited, change):
+                if (awaited := self._awaited.get(change.member.address)) and self._has_departed(awaited, change):
                     del self._awaited[change.member.address]
-        if not self.is_holding or (self._awaited is not None and all(map(self._has_returned, self._awaited.values()))):
+        if not self.is_holding or self._is_complete():
             self._release()
+
+    def _check_cut_off(self, changes: Sequence[Change], own: str) -> None:
+        view = self._live[0]
+        removed = view.members.keys() & {it.member.address for it in changes if it.what in ("died", "replaced")}
+        if self.cut_off.record_push(own, view, removed) and not self.is_holding:
+            self._hold()
+            self._is_cut_off, self._started_at = True, time.monotonic()
+
+    def _has_departed(self, awaited: _Awaited, change: Change) -> bool:
+        if self._is_cut_off:
+            return change.what == "left" or (change.what == "died" and change.member != awaited.member)
+        # A restore reports the former members as left or forgotten. Only a later incarnation really departs like that.
+        if change.what == "left" or change.certainty == "forgotten":
+            return change.member != awaited.member
+        return change.what == "died"
 
     def _hold(self) -> None:
         view, roster, catalog = self._live
         self.is_holding = True
         self._awaited = {
-            address: _Awaited(member, roster.others.get(address, (0, 0))[1], _record_kinds(catalog, member))
-            for address, member in view.members.items()
+            address: _Awaited(
+                it, roster.others.get(address, (0, 0))[1], _record_kinds(catalog, it), _is_available(catalog, it)
+            )
+            for address, it in view.members.items()
         }
+
+    def _is_complete(self) -> bool:
+        if self._awaited is None:
+            return False
+        (view, _, catalog), awaited = self._live, self._awaited.values()
+        if all(map(self._has_returned, awaited)):
+            return True
+        # The first pushes of an outage may have depleted the held catalog, so a fuller one replaces it.
+        available = (_is_available(catalog, it) for it in view.members.values())
+        return self._is_cut_off and sum(available) > sum(it.was_available for it in awaited)
 
     def _has_returned(self, awaited: _Awaited) -> bool:
         view, roster, catalog = self._live
         member = view.members.get(awaited.member.address)
         if member is None or not awaited.records <= _record_kinds(catalog, member):
             return False
+        # A marked member has its records, but none of its instances is available.
+        if self._is_cut_off and awaited.was_available and not _is_available(catalog, member):
+            return False
         return not (self._needs_new_run_ids and awaited.run_id and roster.others[member.address][1] == awaited.run_id)
 
     def _release(self) -> None:
         self.catalog, self._awaited = self._live[2], None
-        self.is_holding = self._needs_new_run_ids = False
+        self.is_holding = self._needs_new_run_ids = self._is_cut_off = False
 
     def poll(self, is_current: bool, scale: float) -> float:
         """Ends the hold after the period, and returns when to call it again. `scale` lengthens the period.
@@ -107,11 +147,8 @@ class RejoinHold:
         return math.inf
 
 
-def _has_departed(awaited: _Awaited, change: Change) -> bool:
-    """A restore reports the former members as left or forgotten. Only a later incarnation really departs like that."""
-    if change.what == "left" or change.certainty == "forgotten":
-        return change.member != awaited.member
-    return change.what == "died"
+def _is_available(catalog: Catalog, member: MemberId) -> bool:
+    return any(endpoint.is_available for endpoint in records_of(catalog, member).endpoints(member))
 
 
 def _record_kinds(catalog: Catalog, member: MemberId) -> set[str]:

@@ -104,6 +104,11 @@ def instance(item: ServiceInstance) -> bytes:
     return head + _list([_text(tag) for tag in item.tags]) + _pairs(item.metadata) + state
 
 
+def pause_tolerance(milliseconds: int) -> bytes:
+    """Returns the signed bytes of a pause tolerance."""
+    return _number(milliseconds)
+
+
 def member_state(member: MemberId, run_id: int, details: Details, records: MemberRecords) -> bytes:
     """Returns the bytes that one member contributes to the digest of a view and its catalog."""
     advertised = records.advertised

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
 import json
 import ssl
@@ -151,6 +152,8 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._socket = writer.get_extra_info("socket")
         self.is_closed = False
+        self.has_timed_out = False
+        """Whether the kernel has given up its retransmissions."""
         self.heard_at = time.monotonic()
         """When the latest frame arrived."""
         self.written_at = self.heard_at
@@ -266,6 +269,7 @@ class Connection:
             payload, self._payload = bytes(self._payload), bytearray()
             self._is_within_frame = False
         except (OSError, EOFError, ValueError) as error:
+            self.has_timed_out = getattr(error, "errno", None) in (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH)
             _drop_traceback(error)
             return None
         self.heard_at = time.monotonic()

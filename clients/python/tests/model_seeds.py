@@ -88,8 +88,9 @@ class Log:
             self.remove(int(port), {"leave": "left", "die": "died"}[kind])
         elif kind == "tag":
             self.update(int(port), tags={"role": tag})
-        elif kind == "advertise":
-            self.set_services(int(port), 1, {"web": {"port": int(tag or 80), "healthy": True}})
+        elif kind in ("advertise", "mark"):
+            last = self.services.get(int(port), {}).get("sequence", 0)
+            self.set_services(int(port), last + 1, {"web": {"port": int(tag or 80), "healthy": kind != "mark"}})
         elif kind == "grant":
             self.group.grant(self.members[int(port)], int(tag))
         elif kind == "lapse":
@@ -371,6 +372,9 @@ class Seeds:
             log, (session,) = self.logs[words[1]], self.sessions_of(words[0])
             if "changes" in options:
                 session.send(log.changes_since(int(options["changes"])))
+            elif "marks" in options:
+                count = {"epoch": log.epoch + 1, "members": int(options["marks"]), "includes_receiver": True}
+                session.send([("MARKS", count)])
             else:
                 session.send({"view": log.view, "seeds": log.seed_list, "leaders": log.leaders}[words[2]]())
 

@@ -100,6 +100,7 @@ class Program:
             "id": str(own.incarnation) if own else "none",
             "resets": str(view.resets),
             "services": listed(short(instance.member) for instance in self.member.catalog().instances("web")),
+            "available": listed(short(it.member.address) for it in self.member.catalog().available("web")),
             "active": "yes" if self.member.is_active() else "no",
             "leader": short(leader.id.address) if leader else "none",
             "campaign": (await leadership.lost(timeout=0) or "leading") if leadership else "waiting",

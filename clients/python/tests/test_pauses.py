@@ -1,8 +1,13 @@
 """What happens while a C function holds the GIL, so that the member's thread cannot run."""
 
+import asyncio
+import math
 import time
+from concurrent.futures import ThreadPoolExecutor
 
-from support import ClusterTest, wait_until
+from support import ClusterTest, FaultTest, until, wait_until
+
+import coterie
 
 
 class PauseTest(ClusterTest):
@@ -28,6 +33,49 @@ class PauseTest(ClusterTest):
         self.assertEqual(rejoined.partition("#")[0], address)
         wait_until(lambda: self.get("/v1/deaths"), "the Rust peer to know of the death")
         self.assertEqual(self.get(f"/v1/deaths/{incarnation}")["cause"], "pings_missed")
+
+
+class TolerantPauseTest(ClusterTest):
+    def test_paused_member_loses_only_its_traffic(self):
+        worker = self.scenario("pauses_with_tolerance")
+        member = worker.read()["id"]
+        wait_until(lambda: self.watcher.catalog().available("tolerant"), "the service")
+        worker.proceed()
+        worker.read()
+        wait_until(lambda: not self.watcher.catalog().available("tolerant"), "the mark")
+        worker.proceed()
+        self.assertEqual(worker.read()["id"], member)
+        wait_until(lambda: self.watcher.catalog().available("tolerant"), "the service to return")
+        worker.kill()
+        self.assertEqual(self.end_of(member).certainty, "refused")
+        wait_until(lambda: self.get("/v1/deaths"), "the Rust peer to know of the death")
+        self.assertEqual(self.get(f"/v1/deaths/{member.partition('#')[2]}")["pause_tolerance_ms"], 60_000)
+
+    def test_invalid_tolerance_is_rejected(self):
+        for value in (-1, 60.1, "6s", True, math.nan):
+            with self.assertRaisesRegex(ValueError, "invalid pause_tolerance .*0 to 60 seconds"):
+                self.join(pause_tolerance=value)
+
+
+class TolerantPauseBesideLeasesTest(TolerantPauseTest):
+    """The member asks for no lease, so its tolerance applies."""
+
+    seed_options = ("--lease", "200ms")
+
+
+class ExplainedRemovalTest(FaultTest):
+    async def test_member_names_its_pause_and_the_argument(self):
+        seeds = self.nodes(1).seeds
+        with await asyncio.to_thread(coterie.join, seeds=seeds, fast_detection=True, timeout=30) as watcher:
+            member = await self.join(seeds, fast_detection=True)
+            own = member.id()
+            await until(lambda: own in watcher.view(), "the join")
+            with self.assertLogs("coterie", "WARNING") as logs:
+                # This blocks the member's event loop.
+                with ThreadPoolExecutor() as pool:
+                    pool.submit(wait_until, lambda: own not in watcher.view(), "the removal").result()
+                await until(lambda: member.id() not in (None, own), "the rejoin")
+        self.assertRegex("\n".join(logs.output), r"paused for about [\d.]+ s; `pause_tolerance=\d+` covers")
 
 
 class DefaultPauseTest(ClusterTest):

@@ -286,6 +286,12 @@ def pauses_with_fast_detection():
     pause(join(fast_detection=True))
 
 
+def pauses_with_tolerance():
+    member = join(fast_detection=True, pause_tolerance=60)
+    member.advertise("tolerant", 80)
+    pause(member)
+
+
 def pause(member):
     wait()
     hold_gil()
