@@ -19,6 +19,7 @@ mod loopback;
 pub mod matrix;
 mod namespaces;
 mod network;
+pub mod pauses;
 mod reaper;
 pub mod slow;
 pub mod soak;

@@ -276,6 +276,15 @@ impl Namespaces {
     pub(super) fn connect(&self, index: usize) -> io::Result<()> {
         run("ip", &["link", "set", &outside(&self.lab, index), "up"]).map(drop)
     }
+
+    /// Makes the bridge forward or drop a host's packets. The host keeps its carrier, its routes and its neighbour cache.
+    pub(super) fn set_forwarding(&self, index: usize, forwards: bool) -> io::Result<()> {
+        run(
+            "bridge",
+            &["link", "set", "dev", &outside(&self.lab, index), "state", if forwards { "3" } else { "0" }],
+        )
+        .map(drop)
+    }
 }
 
 /// Returns the name of the bridge's end of a host's veth pair.

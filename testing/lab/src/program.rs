@@ -11,6 +11,7 @@ use coterie_common::net::process::{self, exit};
 use coterie_lab::bench::{self, HostsArgs};
 use coterie_lab::broadcast::{self, BroadcastArgs};
 use coterie_lab::matrix::{self, MatrixArgs};
+use coterie_lab::pauses::{self, PausesArgs};
 use coterie_lab::slow::{self, SlowArgs};
 use coterie_lab::soak::{self, SoakArgs};
 use coterie_local_cluster::process::die_with_parent;
@@ -39,6 +40,8 @@ enum Command {
     /// Compare Coterie with Consul on distant and narrow links [example: lab slow target/release/coterie --cases leader
     /// --round-trips 200]
     Slow(SlowArgs),
+    /// Compare the cost of pauses and short outages with that in Serf [example: lab pauses target/release/coterie]
+    Pauses(PausesArgs),
     /// Run one member of `lab broadcast`
     #[command(hide = true, subcommand)]
     BroadcastMember(broadcast::Member),
@@ -65,6 +68,7 @@ pub(crate) fn run() -> ExitCode {
         Ok(Command::Soak(args)) => exit("lab", process::prepare().and_then(|()| soak::run(&args))),
         Ok(Command::Broadcast(args)) => exit("lab", process::prepare().and_then(|()| broadcast::run(&args))),
         Ok(Command::Slow(args)) => exit("lab", process::prepare().and_then(|()| slow::run(&args))),
+        Ok(Command::Pauses(args)) => exit("lab", process::prepare().and_then(|()| pauses::run(&args))),
         Ok(Command::BroadcastMember(member)) => exit("lab", member.run()),
         Ok(Command::Operator(command)) => command.execute(),
         Err(failure) => exit("lab", Err(failure)),
