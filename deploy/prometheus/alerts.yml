@@ -181,7 +181,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} members of {{ $labels.job }} are unreachable, and their removal waits for their leases."
+          summary: "{{ $value }} members of {{ $labels.job }} are unreachable, and their removal waits for their leases or pause tolerances."
           runbook: docs/operate/alerts.md#coteriememberunreachable
 
       # The latest expiry of each name and kind counts, so a replacement ends the alert. Members can keep an expired token for

@@ -52,6 +52,7 @@ spec:
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
+            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
             - {name: COTERIE_LOG_EVENTS, value: membership}
           ports:
@@ -126,6 +127,7 @@ spec:
             - {name: COTERIE_HTTP, value: "127.0.0.1:8080"}
             - {name: COTERIE_HTTP_MONITOR, value: "0.0.0.0:9011"}
             - {name: COTERIE_MESSAGES, value: "0"}
+            - {name: COTERIE_PAUSE_TOLERANCE, value: 6s}
             - {name: COTERIE_LOG_FILE, value: none}
             - {name: COTERIE_LOG_EVENTS, value: membership}
           ports:
