@@ -13,5 +13,5 @@ pub mod shell_command;
 pub use checks::fuzz;
 pub use checks::{
     CheckFailure, CheckTarget, FailureKind, HealthChange, HealthCheck, HealthTracker, HttpRequest,
-    NetworkCheck, TlsOptions, parse_check_time, run_script, spawn_checks_thread,
+    NetworkCheck, Outcome, Probed, Schedule, TlsOptions, parse_check_time, run_script, spawn_checks_thread,
 };

@@ -10,11 +10,11 @@ from programs import ENVIRONMENT, HOST, wait_for
 
 
 class Checks(ClusterTest):
-    def certificate(self, name):
+    def certificate(self, name, *more):
         """Makes a certificate for localhost as `openssl req` does by default, which marks it as an authority."""
         key, certificate = (self.programs.directory / f"{name}.{suffix}" for suffix in ("key", "pem"))
         subject = ("-subj", f"/CN={name}", "-addext", "subjectAltName=DNS:localhost")
-        self.programs.run("openssl", "req", "-x509", "-nodes", *subject, "-keyout", key, "-out", certificate)
+        self.programs.run("openssl", "req", "-x509", "-nodes", *subject, *more, "-keyout", key, "-out", certificate)
         return key.read_bytes(), certificate.read_bytes()
 
     def serve(self, servicer, credentials=None):
@@ -52,7 +52,12 @@ class Checks(ClusterTest):
 
     def test_tls_check_accepts_only_the_trusted_certificate_with_its_name(self):
         trusted, other = (self.certificate(name) for name in ("trusted", "other"))
+        issuer = ("-CA", "other.pem", "-CAkey", "other.key")
+        pinned = self.certificate("pinned", *issuer, "-addext", "basicConstraints=CA:FALSE")
+        sibling = self.certificate("sibling", *issuer, "-addext", "basicConstraints=CA:FALSE")
+        flagged = self.certificate("flagged", "-CA", "trusted.pem", "-CAkey", "trusted.key")
         (self.programs.directory / "roots").mkdir()
+        self.programs.write("roots/pinned", pinned[1].decode())
         self.programs.write("roots/any-name", trusted[1].decode())
         agent = Agent("three", self.programs.port(), self.programs.port(), self.token)
         with unittest.mock.patch.dict(ENVIRONMENT, SSL_CERT_DIR="roots"):
@@ -64,3 +69,11 @@ class Checks(ClusterTest):
         self.expect(agent, tls | {"GRPC": good, "TLSServerName": "web.test"}, "critical", "not valid for name")
         self.expect(agent, tls | {"GRPC": bad}, "critical", "UnknownIssuer")
         self.expect(agent, tls | {"GRPC": bad, "TLSSkipVerify": True}, "passing", "SERVING")
+        for credentials, name, *expected in [
+            (pinned, "localhost", "passing", "SERVING"),
+            (pinned, "web.test", "critical", "not valid for name"),
+            (sibling, "localhost", "critical", "UnknownIssuer"),
+            (flagged, "localhost", "critical", "has CA:TRUE"),
+        ]:
+            at = self.serve(health.HealthServicer(), credentials)
+            self.expect(agent, tls | {"GRPC": at, "TLSServerName": name}, *expected)

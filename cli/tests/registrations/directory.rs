@@ -144,3 +144,85 @@ fn doctor_and_peer_name_the_mistake_without_a_cluster() {
         assert!(status == Some(code) && text.contains("./c.hcl:4: field Port: invalid type"), "{text}");
     }
 }
+
+#[test]
+fn reload_returns_the_errors_and_an_emptied_file_keeps_its_definitions() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    write("a.hcl", &service("a", ""));
+    write("b.hcl", "");
+    let fixture = start(directory.path(), &[]);
+    fixture.wait_for(&["a healthy"]);
+    let consul = fixture.cluster.server_address(PEER, "consul");
+    let reload = |status, text| expect(consul, "PUT /v1/agent/reload", "", status, text);
+    reload(200, "");
+    write("b.hcl", &service("b", "prot = 1"));
+    reload(500, "b.hcl:4: the field");
+    write("a.hcl", "\n");
+    write("b.hcl", &service("b", ""));
+    reload(500, "a.hcl:1: the file is empty");
+    fixture.wait_for(&["a healthy", "b healthy"]);
+
+    expect(consul, "PUT /v1/agent/service/maintenance/a?enable=true", "", 200, "");
+    fs::remove_file(directory.path().join("a.hcl")).unwrap();
+    reload(200, "");
+    assert_eq!(json(fixture.http(), "/v1/registrations")[0]["id"], "b");
+    fixture.wait_for(&["b healthy"]);
+    write("a.hcl", &service("a", ""));
+    fixture.wait_for(&["a healthy draining", "b healthy"]);
+}
+
+#[test]
+fn ttl_check_takes_reports_under_our_id_and_under_consuls() {
+    let directory = tempfile::tempdir().unwrap();
+    let checks =
+        |id| format!(r#"checks {{ ttl = "1h" }} check {{ id = "{id}" args = ["true"] interval = "1h" }}"#);
+    fs::write(directory.path().join("web.hcl"), service("a", &checks("")) + &service("b", &checks("own")))
+        .unwrap();
+    let fixture = start(directory.path(), &["--enable-script-checks"]);
+    fixture.wait_for(&["a unhealthy", "b unhealthy"]);
+    let consul = fixture.cluster.server_address(PEER, "consul");
+    for (report, number, expected) in
+        [("pass", 1, ["a healthy", "b healthy"]), ("warn", 2, ["a degraded", "b degraded"])]
+    {
+        for id in ["a", "b"] {
+            expect(consul, &format!("PUT /v1/agent/check/{report}/service:{id}:{number}"), "", 200, "");
+        }
+        fixture.wait_for(&expected);
+    }
+}
+
+#[test]
+fn only_passing_keeps_degraded_instances_out_of_dns() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = directory.path().join("agent.hcl");
+    let instance = |port, status| {
+        service(status, &format!(r#"port = {port} tags = ["t"] check {{ ttl = "1h" status = "{status}" }}"#))
+    };
+    fs::write(directory.path().join("web.hcl"), instance(80, "passing") + &instance(81, "warning")).unwrap();
+    fs::write(&settings, "dns_config { only_passing = true }").unwrap();
+    let fixture = start(directory.path(), &["--dns", "0"]);
+    fixture.wait_for(&["passing healthy", "warning degraded"]);
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket.connect(fixture.cluster.server_address(PEER, "dns")).unwrap();
+    socket.set_read_timeout(Some(coterie_test_support::DEADLINE)).unwrap();
+    // The number of SRV records without a tag, and with one.
+    let counts = || {
+        ["", "\x01t"].map(|tag| {
+            let mut answer = [0; 512];
+            socket
+                .send(
+                    format!("\0\x01\0\0\0\x01\0\0\0\0\0\0{tag}\x03web\x07service\x07coterie\0\0\x21\0\x01")
+                        .as_bytes(),
+                )
+                .unwrap();
+            socket.recv(&mut answer).unwrap();
+            answer[7]
+        })
+    };
+    wait_until("one record", || counts() == [1, 1]);
+    fs::remove_file(&settings).unwrap();
+    wait_until("two records", || counts() == [2, 2]);
+    fs::write(&settings, "dns_config { only_passing = true }").unwrap();
+    wait_until("one record again", || counts() == [1, 1]);
+}

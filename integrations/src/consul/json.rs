@@ -15,6 +15,18 @@ pub(super) const CRITICAL: &str = "critical";
 /// The name of the check of a draining instance. Spring Cloud recognises maintenance by this exact name.
 pub(super) const INSTANCE_DRAIN_CHECK: &str = "Service Maintenance Mode";
 
+/// The ID, or its prefix, and the name of each check that the catalog shows.
+const MEMBERSHIP: (&str, &str) = ("serfHealth", "Cluster membership");
+const HEALTH: (&str, &str) = ("service:", "Health of the instance");
+const NODE_DRAIN: (&str, &str) = ("_node_maintenance", "Node Maintenance Mode");
+const INSTANCE_DRAIN: (&str, &str) = ("_service_maintenance:", INSTANCE_DRAIN_CHECK);
+
+pub(super) const CHECK_IDS: [&str; 4] = [MEMBERSHIP.0, HEALTH.0, NODE_DRAIN.0, INSTANCE_DRAIN.0];
+pub(super) const CHECK_NAMES: [&str; 4] = [MEMBERSHIP.1, HEALTH.1, NODE_DRAIN.1, INSTANCE_DRAIN.1];
+
+/// The type of the checks that stand for a drain.
+pub(super) const MAINTENANCE: &str = "maintenance";
+
 /// Returns the status of a check with this result.
 pub(super) fn status(health: Health) -> &'static str {
     match health {
@@ -284,8 +296,8 @@ impl<'a> Renderer<'a> {
     fn membership_check(self, member: &Member) -> CheckJson<'static> {
         CheckJson {
             node: self.directory.names().name(member),
-            check_id: "serfHealth".to_owned(),
-            name: "Cluster membership",
+            check_id: MEMBERSHIP.0.to_owned(),
+            name: MEMBERSHIP.1,
             status: PASSING,
             notes: "",
             output: "",
@@ -302,10 +314,10 @@ impl<'a> Renderer<'a> {
     pub(super) fn node_checks(self, member: &Member) -> Vec<CheckJson<'static>> {
         let membership = self.membership_check(member);
         let drain = is_draining(self.directory.catalog(), member.id).then(|| CheckJson {
-            check_id: "_node_maintenance".to_owned(),
-            name: "Node Maintenance Mode",
+            check_id: NODE_DRAIN.0.to_owned(),
+            name: NODE_DRAIN.1,
             status: CRITICAL,
-            r#type: "maintenance",
+            r#type: MAINTENANCE,
             ..membership.clone()
         });
         drain.into_iter().chain([membership]).collect()
@@ -315,8 +327,8 @@ impl<'a> Renderer<'a> {
     pub(super) fn service_checks<'e>(self, member: &Member, endpoint: &'e Endpoint) -> Vec<CheckJson<'e>> {
         let instance = &*endpoint.instance;
         let health = CheckJson {
-            check_id: format!("service:{}", instance.id),
-            name: "Health of the instance",
+            check_id: format!("{}{}", HEALTH.0, instance.id),
+            name: HEALTH.1,
             status: status(instance.health),
             output: instance.reason.as_deref().unwrap_or_default(),
             service_id: &instance.id,
@@ -326,11 +338,11 @@ impl<'a> Renderer<'a> {
             ..self.membership_check(member)
         };
         let drain = instance.is_draining.then(|| CheckJson {
-            check_id: format!("_service_maintenance:{}", instance.id),
-            name: INSTANCE_DRAIN_CHECK,
+            check_id: format!("{}{}", INSTANCE_DRAIN.0, instance.id),
+            name: INSTANCE_DRAIN.1,
             status: CRITICAL,
             output: "",
-            r#type: "maintenance",
+            r#type: MAINTENANCE,
             ..health.clone()
         });
         drain.into_iter().chain([health]).collect()

@@ -77,6 +77,9 @@ impl DnsServer {
 
     /// Answers from the state of `node` from now on. Returns the runtime of the server's thread.
     pub(crate) fn serve(&self, node: &Arc<dyn NodeApi>, known: watch::Receiver<KnownMembers>) -> Handle {
+        self.responder
+            .only_passing
+            .get_or_init(|| node.registrations().map(|it| it.only_passing()).unwrap_or_default());
         let own = Arc::clone(node);
         self.responder.follow(node.catalog(), known, node.leaders(), Box::new(move || own.member_address()));
         self.runtime.clone()

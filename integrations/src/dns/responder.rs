@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use coterie_common::{Address, Catalog, KnownLeaders};
@@ -66,6 +66,8 @@ pub struct Responder {
     /// Unset until the node has started.
     sources: OnceLock<Sources>,
     rotation: AtomicU32,
+    /// Whether answers omit degraded instances. An edit of `--services-dir` can change it.
+    pub(super) only_passing: OnceLock<Arc<AtomicBool>>,
     pub(super) counters: Arc<DnsCounters>,
 }
 
@@ -98,6 +100,7 @@ impl Responder {
             domain: Name::from_labels(settings.domain.split('.').map(str::as_bytes)).unwrap_or_default(),
             settings,
             sources: OnceLock::new(),
+            only_passing: OnceLock::new(),
             rotation: AtomicU32::new(0),
             counters: Arc::default(),
         }
@@ -320,6 +323,7 @@ impl Responder {
             Some((key.as_str(), value.as_ref().or_else(own_value)?.as_str()))
         });
         let mut names = sources.service_names.lock().unwrap_or_else(PoisonError::into_inner);
+        names.set_only_passing(self.only_passing.get().is_some_and(|it| it.load(Ordering::Relaxed)));
         names.catch_up(catalog, &known, preferred);
         names.get(name, known.view()).ok_or(ResponseCode::NXDomain)
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use coterie_common::{Catalog, Endpoint, MemberId, View, find_instance};
+use coterie_common::{Catalog, Endpoint, Health, MemberId, View, find_instance};
 use hickory_server::proto::rr::Name;
 
 use super::names::key;
@@ -114,9 +114,17 @@ pub(super) struct ServiceNames {
     catalog: Arc<Catalog>,
     cursor: Option<Cursor>,
     preferred: Option<(String, String)>,
+    only_passing: bool,
 }
 
 impl ServiceNames {
+    /// Sets whether the records omit degraded instances.
+    pub(super) fn set_only_passing(&mut self, only_passing: bool) {
+        if std::mem::replace(&mut self.only_passing, only_passing) != only_passing {
+            self.services.clear();
+        }
+    }
+
     /// Discards the indexes that the changes since the previous call have made obsolete.
     pub(super) fn catch_up(
         &mut self,
@@ -180,8 +188,13 @@ impl ServiceNames {
 
     fn get_exactly(&mut self, name: &ServiceName<'_>, view: &View) -> Option<Arc<Records>> {
         let (services, catalog, preferred) = (&mut self.services, &self.catalog, &self.preferred);
-        let available = catalog.available_endpoints(name.service);
-        if catalog.endpoints(name.service).is_empty() || (name.needs_available && available.is_empty()) {
+        let is_served = |it: &Endpoint| {
+            it.is_available() && (!self.only_passing || it.instance.health == Health::Healthy)
+        };
+        let available = || catalog.available_endpoints(name.service).iter().filter(|it| is_served(it));
+        if catalog.endpoints(name.service).is_empty()
+            || (name.needs_available && available().next().is_none())
+        {
             return None;
         }
         let is_preferred = |endpoint: &Endpoint| {
@@ -191,9 +204,11 @@ impl ServiceNames {
         let build = |available: &[Endpoint]| Arc::new(Records::new(available, is_preferred));
         let index = services.entry(name.service.to_owned()).or_default();
         let Some(tag) = &name.tag else {
-            return Some(Arc::clone(index.records.get_or_insert_with(|| build(available))));
+            return Some(Arc::clone(
+                index.records.get_or_insert_with(|| build(&Vec::from_iter(available().cloned()))),
+            ));
         };
-        let tags = index.tags.get_or_insert_with(|| index_tags(catalog, name.service, view));
+        let tags = index.tags.get_or_insert_with(|| index_tags(catalog, name.service, view, is_served));
         let wanted = key(tag);
         // The tag `v1.2` makes `2.NAME` exist. NXDOMAIN would tell a resolver that no name below it exists.
         let below = tags.range_mut(wanted.clone()..).take_while(|(key, _)| key.starts_with(&wanted));
@@ -213,14 +228,19 @@ fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Indexes the instances of `service` by tag. The tags of a plain service are those of its member, as `KEY=VALUE`.
-fn index_tags(catalog: &Catalog, service: &str, view: &View) -> BTreeMap<Vec<String>, Tagged> {
+fn index_tags(
+    catalog: &Catalog,
+    service: &str,
+    view: &View,
+    is_served: impl Fn(&Endpoint) -> bool,
+) -> BTreeMap<Vec<String>, Tagged> {
     let mut index = BTreeMap::<_, Tagged>::new();
     for endpoint in catalog.endpoints(service) {
         let is_plain = find_instance(catalog.registered_by(endpoint.member), &endpoint.instance.id).is_none();
         let member_tags = view.get(endpoint.member).filter(|_| is_plain).into_iter().flat_map(|it| &it.tags);
         let member_tags = member_tags.map(|(name, value)| key(&format!("{name}={value}")));
         for key in endpoint.instance.tags.iter().map(|tag| key(tag)).chain(member_tags) {
-            index.entry(key).or_default().available.extend(endpoint.is_available().then(|| endpoint.clone()));
+            index.entry(key).or_default().available.extend(is_served(endpoint).then(|| endpoint.clone()));
         }
     }
     index

@@ -30,7 +30,8 @@ pub(crate) struct SeedsJson {
     /// Deprecated alias of `suspected`.
     #[schema(deprecated)]
     doubted: BTreeSet<String>,
-    /// The addresses of the members that a majority of the seeds has failed to reach, and whose removal waits for a lease or pause tolerance.
+    /// The addresses of the members that a majority of the seeds has failed to reach, and whose removal waits for a
+    /// lease or pause tolerance.
     unreachable: Vec<String>,
     /// The elections whose last candidate has failed within the last hour.
     stopped_elections: Vec<String>,

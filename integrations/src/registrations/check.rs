@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
 use coterie_common::{Health, Instant, Timestamp, health_reason};
-use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, TlsOptions};
+use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, Schedule, TlsOptions};
 
 use super::definition::{CheckDefinition, Time};
 use super::file::SavedReport;
@@ -39,10 +39,7 @@ pub(super) enum Target {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Probe {
     pub(super) target: Target,
-    pub(super) interval: Duration,
-    pub(super) timeout: Duration,
-    pub(super) rise: u32,
-    pub(super) fall: u32,
+    pub(super) schedule: Schedule,
     pub(super) degraded_fall: u32,
 }
 
@@ -108,7 +105,7 @@ impl Check {
         let probe =
             parse_probe(&definition).map_err(|error| format!("check {:?}: {error}", definition.id))?;
         let health = definition.initial_health.take().unwrap_or(Health::Unhealthy);
-        definition.restarts_ttl = false;
+        definition.is_consul_request = false;
         Ok(Check {
             health,
             failing_since: (definition.ttl.is_some() && health == Health::Unhealthy).then_some(now),
@@ -279,6 +276,7 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
                 headers: check.headers.clone().into_iter().collect(),
                 body: check.body.clone(),
                 follows_redirects: check.follow_redirects,
+                needs_whole_head: check.is_consul_request || check.is_declared,
             };
             Some(NetworkCheck::http(url, request, tls)?)
         }
@@ -291,10 +289,12 @@ fn parse_probe(check: &CheckDefinition) -> Result<Option<Probe>, String> {
     let script = (!check.script.is_empty()).then(|| Target::Script(check.script.clone()));
     Ok(network.map(Box::new).map(Target::Network).or(script).map(|target| Probe {
         target,
-        interval: check.interval.map_or(INTERVAL, |time| time.0),
-        timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
-        rise: check.rise.unwrap_or(RISE),
-        fall,
+        schedule: Schedule {
+            interval: check.interval.map_or(INTERVAL, |time| time.0),
+            timeout: check.timeout.map_or(TIMEOUT, |time| time.0),
+            rise: check.rise.unwrap_or(RISE),
+            fall,
+        },
         degraded_fall: check.degraded_fall.unwrap_or(fall),
     }))
 }

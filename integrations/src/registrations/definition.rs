@@ -131,12 +131,15 @@ pub(crate) struct CheckDefinition {
     #[serde(skip_serializing)]
     #[schema(value_type = Option<HealthJson>)]
     pub(crate) initial_health: Option<Health>,
-    /// Whether registering this check again restarts its TTL, as on Consul's port.
+    /// Whether a request on Consul's port is registering this check. That restarts its TTL.
     #[serde(skip)]
-    pub(crate) restarts_ttl: bool,
+    pub(crate) is_consul_request: bool,
     /// The program and the arguments of a script check. Neither a request nor the registrations file can set them.
     #[serde(skip)]
     pub(crate) script: Vec<String>,
+    /// The ID that Consul would give this TTL check of a file, if that differs. Reports can use it.
+    #[serde(skip)]
+    pub(crate) alias: Option<String>,
     /// Whether a file of `--services-dir` defines this check.
     #[serde(skip)]
     pub(crate) is_declared: bool,

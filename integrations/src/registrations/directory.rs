@@ -5,12 +5,14 @@
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coterie_common::clock::wall;
 use coterie_common::limits::{DEFINITION_BYTES_MAX, DEFINITION_FILES_MAX};
 use coterie_common::net::platform::read_text;
 use coterie_common::net::process::reloads;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -22,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long changed files must stay the same before they count. An editor may empty or move a file while it saves.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
+
+/// The number of requests for a reload that share one read.
+const RELOADS_MAX: usize = 64;
 
 /// A file of definitions.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +42,8 @@ pub(crate) struct Parsed {
     pub(crate) declarations: Declarations,
     /// A sentence for each part of the files that has no effect.
     pub(crate) notices: Vec<String>,
+    /// Whether DNS omits degraded instances.
+    pub(crate) only_passing: bool,
 }
 
 /// Parses the files of one directory. The flag allows script checks.
@@ -91,19 +98,38 @@ impl ServicesDirectory {
         &self.parsed.declarations
     }
 
+    /// Applies the settings to `store` at once, and each later edit from a task.
+    pub(super) fn start(self, store: Registrations) {
+        let (sender, requests) = mpsc::channel(RELOADS_MAX);
+        store.0.reloads.get_or_init(|| sender);
+        store.0.only_passing.store(self.parsed.only_passing, Ordering::Relaxed);
+        tokio::spawn(self.follow(store, requests));
+    }
+
     /// Applies each edit to `store`, which has the present declarations. Keeps a health warning while that fails.
-    pub(super) async fn follow(self, store: Registrations) {
+    async fn follow(
+        self,
+        store: Registrations,
+        mut requests: mpsc::Receiver<oneshot::Sender<Option<String>>>,
+    ) {
         self.notices().for_each(|notice| tracing::warn!("{notice}"));
         let ServicesDirectory { path, allows_scripts, parser, listing, parsed } = self;
-        let (mut known, mut parsed, mut warning) = (Ok(listing.files), Ok(parsed), None);
+        let mut applied = listing.files.clone();
+        let mut edit = Ok(Edit { files: applied.clone(), parsed, emptied: None });
+        let (mut known, mut warning, mut replies) =
+            (Ok(listing.files), None, Vec::<oneshot::Sender<_>>::new());
         let (mut reloads, mut skipped, mut deferred) = (reloads(), listing.skipped, None);
         loop {
+            replies.drain(..).for_each(|reply| drop(reply.send(warning.clone())));
             if deferred.is_some() || !store.table().deferred.is_empty() {
                 deferred = store.edit(|table, now| table.restore_deferred(now, wall()));
                 let subject = "a saved registration conflicts with --services-dir".to_owned();
                 store.0.host.set_warning(subject, deferred.clone()).await;
             }
-            let _ = timeout(POLL_INTERVAL, reloads.changed()).await;
+            tokio::select! {
+                _ = timeout(POLL_INTERVAL, reloads.changed()) => {}
+                _ = requests.recv_many(&mut replies, RELOADS_MAX) => {}
+            }
             let mut found = read_files(&path, &mut skipped).await;
             let is_edited = found != known;
             while found != known {
@@ -111,15 +137,24 @@ impl ServicesDirectory {
                 known = std::mem::replace(&mut found, read_files(&path, &mut skipped).await);
             }
             if is_edited {
-                let parsing = spawn_blocking(move || parser(&found?, allows_scripts)).await;
-                parsed = parsing.unwrap_or_else(|error| Err(error.to_string()));
-                parsed.iter().flat_map(|it| &it.notices).for_each(|notice| tracing::warn!("{notice}"));
+                let applied = applied.clone();
+                let parsing =
+                    spawn_blocking(move || Edit::parse(found?, &applied, |it| parser(it, allows_scripts)))
+                        .await;
+                edit = parsing.unwrap_or_else(|error| Err(error.to_string()));
+                edit.iter().flat_map(|it| &it.parsed.notices).for_each(|notice| tracing::warn!("{notice}"));
             } else if warning.is_none() {
                 continue;
             }
             // A valid directory can conflict with a registration, which may be gone by the next attempt.
-            let error = match &parsed {
-                Ok(parsed) => store.edit(|table, now| table.declare(now, &parsed.declarations)).err(),
+            let error = match &edit {
+                Ok(Edit { files, parsed, emptied }) => {
+                    store.edit(|table, now| table.declare(now, &parsed.declarations)).err().or_else(|| {
+                        applied.clone_from(files);
+                        store.0.only_passing.store(parsed.only_passing, Ordering::Relaxed);
+                        emptied.clone()
+                    })
+                }
                 Err(error) => Some(error.clone()),
             };
             if error != warning {
@@ -130,6 +165,38 @@ impl ServicesDirectory {
                 store.0.host.set_warning("an edit of --services-dir is not applied".to_owned(), error).await;
             }
         }
+    }
+}
+
+/// The valid files of a running peer.
+struct Edit {
+    files: Vec<DefinitionFile>,
+    parsed: Parsed,
+    /// The warning about a file that keeps its last text.
+    emptied: Option<String>,
+}
+
+impl Edit {
+    /// Parses `files`. An empty one keeps its text in `applied`, because the program that generates it may have failed.
+    fn parse(
+        mut files: Vec<DefinitionFile>,
+        applied: &[DefinitionFile],
+        parser: impl Fn(&[DefinitionFile]) -> Result<Parsed, String>,
+    ) -> Result<Self, String> {
+        let mut emptied = None;
+        for file in files.iter_mut().filter(|it| it.text.trim().is_empty()) {
+            if let Some(last) = applied.iter().find(|it| it.path == file.path && !it.text.trim().is_empty()) {
+                file.text.clone_from(&last.text);
+                emptied = Some(format!(
+                    "{}:1: the file is empty; delete it, or write a definition",
+                    file.path.display()
+                ));
+            }
+        }
+        // An error may name a line of the text that the file no longer has.
+        let parsed = parser(&files)
+            .map_err(|error| emptied.iter().fold(error, |error, it| format!("{error}; {it}")))?;
+        Ok(Edit { files, parsed, emptied })
     }
 }
 

@@ -5,36 +5,28 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::Instant;
 use coterie_common::clock::wall;
 use coterie_common::net::Failure;
-use coterie_common::{Backoff, Health, Instant};
-use coterie_supervision::{
-    CheckFailure, FailureKind, HealthChange, HealthTracker, run_script, spawn_checks_thread,
-};
+use coterie_supervision::spawn_checks_thread;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout_at};
 
 use super::InstanceHost;
 use super::capacity::stale_warning;
-use super::check::{Cause, CheckResult, Probe, Target};
 use super::directory::ServicesDirectory;
 use super::file::{RegistrationsFile, SaveProgress};
 use super::id::RegistrationId::{self, Node};
+use super::probing::keep_probing;
 use super::store::Registrations;
 use super::table::Table;
-
-/// The delay after the first failed probe of a starting instance. It doubles up to the interval.
-const START_RETRY: Duration = Duration::from_millis(100);
 
 /// The delay after a failed write of the file.
 const SAVE_RETRY: Duration = Duration::from_secs(1);
 
 /// The time between two looks at the causes of a health warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The failures by which an instance reports that it is degraded.
-const WARNINGS: [FailureKind; 2] = [FailureKind::Status(429), FailureKind::Exit(1)];
 
 impl Registrations {
     /// Publishes the instances in `directory` and in `file`, and starts their checks. Call it on the peer's runtime, after
@@ -50,7 +42,7 @@ impl Registrations {
             directory.as_ref().map(ServicesDirectory::declarations),
         )?;
         if let Some(directory) = directory {
-            tokio::spawn(directory.follow(store.clone()));
+            directory.start(store.clone());
         }
         for copy in file.iter().flat_map(RegistrationsFile::copy_paths).filter(|copy| copy.exists()) {
             tokio::spawn(warn_of_edit(Arc::clone(&store.0.host), copy));
@@ -168,75 +160,6 @@ fn update_tasks(store: &Registrations, table: &Table, tasks: &mut BTreeMap<u64, 
 async fn await_decision(store: Registrations, id: RegistrationId, serial: u64) {
     let result = store.0.host.committed(id.as_str().to_owned()).await;
     store.edit(|table, _| table.handle_decision(&id, serial, result));
-}
-
-/// Repeats a probe until the task is aborted. Two runs never overlap.
-async fn keep_probing(store: Registrations, id: RegistrationId, serial: u64, probe: Arc<Probe>) {
-    let mut results = ProbeResults::new(&probe);
-    let mut start_retry = Backoff::new(START_RETRY.min(probe.interval), probe.interval);
-    let mut last = None;
-    loop {
-        let result = match &probe.target {
-            Target::Network(check) => check.run(probe.timeout).await,
-            Target::Script(arguments) => run_script(arguments, probe.timeout).await,
-        };
-        let cause = result.as_ref().err().map_or(Cause::Report, |failure| Cause::Probe(failure.kind));
-        let (found, output) = match result {
-            Ok(output) => (Health::Healthy, output),
-            Err(CheckFailure { kind, reason }) if WARNINGS.contains(&kind) => (Health::Degraded, reason),
-            Err(CheckFailure { reason, .. }) => (Health::Unhealthy, reason),
-        };
-        let now = store.0.clock.now();
-        let health = results.handle(now, found, results.tracker.is_held(now) && is_service_down(&store, &id));
-        let has_failed = found == Health::Unhealthy;
-        let is_held = !has_failed && results.tracker.is_held(now);
-        let output =
-            if is_held { format!("{output}; held unhealthy after repeated failures") } else { output };
-        let result = CheckResult { health, has_failed, output, cause };
-        if last.as_ref() != Some(&result) {
-            store.edit(|table, now| table.handle_probe(now, &id, serial, &result));
-            last = Some(result);
-        }
-        sleep(if results.tracker.is_starting() { start_retry.next_delay() } else { probe.interval }).await;
-    }
-}
-
-/// Returns whether a service that depends on the checks of `id` has no available instance. All depend on those of the node.
-fn is_service_down(store: &Registrations, id: &RegistrationId) -> bool {
-    let table = store.table();
-    let mut affected =
-        table.registrations.values().filter(|it| it.id != Node && (it.id == *id || *id == Node));
-    affected.any(|it| store.0.host.is_service_down(&it.definition.service))
-}
-
-/// Turns the results of a probe into the health of its check. The first result counts at once.
-pub(super) struct ProbeResults {
-    tracker: HealthTracker,
-    health: Health,
-    /// The number of consecutive failures.
-    failures: u32,
-    degraded_fall: u32,
-}
-
-impl ProbeResults {
-    pub(super) fn new(probe: &Probe) -> Self {
-        let tracker = HealthTracker::new(probe.rise, probe.fall);
-        ProbeResults { tracker, health: Health::Unhealthy, failures: 0, degraded_fall: probe.degraded_fall }
-    }
-
-    pub(super) fn handle(&mut self, now: Instant, found: Health, is_service_down: bool) -> Health {
-        let has_passed = found != Health::Unhealthy;
-        self.failures = if has_passed { 0 } else { self.failures.saturating_add(1) };
-        self.health = match self.tracker.handle_result(now, has_passed, is_service_down) {
-            Some(HealthChange::Healthy) => found,
-            Some(HealthChange::Unhealthy { .. }) => Health::Unhealthy,
-            None if self.health == Health::Unhealthy => Health::Unhealthy,
-            None if has_passed => found,
-            None if self.failures >= self.degraded_fall => Health::Degraded,
-            None => self.health,
-        };
-        self.health
-    }
 }
 
 /// Writes the file after each change. The changes made during one write share the next.

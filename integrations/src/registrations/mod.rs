@@ -3,7 +3,7 @@
 //! - `definition` is what a program registers, and `check` is the state of one check.
 //! - `table` holds all registrations. It publishes each change of an instance through the peer's [`InstanceHost`].
 //! - `store` is the handle that the routes use. Its changes wait for the commit and for the file.
-//! - `driver` runs the timers and the probes, and rolls back a registration that the seeds refuse.
+//! - `driver` runs the timers and `probing`, and rolls back a registration that the seeds refuse.
 //! - `file` keeps the registrations over a restart, and `directory` follows the files of `--services-dir`.
 //! - `capacity` finds that stale registrations fill the peer.
 
@@ -16,6 +16,7 @@ pub(crate) mod error;
 mod file;
 pub(crate) mod fuzz;
 pub(crate) mod id;
+mod probing;
 mod store;
 pub(crate) mod table;
 #[cfg(test)]

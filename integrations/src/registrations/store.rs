@@ -1,13 +1,14 @@
 //! The handle to a peer's registrations.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coterie_common::clock::{Clock, wall};
 use coterie_common::net::Failure;
 use coterie_common::{Health, Instant};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::InstanceHost;
@@ -34,6 +35,10 @@ pub(super) struct Shared {
     changes: watch::Sender<()>,
     /// `None` without a file.
     pub(super) saved: Option<watch::Sender<SaveProgress>>,
+    /// Asks for a read of the directory, which answers with its error. It is unset without a directory.
+    pub(super) reloads: OnceLock<mpsc::Sender<oneshot::Sender<Option<String>>>>,
+    /// Whether the directory keeps degraded instances out of this peer's DNS answers.
+    pub(super) only_passing: Arc<AtomicBool>,
 }
 
 impl Registrations {
@@ -66,7 +71,15 @@ impl Registrations {
         }
         let saved = file.is_some().then(|| watch::Sender::new(progress));
         let changes = watch::Sender::new(());
-        Ok(Registrations(Arc::new(Shared { host, clock, table: Mutex::new(table), changes, saved })))
+        Ok(Registrations(Arc::new(Shared {
+            host,
+            clock,
+            table: Mutex::new(table),
+            changes,
+            saved,
+            reloads: OnceLock::new(),
+            only_passing: Arc::default(),
+        })))
     }
 
     /// Marks every registered instance unhealthy, and rejects all further changes. The file keeps the registrations.
@@ -126,6 +139,12 @@ impl Registrations {
     }
 
     // ---- reads ----
+
+    /// Returns the setting that keeps degraded instances out of this peer's DNS answers.
+    #[cfg(feature = "dns")]
+    pub(crate) fn only_passing(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0.only_passing)
+    }
 
     /// Returns all registrations, ordered by ID.
     pub(crate) fn list(&self) -> Vec<Registration> {
@@ -265,6 +284,27 @@ impl Registrations {
     /// Returns the owner of the check `check`.
     pub(crate) fn owner_of(&self, check: &str) -> Option<RegistrationId> {
         self.table().owners.get(check).cloned()
+    }
+
+    /// Returns the owner of the check to which Consul would give the ID `alias`.
+    pub(crate) fn owner_of_alias(&self, alias: &str) -> Option<RegistrationId> {
+        self.table().instances().find(|it| it.check_with_alias(alias).is_some()).map(|it| it.id.clone())
+    }
+
+    /// Reads the directory now, if there is one. Fails if its files are not in effect afterwards.
+    pub(crate) async fn reload(&self) -> Result<(), String> {
+        let Some(reloads) = self.0.reloads.get() else { return Ok(()) };
+        let (reply, answer) = oneshot::channel();
+        let error = timeout(WAIT_TIME_MAX, async {
+            reloads.send(reply).await.ok()?;
+            answer.await.ok()
+        });
+        let late = || {
+            format!(
+                "--services-dir was not read within {WAIT_TIME_MAX:?}; its files keep changing, or its disk hangs"
+            )
+        };
+        error.await.ok().flatten().ok_or_else(late)?.map_or(Ok(()), Err)
     }
 
     /// Adds or replaces one check of an instance.

@@ -23,6 +23,7 @@ use super::error::RegistrationError::{
 use super::file::SavedInstance;
 use super::id::RegistrationId::{self, Instance, Node};
 use super::unlogged::UnloggedEvents;
+use declared::FormerDrains;
 
 /// The number of bytes of a check's output that a log event shows.
 const LOGGED_OUTPUT_BYTES_MAX: usize = 300;
@@ -95,6 +96,10 @@ impl Registration {
         self.checks.iter().find(|check| check.id() == id)
     }
 
+    pub(super) fn check_with_alias(&self, alias: &str) -> Option<&Check> {
+        self.checks.iter().find(|check| check.definition.alias.as_deref() == Some(alias))
+    }
+
     fn has_definitions_of(&self, other: &Registration) -> bool {
         let theirs = other.checks.iter().map(|check| &check.definition);
         self.definition == other.definition && self.checks.iter().map(|check| &check.definition).eq(theirs)
@@ -129,6 +134,8 @@ pub(super) struct Table {
     pub(super) undecided: BTreeMap<RegistrationId, Undecided>,
     /// The saved registrations that conflicted with `--services-dir` at the start, each with the cause.
     pub(super) deferred: BTreeMap<RegistrationId, (SavedInstance, String)>,
+    /// The maintenance modes of the instances that the files no longer define.
+    former_drains: FormerDrains,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
     /// When the reports that the file lacks must be written.
@@ -152,6 +159,7 @@ impl Table {
             owners: BTreeMap::new(),
             undecided: BTreeMap::new(),
             deferred: BTreeMap::new(),
+            former_drains: FormerDrains::default(),
             revision: 0,
             save_reports_at: Instant::NEVER,
             events: UnloggedEvents::default(),
@@ -246,6 +254,9 @@ impl Table {
         let Report { check, health, output, is_saved } = report;
         let mut new = self.get(id)?;
         let before = new.own_health();
+        let alias = check.filter(|id| new.check(id).is_none_or(|it| it.probe.is_some()));
+        let aliased = alias.and_then(|alias| new.check_with_alias(alias)).map(|it| it.id().to_owned());
+        let check = aliased.as_deref().or(check);
         let mut matching =
             new.checks.iter_mut().filter(|it| it.probe.is_none() && check.is_none_or(|id| it.id() == id));
         match (matching.next(), matching.next(), check) {
@@ -479,7 +490,7 @@ impl Table {
             let is_permanent =
                 registration.id.is_node() || registration.is_declared || definition.is_declared;
             definition.deregister_after.take_if(|_| is_permanent);
-            let restarts_ttl = definition.restarts_ttl;
+            let is_consul_request = definition.is_consul_request;
             let mut check = Check::new(definition, self.next_serial(), now).map_err(Invalid)?;
             if !given.insert(check.id().to_owned()) {
                 return Err(Invalid(format!("two checks have the ID {:?}", check.id())));
@@ -487,7 +498,7 @@ impl Table {
             match registration.checks.iter_mut().find(|old| old.id() == check.id()) {
                 Some(old) => {
                     check.continue_from(old);
-                    if restarts_ttl {
+                    if is_consul_request {
                         check.restart_ttl(now);
                         self.save_reports_at = self.save_reports_at.min(save_deadline(&check, now));
                     }

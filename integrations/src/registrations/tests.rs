@@ -14,9 +14,9 @@ use super::InstanceHost;
 use super::capacity::stale_warning;
 use super::check::{Cause, Check, CheckResult};
 use super::definition::{CheckDefinition, Declaration, Declarations, Definition};
-use super::driver::ProbeResults;
 use super::error::RegistrationError;
 use super::id::RegistrationId::{self, Node};
+use super::probing::ProbeResults;
 use super::table::{OtherChecks, Report, Table};
 use crate::NodeFuture;
 
@@ -357,8 +357,11 @@ fn invalid_registration_changes_nothing() {
 fn probe_results_follow_the_thresholds_and_hold_a_flapping_check() {
     let run = |options: Value, found: &[Health]| {
         let check = Check::new(from_value(options).unwrap(), 0, Instant::START).unwrap();
-        let mut results = ProbeResults::new(&check.probe.unwrap());
-        found.iter().map(|found| results.handle(Instant::START, *found, false)).collect::<Vec<_>>()
+        let probe = check.probe.unwrap();
+        let mut tracker = coterie_supervision::HealthTracker::new(probe.schedule.rise, probe.schedule.fall);
+        let mut results = ProbeResults::new(&probe);
+        let mut change = |found| tracker.handle_result(Instant::START, found != Unhealthy, false);
+        found.iter().map(|found| results.handle(*found, change(*found))).collect::<Vec<_>>()
     };
     let found = [Degraded, Healthy, Unhealthy, Unhealthy, Unhealthy, Healthy, Healthy];
     let expected = [Degraded, Healthy, Healthy, Degraded, Unhealthy, Unhealthy, Healthy];
@@ -433,7 +436,7 @@ fn registration_at_consuls_port_restarts_the_ttl() {
     let mut peer = Peer::new();
     for _ in 0..3 {
         let check = from_value(json!({"ttl": "10s", "initial_health": "healthy"})).unwrap();
-        let checks = vec![CheckDefinition { restarts_ttl: true, ..check }];
+        let checks = vec![CheckDefinition { is_consul_request: true, ..check }];
         let definition = Definition { service: "web".to_owned(), checks, ..Definition::default() };
         peer.table.register(peer.now, &id("web"), definition, OtherChecks::Keep).unwrap();
         peer.wait(9);
@@ -564,4 +567,20 @@ fn empty_id_does_not_name_the_node() {
     let drained = peer.table.set_drain(&id(""), Some(String::new()), None);
     assert_eq!(drained, Err(RegistrationError::UnknownInstance(String::new())));
     assert!(!peer.table.has_node_drain());
+}
+
+#[test]
+fn maintenance_of_a_deleted_instance_is_remembered_for_ten_minutes() {
+    let web = declarations(&[(id("web"), json!({"service": "web"}))]);
+    let mut peer = Peer::new();
+    peer.table.declare(peer.now, &web).unwrap();
+    for (reason, seconds, expected) in
+        [(Some("disk"), 599, Some("disk")), (None, 0, None), (Some("disk"), 600, None)]
+    {
+        peer.table.set_drain(&id("web"), reason.map(str::to_owned), None).unwrap();
+        peer.table.declare(peer.now, &Declarations::new()).unwrap();
+        peer.wait(seconds);
+        peer.table.declare(peer.now, &web).unwrap();
+        assert_eq!(peer.table.registrations[&id("web")].drain_reason.as_deref(), expected);
+    }
 }

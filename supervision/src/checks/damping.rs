@@ -4,8 +4,8 @@
 //! that alternates slowly. A service that keeps failing is therefore held unhealthy for longer each time. Nothing
 //! delays the change to unhealthy.
 //!
-//! When a shared dependency fails, the holds of all instances coincide. An instance therefore skips its hold if its service
-//! has no available instance.
+//! When a shared dependency fails, the holds of all instances coincide. An instance therefore skips its hold if its
+//! service has no available instance.
 
 use std::time::Duration;
 

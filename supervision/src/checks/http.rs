@@ -22,10 +22,13 @@ use super::excerpt::{EXCERPT_CHARACTERS_MAX, excerpt};
 pub(super) const USER_AGENT: &str = "coterie-health-check";
 
 /// The number of bytes after which a check stops reading a response.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// How long a check keeps reading a response whose status it knows.
-const REST_TIME_MAX: Duration = Duration::from_millis(100);
+const REST_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How long a lenient check waits for the headers after the status line.
+const HEADERS_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The parts of a response that decide a check.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,6 +69,7 @@ impl Answer {
 pub(super) async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<String>,
+    needs_whole_head: bool,
 ) -> Result<Answer, String> {
     let (beginning, mut received) = watch::channel(Vec::new());
     let stream = CheckStream { stream, has_written: false, reader: None, received: 0, beginning };
@@ -79,12 +83,15 @@ pub(super) async fn exchange(
         biased;
         result = &mut pending => result,
         () = &mut connection => pending.await,
-        Some(answer) = lone_status_line(&mut received) => return Ok(answer),
+        Some(answer) = lone_status_line(&mut received), if !needs_whole_head => return Ok(answer),
     };
     let response = match result {
         Ok(response) => response,
         Err(error) => {
             let beginning = received.borrow();
+            if needs_whole_head && !error.is_parse() && Answer::of_first_line(&beginning).is_ok() {
+                return Err("closed the connection within the headers".to_owned());
+            }
             let cause = std::error::Error::source(&error).filter(|_| beginning.is_empty());
             return cause.map_or_else(|| Answer::of_first_line(&beginning), |cause| Err(cause.to_string()));
         }
@@ -101,7 +108,7 @@ pub(super) async fn exchange(
 /// Returns the answer of a server that sends a final status line and then nothing. A redirect needs its headers.
 async fn lone_status_line(received: &mut watch::Receiver<Vec<u8>>) -> Option<Answer> {
     let answer = Answer::of_first_line(&received.wait_for(|it| it.contains(&b'\n')).await.ok()?).ok()?;
-    sleep(REST_TIME_MAX).await;
+    sleep(HEADERS_TIME_MAX).await;
     Some(answer).filter(|answer| !(300..400).contains(&answer.code))
 }
 
@@ -167,7 +174,7 @@ mod tests {
         let (client, mut server) = duplex(1_024);
         server.write_all(b"HTTP/1.1 200 OK\n").await.unwrap();
         assert_eq!(
-            with_deadline("the answer", exchange(client, Request::default())).await.unwrap().code,
+            with_deadline("the answer", exchange(client, Request::default(), false)).await.unwrap().code,
             200
         );
     }
@@ -186,7 +193,7 @@ mod tests {
             ("HTTP/1.1 503 Busy\x1b[0m\r\n\r\n", Ok("503 Busy [0m")),
             ("ICY 200 OK\r\n", Err("answered \"ICY 200 OK\", which is not HTTP/1")),
         ] {
-            let answer = exchange(join(response.as_bytes(), sink()), Request::default()).await;
+            let answer = exchange(join(response.as_bytes(), sink()), Request::default(), false).await;
             assert_eq!(answer.map(|it| it.status), expected.map(str::to_owned).map_err(str::to_owned));
         }
     }

@@ -63,8 +63,8 @@ pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     connected.map_err(|error| format!("the TLS handshake failed: {error}"))
 }
 
-/// The usual verification. It also accepts a certificate authority as the server's own, if this host trusts that very
-/// certificate. `openssl req -x509` makes such a certificate by default.
+/// The usual verification. It also accepts the server's certificate if this host trusts that very one, even with an
+/// unknown issuer or with `CA:TRUE`. `openssl req -x509` sets that flag by default.
 #[derive(Debug)]
 struct TrustedCertificate {
     usual: Arc<WebPkiServerVerifier>,
@@ -107,18 +107,29 @@ impl ServerCertVerifier for TrustedCertificate {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // webpki reports this error only for a certificate within its period of validity.
+        let result = self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now);
+        // webpki reports these two errors only for a certificate within its period of validity.
+        let is_authority = match &result {
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => false,
             Err(Error::InvalidCertificate(CertificateError::Other(cause)))
                 if matches!(cause.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
             {
-                if !self.trusted.iter().any(|trusted| trusted == certificate) {
-                    return Err(CertificateError::UnknownIssuer.into());
-                }
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-                Ok(ServerCertVerified::assertion())
+                true
             }
-            result => result,
+            _ => return result,
+        };
+        if self.trusted.iter().any(|trusted| trusted == certificate) {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            Ok(ServerCertVerified::assertion())
+        } else if is_authority
+            && webpki::EndEntityCert::try_from(certificate).is_ok_and(|it| it.issuer() != it.subject())
+        {
+            Err(Error::General(
+                "the server's certificate has CA:TRUE; issue it with CA:FALSE, or add it to SSL_CERT_FILE"
+                    .to_owned(),
+            ))
+        } else {
+            Err(CertificateError::UnknownIssuer.into())
         }
     }
 

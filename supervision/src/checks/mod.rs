@@ -2,8 +2,9 @@
 //!
 //! - `definition` parses a check of the command line, and `probe` runs it once.
 //! - `network` is every check that connects to a target. `url` parses the target. `http`, `grpc` and `https` are its clients.
-//! - `command` runs a shell command or a script.
-//! - `damping` turns the results into a health state that changes rarely.
+//! - `command` runs a shell command or a script, and `process_tree` finds its descendants.
+//!   `survivors` delays a command whose earlier runs have left processes.
+//! - `schedule` repeats a check, and `damping` turns the results into a health state that changes rarely.
 
 mod command;
 mod damping;
@@ -16,6 +17,9 @@ mod http;
 mod https;
 mod network;
 mod probe;
+mod process_tree;
+mod schedule;
+mod survivors;
 mod url;
 
 use std::io;
@@ -28,6 +32,7 @@ pub use definition::{CheckTarget, HealthCheck, parse_check_time};
 pub use failure::{CheckFailure, FailureKind};
 pub use https::TlsOptions;
 pub use network::{HttpRequest, NetworkCheck};
+pub use schedule::{Outcome, Probed, Schedule};
 
 /// Starts the thread for health checks, which runs until the process exits.
 ///

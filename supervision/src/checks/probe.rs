@@ -28,6 +28,7 @@ impl HealthCheck {
                     headers: vec![("Host".to_owned(), authority.to_string())],
                     body: String::new(),
                     follows_redirects: false,
+                    needs_whole_head: false,
                 };
                 let url = Url::new(matches!(self, HealthCheck::Https(..)), authority, path)
                     .map_err(|reason| FailureKind::NoConnection.with(reason))?;

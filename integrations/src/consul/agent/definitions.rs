@@ -69,7 +69,7 @@ pub(in crate::consul) fn service_of(
         enable_tag_override: fields.take("EnableTagOverride")?,
         tagged_addresses: parse_tagged_addresses(fields.take("TaggedAddresses")?)?,
     };
-    let (weight, degraded_weight) = parse_weights(fields.take("Weights")?)?;
+    let (weight, degraded_weight) = parse_weights(fields.take("Weights")?, source)?;
     let metadata: BTreeMap<String, Option<String>> = fields.take("Meta")?;
     let given = [fields.take::<Option<Object>>("Check")?].into_iter().chain(fields.take::<Vec<_>>("Checks")?);
     let definition = Definition {
@@ -141,10 +141,13 @@ fn parse_status(status: &str) -> Result<Health, Invalid> {
 }
 
 /// Returns the weights of a healthy and of a degraded instance.
-fn parse_weights(weights: Option<Object>) -> Result<(Option<u16>, Option<u16>), Invalid> {
+fn parse_weights(weights: Option<Object>, source: Source) -> Result<(Option<u16>, Option<u16>), Invalid> {
     let Some(weights) = weights.filter(|weights| !weights.is_empty()) else { return Ok((None, None)) };
     let mut fields = Fields::new(weights)?;
-    let (passing, warning) = (fields.take("Passing")?, fields.take("Warning")?);
+    let mut take = |name| {
+        Ok::<_, Invalid>(fields.take::<Option<u16>>(name)?.unwrap_or((source != Source::Request).into()))
+    };
+    let (passing, warning) = (take("Passing")?, take("Warning")?);
     fields.finish().map(|()| (Some(passing), Some(warning)))
 }
 
@@ -215,7 +218,7 @@ fn parse_check(mut fields: Fields, id: Option<String>, source: Source) -> Result
         name: fields.take("Name")?,
         notes: fields.take("Notes")?,
         ttl: fields.duration("TTL")?.map(Time),
-        restarts_ttl: source == Source::Request,
+        is_consul_request: source == Source::Request,
         is_declared: source != Source::Request,
         script: if http.is_none() && tcp.is_none() && grpc.is_none() { script } else { Vec::new() },
         http,

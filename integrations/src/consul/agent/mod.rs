@@ -25,6 +25,7 @@ pub(super) fn routes() -> Router<ConsulState> {
         .route("/v1/agent/checks", get(reads::checks))
         .route("/v1/agent/service/register", put(writes::register))
         .route("/v1/agent/check/register", put(writes::register_check))
+        .route("/v1/agent/reload", put(writes::reload))
         .route("/v1/agent/maintenance", put(writes::node_maintenance));
     for (path, handler, incomplete) in [
         ("service", get(reads::service), get(missing_id)),

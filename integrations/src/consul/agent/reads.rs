@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use crate::consul::error::ConsulError;
 use crate::consul::extractors::Name;
-use crate::consul::filter::fields::{CHECK, SERVICE};
+use crate::consul::filter::fields::{OWN_CHECK, SERVICE};
 use crate::consul::json::{
     CRITICAL, EmptyJson, INSTANCE_DRAIN_CHECK, ServiceJson, service_name, service_tags, status,
 };
@@ -173,7 +173,7 @@ pub(super) async fn checks(
     State(state): State<ConsulState>,
     mut parameters: Parameters,
 ) -> Result<Response, ConsulError> {
-    let filter = parameters.filter(&CHECK)?;
+    let filter = parameters.filter(&OWN_CHECK)?;
     let node = state.node_name();
     let of_services = Local::all(&state).into_values().flat_map(|local| local.checks(&node));
     let checks = of_services.chain(node_checks(&state, &node)).filter(|check| filter.selects(check));

@@ -157,8 +157,14 @@ async fn report_with_note(
 
 async fn report(store: &Registrations, check: &str, health: Health, output: &str) -> Written {
     let unknown = || failed(format!("this peer has no TTL check {check:?}; register its service again"));
-    let instance = store.owner_of(check).ok_or_else(unknown)?;
+    let instance = store.owner_of(check).or_else(|| store.owner_of_alias(check)).ok_or_else(unknown)?;
     answer(store.report(&instance, Report { check: Some(check), health, output, is_saved: true }).await)
+}
+
+/// Applies the files of `--services-dir` now, and fails with their error.
+pub(super) async fn reload(State(state): State<ConsulState>, _: Parameters) -> Written {
+    let Some(store) = state.http.node.registrations() else { return Ok(()) };
+    store.reload().await.map_err(failed)
 }
 
 /// Returns the reason if the request starts a maintenance mode, and `None` if it ends one.

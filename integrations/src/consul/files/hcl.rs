@@ -1,81 +1,126 @@
-//! Parses an HCL file of definitions. Values must be literal, as in Consul.
+//! Parses the first version of HCL, which Consul reads. Values are literal, so `${` stays text.
+//!
+//! The libraries for Rust read the second version, which forbids repeated keys and needs line breaks between fields.
 
-use hcl_edit::Span;
-use hcl_edit::expr::{Expression, ObjectKey};
-use hcl_edit::parser::parse_body;
-use hcl_edit::structure::{Body, Structure};
-use hcl_edit::template::Element;
-use serde_json::Value;
+use std::collections::BTreeMap;
+use std::iter::Peekable;
 
-use super::hcl_layout::to_second_version;
-use super::tree::{Content, Lines, Mistake, Node};
-
-/// The maximum number of labels of a block. Each is one level of nesting.
-const LABELS_MAX: usize = 2;
+use super::hcl_tokens::{key, literal, tokens, unexpected};
+use super::json;
+use super::tree::{Content, Mistake, Node, check_depth};
 
 pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
-    let (text, lines) = to_second_version(text)?;
-    let body = parse_body(&text).map_err(|error| Mistake {
-        line: lines.at(error.location().offset()),
-        cause: format!("invalid HCL: {}", error.message()),
-    })?;
-    Ok(Node { line: 1, content: body_of(&body, &lines)? })
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let mut parser = Parser { tokens: tokens(&text).peekable(), line: 1 };
+    if parser.peek() == "{" {
+        return json::parse(&text);
+    }
+    Ok(Node { line: 1, content: parser.object("", 0)? })
 }
 
-fn line_of(item: &impl Span, lines: &Lines) -> usize {
-    lines.at(item.span().unwrap_or_default().start)
+struct Parser<T: Iterator> {
+    tokens: Peekable<T>,
+    /// The line of the last token that was taken.
+    line: usize,
 }
 
-fn body_of(body: &Body, lines: &Lines) -> Result<Content, Mistake> {
-    let entry = |structure: &Structure| match structure {
-        Structure::Attribute(attribute) => {
-            Ok((attribute.key.as_str().to_owned(), value_of(&attribute.value, lines)?))
+impl<'a, T: Iterator<Item = (usize, &'a str)>> Parser<T> {
+    /// Returns the next token, which is empty at the end.
+    fn peek(&mut self) -> &'a str {
+        self.tokens.peek().map_or("", |(_, token)| token)
+    }
+
+    fn take(&mut self) -> &'a str {
+        let token;
+        (self.line, token) = self.tokens.next().unwrap_or((self.line, ""));
+        token
+    }
+
+    fn take_if(&mut self, token: &str) -> bool {
+        self.peek() == token && self.take() == token
+    }
+
+    fn mistake(&self, cause: String) -> Mistake {
+        Mistake { line: self.line, cause }
+    }
+
+    /// Takes the `end` of the object or list that began in `line`, if it is next.
+    fn take_end(&mut self, end: &str, line: usize) -> Result<bool, Mistake> {
+        if self.peek().is_empty() && !end.is_empty() {
+            return Err(Mistake { line, cause: "invalid HCL: this bracket is not closed".to_owned() });
         }
-        Structure::Block(block) => {
-            let line = line_of(&block.ident, lines);
-            let inner = Node { line, content: body_of(&block.body, lines)? };
-            if block.labels.len() > LABELS_MAX {
-                return Err(inner.mistake("the block has too many labels"));
+        Ok(self.take_if(end))
+    }
+
+    /// Parses fields up to `end`. A list under a repeated key continues the earlier one.
+    fn object(&mut self, end: &str, depth: usize) -> Result<Content, Mistake> {
+        let (line, mut entries, mut positions) = (self.line, Vec::<(String, Node)>::new(), BTreeMap::new());
+        while !self.take_end(end, line)? {
+            if self.take_if(",") {
+                continue;
             }
-            let labelled = block.labels.iter().rev().fold(inner, |node, label| Node {
-                line,
-                content: Content::Object(vec![(label.as_str().to_owned(), node)]),
-            });
-            Ok((block.ident.as_str().to_owned(), labelled))
+            let key = self.key()?;
+            let mut node = if self.take_if("=") || self.take_if(":") {
+                self.value(depth + 1)?
+            } else {
+                self.block(depth + 1)?
+            };
+            let earlier = positions.get(&key).and_then(|at: &usize| entries.get_mut(*at));
+            if let (Some(Content::List(earlier)), Content::List(items)) =
+                (earlier.map(|(_, it)| &mut it.content), &mut node.content)
+            {
+                earlier.append(items);
+            } else {
+                positions.insert(key.clone(), entries.len());
+                entries.push((key, node));
+            }
         }
-    };
-    body.iter().map(entry).collect::<Result<_, _>>().map(Content::Object)
-}
+        Ok(Content::Object(entries))
+    }
 
-fn value_of(expression: &Expression, lines: &Lines) -> Result<Node, Mistake> {
-    let line = line_of(expression, lines);
-    let not_literal =
-        || Mistake { line, cause: "expected a literal value; put text in double quotes".to_owned() };
-    let content = match expression {
-        Expression::Null(_) => Content::Scalar(Value::Null),
-        Expression::Bool(flag) => Content::Scalar((*flag.value()).into()),
-        Expression::String(text) => Content::Scalar(text.as_str().into()),
-        Expression::Number(number) => {
-            Content::Scalar(number.as_i64().map_or_else(|| number.as_f64().into(), Value::from))
+    fn key(&mut self) -> Result<String, Mistake> {
+        let token = self.take();
+        key(token).unwrap_or_else(|| Err(unexpected("a key", token))).map_err(|cause| self.mistake(cause))
+    }
+
+    /// Parses a block after its name. Each label is one level of nesting.
+    fn block(&mut self, depth: usize) -> Result<Node, Mistake> {
+        let line = self.line;
+        check_depth(depth, line)?;
+        let (mut labels, mut depth) = (Vec::new(), depth);
+        while !self.take_if("{") {
+            // A field without its `=` looks like a block with labels, so the mistake is in its own line.
+            let cause = || "invalid HCL: expected `=` or `{` after the key".to_owned();
+            labels.push(self.key().map_err(|_| Mistake { line, cause: cause() })?);
+            depth += 1;
+            check_depth(depth, line)?;
         }
-        Expression::HeredocTemplate(heredoc) => {
-            let parts = heredoc.template.iter().map(Element::as_literal).map(|part| Some(part?.as_str()));
-            Content::Scalar(parts.collect::<Option<String>>().ok_or_else(not_literal)?.into())
+        let inner = Node { line, content: self.object("}", depth)? };
+        Ok(labels
+            .into_iter()
+            .rfold(inner, |node, label| Node { line, content: Content::Object(vec![(label, node)]) }))
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Node, Mistake> {
+        let (token, line) = (self.take(), self.line);
+        check_depth(depth, line)?;
+        let content = match token {
+            "{" => self.object("}", depth)?,
+            "[" => self.list(depth)?,
+            _ => Content::Scalar(literal(token).map_err(|cause| self.mistake(cause))?),
+        };
+        Ok(Node { line, content })
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Content, Mistake> {
+        let (line, mut items) = (self.line, Vec::new());
+        while !self.take_end("]", line)? {
+            items.push(self.value(depth + 1)?);
+            if !self.take_if(",") && !matches!(self.peek(), "]" | "") {
+                let cause = unexpected("`,` or `]`", self.peek());
+                return Err(self.mistake(cause));
+            }
         }
-        Expression::Array(items) => {
-            Content::List(items.iter().map(|item| value_of(item, lines)).collect::<Result<_, _>>()?)
-        }
-        Expression::Object(object) => {
-            let entries = object.iter().map(|(key, value)| {
-                let key = match key {
-                    ObjectKey::Ident(name) => name.as_str(),
-                    ObjectKey::Expression(key) => key.as_str().ok_or_else(not_literal)?,
-                };
-                Ok((key.to_owned(), value_of(value.expr(), lines)?))
-            });
-            Content::Object(entries.collect::<Result<_, _>>()?)
-        }
-        _ => return Err(not_literal()),
-    };
-    Ok(Node { line, content })
+        Ok(Content::List(items))
+    }
 }

@@ -5,10 +5,7 @@ use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, ParseOptions, parse_to_ast};
 use serde_json::Value;
 
-use super::tree::{Content, Lines, Mistake, Node};
-
-/// The maximum nesting of lists and objects. It equals that of HCL.
-const DEPTH_MAX: usize = 64;
+use super::tree::{Content, Lines, Mistake, Node, check_depth};
 
 pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
     let options = ParseOptions { allow_missing_commas: false, ..ParseOptions::default() };
@@ -23,11 +20,9 @@ pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
 
 fn convert(value: Ast<'_>, lines: &Lines, depth: usize) -> Result<Node, Mistake> {
     let line = lines.at(value.start());
+    check_depth(depth, line)?;
     let inner = |value| convert(value, lines, depth + 1);
     let content = match value {
-        _ if depth > DEPTH_MAX => {
-            return Err(Mistake { line, cause: format!("the value has more than {DEPTH_MAX} levels") });
-        }
         Ast::NullKeyword(_) => Content::Scalar(Value::Null),
         Ast::BooleanLit(flag) => Content::Scalar(flag.value.into()),
         Ast::StringLit(text) => Content::Scalar(text.value.into()),

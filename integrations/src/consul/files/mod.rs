@@ -3,13 +3,14 @@
 //! `json` and `hcl` turn a file into a `tree`. The converters of the agent's routes then read each service and check.
 
 mod hcl;
-mod hcl_layout;
+mod hcl_tokens;
 mod json;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coterie_common::limits::CHECKS_PER_MEMBER_MAX;
@@ -22,19 +23,8 @@ use crate::registrations::check::validate;
 use crate::registrations::definition::{CheckDefinition, Declaration};
 use crate::registrations::directory::{DefinitionFile, Parsed, ServicesDirectory};
 use crate::registrations::id::RegistrationId;
+use settings::Settings;
 use tree::{Mistake, Node, to_object};
-
-/// The common settings of Consul's agent, which often share a directory with the services. They are ignored. Any other
-/// key is an error, because a mistyped `service` would otherwise remove an instance.
-const AGENT_SETTINGS: &str = "acl acl_datacenter addresses advertise_addr advertise_addr_wan alt_domain auto_config auto_encrypt \
-    auto_reload_config autopilot bind_addr bootstrap bootstrap_expect ca_file ca_path cert_file client_addr config_entries \
-    connect data_dir datacenter disable_host_node_id disable_remote_exec disable_update_check dns_config domain \
-    enable_central_service_config enable_debug enable_local_script_checks enable_script_checks enable_syslog encrypt \
-    encrypt_verify_incoming encrypt_verify_outgoing http_config key_file leave_on_terminate limits log_file log_json \
-    log_level log_rotate_bytes log_rotate_duration log_rotate_max_files node_id node_meta node_name peering performance \
-    pid_file ports primary_datacenter raft_protocol recursors rejoin_after_leave retry_interval retry_join retry_join_wan \
-    retry_max server skip_leave_on_interrupt start_join syslog_facility tagged_addresses telemetry tls \
-    translate_wan_addrs ui ui_config verify_incoming verify_outgoing verify_server_hostname watches";
 
 /// Reads and validates the definitions in `path`. An error names the file, the line and the cause.
 pub fn open_services_directory(path: &Path, allows_scripts: bool) -> Result<ServicesDirectory, String> {
@@ -62,6 +52,28 @@ fn is_check(key: &str) -> bool {
     matches!(normalize(key).as_str(), "check" | "checks")
 }
 
+/// Gives the numbered TTL checks of the instance `id` the IDs that Consul would, which in a file counts the first
+/// `singles` last. Our numbers are released. Returns a notice if one ID then stands for two TTL checks.
+fn add_aliases(
+    id: &str,
+    checks: &mut [CheckDefinition],
+    is_numbered: &[bool],
+    singles: usize,
+) -> Option<String> {
+    let count = checks.len();
+    for (position, check) in
+        checks.iter_mut().enumerate().filter(|(at, it)| is_numbered[*at] && it.ttl.is_some())
+    {
+        let theirs = (position + count - singles) % count;
+        check.alias = (theirs != position).then(|| format!("service:{id}:{}", theirs + 1));
+    }
+    let aliases: BTreeSet<_> = checks.iter().filter_map(|it| it.alias.as_ref()).collect();
+    let id = &checks.iter().find(|it| it.ttl.is_some() && aliases.contains(&it.id))?.id;
+    Some(format!(
+        "{id:?} names another TTL check than in Consul, which numbers `checks` before `check`; give each an id"
+    ))
+}
+
 /// Collects the definitions of several files.
 struct Reader {
     source: Source,
@@ -74,15 +86,14 @@ struct Reader {
 
 impl Reader {
     fn read_file(&mut self, DefinitionFile { path, is_hcl, text }: &DefinitionFile) -> Result<(), Mistake> {
-        // The program that generates the file may have failed, so an empty file removes no service.
         if text.trim().is_empty() {
-            return Err(Mistake {
-                line: 1,
-                cause: "the file is empty; delete it, or write a definition".to_owned(),
-            });
+            self.parsed
+                .notices
+                .push(format!("{}: the file is empty; delete it, or write a definition", path.display()));
+            return Ok(());
         }
         let root = if *is_hcl { hcl::parse(text)? } else { json::parse(text)? };
-        let mut ignored = Vec::new();
+        let mut settings = Settings::default();
         for (key, node) in root.entries()? {
             match normalize(key).as_str() {
                 "service" | "services" => {
@@ -91,34 +102,29 @@ impl Reader {
                 "check" | "checks" => {
                     node.items().iter().try_for_each(|it| self.read_single_check(path, it))?;
                 }
-                _ if AGENT_SETTINGS.split(' ').any(|setting| setting == key) => ignored.push(key.as_str()),
-                _ => {
-                    let cause =
-                        format!("unknown key {key:?}; a file may have service, services, check and checks");
-                    return Err(node.mistake(cause));
-                }
+                _ => settings.read(key, node)?,
             }
         }
-        if !ignored.is_empty() {
-            let (path, ignored) = (path.display(), ignored.join(", "));
-            self.parsed.notices.push(format!("{path}: ignored the settings of Consul's agent: {ignored}"));
-        }
+        self.parsed.only_passing = settings.only_passing.unwrap_or(self.parsed.only_passing);
+        self.parsed.notices.extend(settings.notices().map(|notice| format!("{}: {notice}", path.display())));
         Ok(())
     }
 
     fn read_service(&mut self, path: &Path, node: &Node) -> Result<(), Mistake> {
         let (checks, others): (Vec<_>, Vec<_>) = node.entries()?.iter().partition(|(key, _)| is_check(key));
-        // Consul numbers the check under `check` before those under `checks`.
+        // The check under `check` gets its number before those under `checks`, as in a request.
         let mut checks: Vec<_> =
             checks.iter().flat_map(|(key, it)| it.items().iter().map(|it| (key.len(), it))).collect();
         checks.sort_by_key(|(length, _)| *length);
-        let (mut objects, mut lines) = (Vec::new(), Vec::new());
-        for (_, check) in checks {
+        let (mut objects, mut lines, mut is_numbered, mut singles) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        for (key_length, check) in checks {
             let object = to_object(check.entries()?)?;
             let fields = Fields::new(object.clone()).map_err(|it| check.locate(it))?;
             if !fields.is_unset() {
                 // This finds the line of an error. `service_of` converts the check again, and gives it its ID.
-                inner_check_of(fields, self.source).map_err(|it| check.locate(it))?;
+                is_numbered
+                    .push(inner_check_of(fields, self.source).map_err(|it| check.locate(it))?.id.is_empty());
+                singles += usize::from(key_length == "check".len());
                 objects.push(Value::Object(object));
                 lines.push(check.line);
             }
@@ -126,7 +132,9 @@ impl Reader {
         let mut object = to_object(others)?;
         object.insert("checks".to_owned(), objects.into());
         let converted = Fields::new(object).and_then(|fields| service_of(fields, self.source));
-        let (id, definition) = converted.map_err(|it| node.locate(it))?;
+        let (id, mut definition) = converted.map_err(|it| node.locate(it))?;
+        let notice = add_aliases(&id, &mut definition.checks, &is_numbered, singles);
+        self.parsed.notices.extend(notice.map(|notice| format!("{}: {notice}", origin(path, node.line))));
         let invalid_name = |text| node.locate(Invalid { field: Some("name".to_owned()), text });
         check_catalog_name(&definition.service).map_err(invalid_name)?;
         definition

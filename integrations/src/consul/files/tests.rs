@@ -72,7 +72,7 @@ fn checks_outside_a_service_belong_to_it_or_to_the_node() {
     let checks = "checks { id = \"a\" service_id = \"web\" ttl = \"1s\" }\n\
         checks { name = \"disk\" interval = \"5s\" args = [\"sh\", \"-c\", <<EOF\n  test ${X:-1}\nEOF\n] }";
     let web = r#"{"datacenter": "dc1", "service": {"name": "web", "check": {"ttl": "2s"}}}"#;
-    let Parsed { declarations, notices } = parse(&[("a.hcl", checks), ("b.json", web)]).unwrap();
+    let Parsed { declarations, notices, .. } = parse(&[("a.hcl", checks), ("b.json", web)]).unwrap();
     let ids = |id: RegistrationId| {
         Vec::from_iter(declarations[&id].definition.checks.iter().map(|it| it.id.as_str()))
     };
@@ -81,7 +81,13 @@ fn checks_outside_a_service_belong_to_it_or_to_the_node() {
         declarations[&RegistrationId::Node].definition.checks[0].script,
         ["sh", "-c", "  test ${X:-1}\n"]
     );
-    assert_eq!(notices, ["b.json: ignored the settings of Consul's agent: datacenter"]);
+    assert_eq!(
+        notices,
+        [
+            "b.json: ignored the settings of Consul's agent: datacenter",
+            "b.json: datacenter has no effect: requests and names must use that of --consul-datacenter"
+        ]
+    );
 }
 
 #[test]
@@ -91,6 +97,13 @@ fn error_names_the_file_the_line_and_the_cause() {
         ("port = \"80\"", "a.hcl:5: field Port: invalid type"),
         ("\nprot = 80", "a.hcl:6: the field \"prot\" is unknown"),
         ("port = eighty", "a.hcl:5: expected a literal value"),
+        ("port 80\nid = \"a\"", "a.hcl:5: invalid HCL: expected `=` or `{`"),
+        ("tags = [\"a\" \"b\"]", "a.hcl:5: invalid HCL: expected `,` or `]`"),
+        (r#"id = "C:\dir""#, "a.hcl:5: invalid HCL: unknown escape"),
+        ("id = <<A\nb", "a.hcl:5: invalid HCL: the marker"),
+        ("/* note", "a.hcl:5: invalid HCL: this comment is not closed"),
+        ("}}", "a.hcl:5: invalid HCL: expected a key before `}`"),
+        ("}\ndns_config { only_passing = 1", "a.hcl:6: only_passing must be"),
         ("port = = 80", "a.hcl:5: invalid HCL"),
         ("address = \"a", "a.hcl:5: invalid HCL: the closing quote is missing"),
         ("check {", "a.hcl:3: invalid HCL: this bracket is not closed"),
@@ -114,7 +127,6 @@ fn error_names_the_file_the_line_and_the_cause() {
         ("{\"service\": {\"name\": \"a\",\n\"name\": \"b\"}}", "a.json:2: \"name\" is given twice"),
         ("{\"service\": {\"name\": \"a\",\n\"port\": 70000}}", "a.json:2: field Port"),
         ("\n[]", "a.json:2: expected an object"),
-        (" \n", "a.json:1: the file is empty"),
         (&format!("{}{}", "[".repeat(100), "]".repeat(100)), "a.json:1: the value has more than 64 levels"),
     ] {
         let error = parse(&[("a.json", text)]).unwrap_err();
@@ -141,5 +153,70 @@ fn limits_of_a_member_name_the_first_definition_beyond_them() {
     {
         let error = parse(&[("a.hcl", &text)]).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn forms_of_the_first_hcl_equal_their_plain_json() {
+    for (hcl, json) in [
+        (r#"tags = ["a"] tags = ["b"]"#, r#""tags": ["a", "b"]"#),
+        (
+            r#"checks { ttl = "1s" } checks = [{ ttl = "2s" }] checks = [{ ttl = "3s" }]"#,
+            r#""checks": [{"ttl": "1s"}, {"ttl": "2s"}, {"ttl": "3s"}]"#,
+        ),
+        (r#"meta = [{ a = "1" }, { "*": "2" }] weights = []"#, r#""meta": {"a": "1", "*": "2"}"#),
+        ("weights = [{ warning = 2 }]", r#""weights": {"passing": 1, "warning": 2}"#),
+        (r#"port = 0x50 meta { a = "\x41\101\u00e9\t\\" }"#, r#""port": 80, "meta": {"a": "AAé\t\\"}"#),
+        ("meta { a = <<-E\n  b\n\n   c\n  E\n}", r#""meta": {"a": "b\n\n c\n"}"#),
+    ] {
+        let json = format!(r#"{{"services": [{{"name": "a", {json}}}, {{"name": "b"}}]}}"#);
+        let hcl = format!("services = {{ name = \"a\" {hcl} }} services = {{ name = \"b\" }}");
+        for text in [&hcl, &json] {
+            assert_eq!(definitions("a.hcl", text), definitions("a.json", &json), "{text}");
+        }
+    }
+}
+
+#[test]
+fn depth_of_hcl_is_limited_in_every_form() {
+    for (start, open, middle, close) in
+        [("ui = ", "[", "", "]"), ("", "ui {", "", "}"), ("", "ui ", "{}", "")]
+    {
+        let parse =
+            |depth| parse(&[("a.hcl", &[start, &open.repeat(depth), middle, &close.repeat(depth)].concat())]);
+        assert!(parse(64).is_ok(), "{open}");
+        for depth in [65, 100_000] {
+            assert_eq!(parse(depth).unwrap_err(), "a.hcl:1: the value has more than 64 levels");
+        }
+    }
+}
+
+#[test]
+fn settings_of_an_agent_and_empty_files_are_notices() {
+    let dns = "retry_max_wan = 3 dns_config { only_passing = true service_ttl { \"*\" = \"5s\" } }";
+    let Parsed { notices, only_passing, .. } = parse(&[("a.hcl", dns), ("b.json", " \n")]).unwrap();
+    assert!(only_passing);
+    assert_eq!(
+        notices,
+        [
+            "a.hcl: ignored the settings of Consul's agent: retry_max_wan, dns_config.service_ttl",
+            "a.hcl: dns_config.service_ttl has no effect: the TTL of the records is fixed",
+            "b.json: the file is empty; delete it, or write a definition",
+        ]
+    );
+    assert!(
+        !parse(&[("a.hcl", dns), ("b.json", r#"{"dns_config": [{"only_passing": false}]}"#)])
+            .unwrap()
+            .only_passing
+    );
+}
+
+#[test]
+fn only_two_ttl_checks_with_swapped_ids_cause_a_notice() {
+    for (single, count) in
+        [(r#"ttl = "1s""#, 1), (r#"ttl = "1s" id = "a""#, 0), (r#"tcp = ":1" interval = "1s""#, 0)]
+    {
+        let text = format!(r#"service {{ name = "web" check {{ {single} }} checks {{ ttl = "2s" }} }}"#);
+        assert_eq!(parse(&[("a.hcl", &text)]).unwrap().notices.len(), count, "{text}");
     }
 }

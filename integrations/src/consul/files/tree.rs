@@ -4,6 +4,16 @@ use serde_json::{Map, Value};
 
 use crate::consul::agent::fields::{Invalid, normalize};
 
+/// The maximum nesting of lists and objects.
+const DEPTH_MAX: usize = 64;
+
+pub(super) fn check_depth(depth: usize, line: usize) -> Result<(), Mistake> {
+    match depth {
+        ..=DEPTH_MAX => Ok(()),
+        _ => Err(Mistake { line, cause: format!("the value has more than {DEPTH_MAX} levels") }),
+    }
+}
+
 /// A mistake in a file.
 #[derive(Debug, PartialEq)]
 pub(super) struct Mistake {
@@ -81,6 +91,11 @@ impl Node {
                 Ok(whole.map_or_else(|| number.clone().into(), |it| (it as u64).into()))
             }
             Content::Scalar(value) => Ok(value.clone()),
+            // A converter from HCL to JSON writes each block as a list of objects, which may be empty.
+            Content::List(items) if items.is_empty() => Ok(Value::Null),
+            Content::List(items) if items.iter().all(|it| it.entries().is_ok()) => {
+                to_object(items.iter().flat_map(Node::entries).flatten()).map(Value::Object)
+            }
             Content::List(items) => items.iter().map(Node::to_json).collect(),
             Content::Object(entries) => to_object(entries).map(Value::Object),
         }

@@ -1,9 +1,14 @@
 //! The fields that a filter can select in each kind of result.
 
+use crate::consul::json::{CHECK_IDS, CHECK_NAMES, MAINTENANCE};
+
 /// The type of a field.
 #[derive(Debug)]
 pub(in crate::consul) enum Field {
     Text,
+    /// A text of the catalog's merged checks, which has only these values. An instance's ID follows one that ends in a
+    /// colon.
+    Merged(&'static [&'static str]),
     Number,
     Flag,
     /// A list of texts.
@@ -15,7 +20,7 @@ pub(in crate::consul) enum Field {
     List(&'static Field),
 }
 
-use Field::{Flag, List, Map, Number, Object, Text, Texts};
+use Field::{Flag, List, Map, Merged, Number, Object, Text, Texts};
 
 const META: Field = Map(&Text);
 const WEIGHTS: Field = Object(&[("Passing", Number), ("Warning", Number)]);
@@ -45,7 +50,8 @@ pub(in crate::consul) const SERVICE: Field = Object(&[
     ("Connect", CONNECT),
 ]);
 
-pub(in crate::consul) const CHECK: Field = Object(&[
+/// A check of this peer.
+pub(in crate::consul) const OWN_CHECK: Field = Object(&[
     ("Node", Text),
     ("CheckID", Text),
     ("Name", Text),
@@ -56,6 +62,20 @@ pub(in crate::consul) const CHECK: Field = Object(&[
     ("ServiceName", Text),
     ("ServiceTags", Texts),
     ("Type", Text),
+]);
+
+/// A check of the catalog.
+pub(in crate::consul) const CHECK: Field = Object(&[
+    ("Node", Text),
+    ("CheckID", Merged(&CHECK_IDS)),
+    ("Name", Merged(&CHECK_NAMES)),
+    ("Status", Text),
+    ("Notes", Merged(&[""])),
+    ("Output", Text),
+    ("ServiceID", Text),
+    ("ServiceName", Text),
+    ("ServiceTags", Texts),
+    ("Type", Merged(&["", MAINTENANCE])),
 ]);
 
 /// An entry of `health/service`.
@@ -97,7 +117,7 @@ impl Field {
                     Err(format!("the field {name:?} is unknown; use one of {known}"))
                 }
             },
-            Text | Number | Flag | Texts => Err(format!("a value has no field {name:?}")),
+            Text | Merged(_) | Number | Flag | Texts => Err(format!("a value has no field {name:?}")),
         }
     }
 }

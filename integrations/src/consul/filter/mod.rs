@@ -46,7 +46,8 @@ enum Test {
 impl Filter {
     /// Parses an expression for results of the type `fields`.
     pub(super) fn parse(text: &str, fields: &Field) -> Result<Self, String> {
-        parser::parse(text, fields).map(Filter)
+        let expression = parser::parse(text, fields)?;
+        expression.as_ref().and_then(|it| it.obstacle(fields)).map_or(Ok(Filter(expression)), Err)
     }
 
     /// Returns whether there is no expression, so that a caller need not build the result to test.
@@ -60,6 +61,16 @@ impl Filter {
 }
 
 impl Expression {
+    /// Returns why no result can match, if the merged checks of the catalog cause that.
+    fn obstacle(&self, fields: &Field) -> Option<String> {
+        match self {
+            Expression::Any(parts) => parts.iter().map(|part| part.obstacle(fields)).reduce(Option::and)?,
+            Expression::All(parts) => parts.iter().find_map(|part| part.obstacle(fields)),
+            Expression::Not(_) => None,
+            Expression::Comparison(comparison) => comparison.obstacle(fields),
+        }
+    }
+
     fn holds(&self, result: &Value) -> bool {
         match self {
             Expression::Any(parts) => parts.iter().any(|part| part.holds(result)),
@@ -71,6 +82,23 @@ impl Expression {
 }
 
 impl Comparison {
+    fn obstacle(&self, fields: &Field) -> Option<String> {
+        let Ok((Field::Merged(values), _)) = fields.select(&self.path) else { return None };
+        let may_hold = |value: &&str| match &self.test {
+            _ if !value.ends_with(':') => self.holds(&Value::from(*value), &[]),
+            Test::Equals(Value::String(wanted)) => self.is_negated || wanted.starts_with(value),
+            _ => true,
+        };
+        (!values.iter().any(may_hold)).then(|| {
+format!(
+"it cannot match, because the catalog merges the checks of an instance, so {} is one of {}; filter by \
+                ServiceID, or read /v1/agent/checks at the instance's peer",
+self.path.join("."),
+format!("{values:?}").replace(':', ":ID")
+)
+})
+    }
+
     fn holds(&self, value: &Value, path: &[String]) -> bool {
         match (path.split_first(), value) {
             (None, _) => self.test.passes(value) != self.is_negated,

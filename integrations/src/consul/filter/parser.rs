@@ -167,7 +167,7 @@ impl<'a> Parser<'a> {
         let (field, is_keyed) = self.fields.select(&path)?;
         let invalid = |cause: &str| format!("the field {} {cause}", path.join("."));
         let (test, zero) = match (test, field) {
-            (test, Field::Text) => (test, Value::from("")),
+            (test, Field::Text | Field::Merged(_)) => (test, Value::from("")),
             (Test::Equals(Value::String(text)), Field::Number) => {
                 let number: i64 = text.parse().map_err(|_| invalid("needs a whole number"))?;
                 (Test::Equals(number.into()), 0.into())

@@ -74,3 +74,26 @@ fn limits_are_exact() {
         assert!(selects(&filter(limit + 1)).unwrap_err().contains(&limit.to_string()));
     }
 }
+
+#[test]
+fn filter_is_refused_only_if_no_merged_check_can_match() {
+    for text in [
+        "Checks.CheckID == ready",
+        "Checks.Name matches Ready",
+        "Checks.Type == ttl and Service.Port == 80",
+        "Checks.Notes is not empty or http in Checks.Type",
+    ] {
+        assert!(selects(text).unwrap_err().contains("cannot match"), "{text}");
+        assert_eq!(selects(&format!("{text} or Service.Port == 80")), Ok(true));
+    }
+    for text in [
+        "Checks.CheckID == `service:web`",
+        "Checks.CheckID != ready",
+        "not Checks.Type == ttl",
+        "web in Checks.CheckID",
+        "Maintenance in Checks.Name",
+    ] {
+        assert!(selects(text).is_ok(), "{text}");
+    }
+    assert!(Filter::parse("CheckID == ready", &super::fields::OWN_CHECK).is_ok());
+}

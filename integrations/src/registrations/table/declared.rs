@@ -4,13 +4,38 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
 use coterie_common::{Health, Instant, ServiceError, check_instance_totals};
 
 use super::{Registration, Table, check_among};
 use crate::registrations::definition::{Declaration, Declarations};
 use crate::registrations::error::RegistrationError::{self, Refused};
 use crate::registrations::id::RegistrationId::{self, Node};
+
+/// How long the maintenance mode of a deleted instance is remembered. Some tools delete all files before they write new
+/// ones.
+const DRAIN_REMEMBERED_FOR: Duration = Duration::from_secs(600);
+
+/// The reasons of the maintenance modes of deleted instances, each with its expiry, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct FormerDrains(Vec<(RegistrationId, String, Instant)>);
+
+impl FormerDrains {
+    pub(super) fn set(&mut self, now: Instant, id: &RegistrationId, reason: Option<String>) {
+        self.0.retain(|(other, ..)| other != id);
+        self.0.extend(reason.map(|reason| (id.clone(), reason, now + DRAIN_REMEMBERED_FOR)));
+        self.0.drain(..self.0.len().saturating_sub(INSTANCES_PER_MEMBER_MAX));
+    }
+
+    fn get(&self, now: Instant, id: &RegistrationId) -> Option<String> {
+        self.0
+            .iter()
+            .find(|(other, _, until)| other == id && now < *until)
+            .map(|(_, reason, _)| reason.clone())
+    }
+}
 
 impl Registration {
     /// Fails if a file defines the check `id` of this registration.
@@ -46,6 +71,9 @@ impl Table {
             check_among(&next, &next[id]).map_err(|error| declaration.error(&error))?;
         }
         self.check_totals(&next).map_err(|error| format!("--services-dir: {error}"))?;
+        for old in self.registrations.values().filter(|old| !next.contains_key(&old.id)) {
+            self.former_drains.set(now, &old.id, old.drain_reason.clone());
+        }
         self.replace_declared(next).map_err(|error| error.to_string())
     }
 
@@ -67,6 +95,9 @@ impl Table {
         let mut new =
             self.build(now, id, definition, |check| keeps_added && !check.definition.is_declared)?;
         new.is_declared = !id.is_node();
+        if old.is_none() {
+            new.drain_reason = self.former_drains.get(now, id);
+        }
         Ok(old
             .filter(|old| old.is_declared == new.is_declared && old.has_definitions_of(&new))
             .unwrap_or(new))

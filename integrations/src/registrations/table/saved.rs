@@ -29,6 +29,7 @@ impl Table {
             self.merge_checks(now, &mut new, registration.checks)?;
             new
         } else if is_declared {
+            self.former_drains.set(now, &id, drain_reason);
             return Ok(());
         } else {
             self.build(now, &id, Definition { consul, ..registration }, |_| false)?

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use coterie_common::net::Failure;
 use coterie_common::{Service, ServiceInstance};
-use coterie_supervision::{CheckTarget, HealthCheck, spawn_checks_thread};
+use coterie_supervision::{CheckTarget, HealthCheck, Schedule, spawn_checks_thread};
 use tokio::task::JoinSet;
 
 use super::node::Handle;
-use monitor::{Monitor, Schedule};
+use monitor::Monitor;
 
 pub(super) use options::{ChangeArgs, ServiceArgs};
 
@@ -75,9 +75,8 @@ impl ServicePlan {
             let Some(check) = check else { continue };
             let runtime = thread.take().map_or_else(spawn_checks_thread, Ok)?;
             let check = at_own_address(check, &instance);
-            let monitor =
-                Monitor { handle: handle.clone(), instance, is_plain, check, schedule: self.schedule };
-            running.0.spawn_on(monitor.run(), thread.insert(runtime));
+            let monitor = Monitor { handle: handle.clone(), instance, is_plain, check };
+            running.0.spawn_on(monitor.run(self.schedule), thread.insert(runtime));
         }
         Ok(running)
     }

@@ -5,25 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::clock::Clock;
-use coterie_common::{Backoff, EventLine, Instant, ServiceInstance, health_reason};
-use coterie_supervision::{FailureKind, HealthChange, HealthCheck, HealthTracker};
+use coterie_common::{EventLine, Instant, ServiceInstance, health_reason};
+use coterie_supervision::{CheckFailure, FailureKind, HealthChange, HealthCheck, Outcome, Probed, Schedule};
 
 use crate::tokio_shell::node::Handle;
 
-/// The delay after the first failed check of a starting service. It doubles up to the interval.
-const START_RETRY: Duration = Duration::from_millis(100);
-
 /// The minimum time between two `CHECK_FAILED` events of a service. A command's output may differ on every run.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The timing and the thresholds of the checks.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Schedule {
-    pub(super) interval: Duration,
-    pub(super) timeout: Duration,
-    pub(super) rise: u32,
-    pub(super) fall: u32,
-}
 
 /// The check of one instance.
 pub(super) struct Monitor {
@@ -32,48 +20,66 @@ pub(super) struct Monitor {
     /// Whether the instance is a service of the advertisement, and not a detailed instance.
     pub(super) is_plain: bool,
     pub(super) check: HealthCheck,
-    pub(super) schedule: Schedule,
+}
+
+/// A monitor, and what it has published and logged.
+struct Running {
+    monitor: Monitor,
+    clock: Clock,
+    is_starting: bool,
+    logged_reason: Option<String>,
+    may_log_at: Instant,
+}
+
+impl Probed for Running {
+    async fn probe(&self, timeout: Duration) -> Option<Result<String, CheckFailure>> {
+        let Monitor { handle, instance, check, .. } = &self.monitor;
+        // The peer's address can change.
+        let address = SocketAddr::new(handle.address().await?.ip(), instance.port);
+        Some(check.run(address, timeout).await.map(|()| String::new()))
+    }
+
+    fn is_service_down(&self) -> bool {
+        self.monitor.handle.services().is_down(&self.monitor.instance.service)
+    }
+
+    async fn record(&mut self, Outcome { result, change, .. }: Outcome) {
+        let (monitor, failure, now) = (&self.monitor, result.err(), self.clock.now());
+        // A service starts unhealthy, so its failures change only the reason, up to the first one that has connected.
+        if change.is_some() || self.is_starting {
+            monitor.publish(change == Some(HealthChange::Healthy), failure.as_ref().map(|it| it.kind));
+        }
+        self.is_starting &=
+            change.is_none() && failure.as_ref().is_some_and(|it| it.kind == FailureKind::NoConnection);
+        match (change, failure.map(|it| it.reason)) {
+            (Some(change), failure) => {
+                monitor.log_change(change, failure.as_deref().unwrap_or_default()).await;
+                self.logged_reason = failure;
+            }
+            (None, None) => self.logged_reason = None,
+            (None, Some(reason))
+                if self.logged_reason.as_ref() != Some(&reason) && now >= self.may_log_at =>
+            {
+                monitor.handle.log(monitor.event("CHECK_FAILED").with("reason", reason.as_str())).await;
+                (self.logged_reason, self.may_log_at) = (Some(reason), now + FAILURE_LOG_INTERVAL);
+            }
+            (None, Some(_)) => {}
+        }
+    }
 }
 
 impl Monitor {
-    /// Checks the service until the peer stops. Two checks of a service never overlap.
-    pub(super) async fn run(self) {
-        let Schedule { interval, timeout, rise, fall } = self.schedule;
-        let clock = Clock::start();
-        let mut health = HealthTracker::new(rise, fall);
-        let mut start_retry = Backoff::new(START_RETRY.min(interval), interval);
-        let (mut logged_reason, mut is_starting) = (None, true);
-        let mut may_log_at = Instant::START;
-        // The peer's address can change.
-        while let Some(member) = self.handle.address().await {
-            let failure =
-                self.check.run(SocketAddr::new(member.ip(), self.instance.port), timeout).await.err();
-            let now = clock.now();
-            let change = health.handle_result(
-                now,
-                failure.is_none(),
-                self.handle.services().is_down(&self.instance.service),
-            );
-            // A service starts unhealthy, so its failures change only the reason, up to the first one that has connected.
-            if change.is_some() || is_starting {
-                self.publish(change == Some(HealthChange::Healthy), failure.as_ref().map(|it| it.kind));
-            }
-            is_starting &=
-                change.is_none() && failure.as_ref().is_some_and(|it| it.kind == FailureKind::NoConnection);
-            match (change, failure.map(|it| it.reason)) {
-                (Some(change), failure) => {
-                    self.log_change(change, failure.as_deref().unwrap_or_default()).await;
-                    logged_reason = failure;
-                }
-                (None, None) => logged_reason = None,
-                (None, Some(reason)) if logged_reason.as_ref() != Some(&reason) && now >= may_log_at => {
-                    self.handle.log(self.event("CHECK_FAILED").with("reason", reason.as_str())).await;
-                    (logged_reason, may_log_at) = (Some(reason), now + FAILURE_LOG_INTERVAL);
-                }
-                (None, Some(_)) => {}
-            }
-            tokio::time::sleep(if health.is_starting() { start_retry.next_delay() } else { interval }).await;
-        }
+    /// Checks the service until the peer stops.
+    pub(super) async fn run(self, schedule: Schedule) {
+        schedule
+            .run(Running {
+                monitor: self,
+                clock: Clock::start(),
+                is_starting: true,
+                logged_reason: None,
+                may_log_at: Instant::START,
+            })
+            .await;
     }
 
     fn publish(&self, is_healthy: bool, failure: Option<FailureKind>) {

@@ -8,10 +8,9 @@ use clap::{Args, value_parser};
 use coterie_common::check_instances;
 use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::net::Failure;
-use coterie_supervision::{HealthCheck, parse_check_time};
+use coterie_supervision::{HealthCheck, Schedule, parse_check_time};
 
 use super::declaration::{Declaration, Declarations, is_id, parse_declarations};
-use super::monitor::Schedule;
 use super::{PlannedService, ServicePlan};
 use crate::tokio_shell::node::{ChangePolicy, ChangeSource};
 
