@@ -1,5 +1,7 @@
 //! `coterie drain` and `coterie tag`: ask a member to change its own state.
 
+mod json_drain;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use coterie_common::net::dial::is_hang_up;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::probe::read_message;
-use coterie_common::net::{Authenticator, Failure, Identity};
+use coterie_common::net::{Failure, Identity};
 use coterie_common::{Address, Instant, Member, MemberId, Message, Version, Wire};
 use coterie_peer::tokio_shell::parse_tag;
 use tokio::time::timeout;
@@ -25,6 +27,8 @@ use crate::versions::survey_all;
 
 /// How long the command waits for the result. A member needs at most 3 s for DNS lookups and 10 s for the commit.
 const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
+
+const OWN_PROGRAM: &str = "this member uses the JSON protocol, so only its own program can change it";
 
 /// Command-line options of `coterie drain`.
 #[derive(Args, Debug)]
@@ -72,19 +76,26 @@ pub async fn drain(DrainArgs { member, undo, resign, timeout, seed }: DrainArgs)
     let (member, status) = look_up(&seed, &member).await?;
     let address = member.id.address;
     // An older member closes the connection, and logs a warning, if it cannot decode the request.
-    let versions = if undo { None } else { survey_all(&seed, &status).await?.member(&member).versions() };
+    let is_json = member.wire == Wire::Json;
+    let versions =
+        if undo && !is_json { None } else { survey_all(&seed, &status).await?.stated_versions(member.id) };
+    if is_json && versions.is_none_or(|versions| versions.max < Version::SEVENTH) {
+        return Err(Failure::running(format!(
+            "{address}: {OWN_PROGRAM}; a Python member can allow a drain from release 0.4.0, with `cryptography`"
+        )));
+    }
     let change = match versions.map(|versions| versions.max >= Version::FIFTH) {
         Some(false) if resign => {
             return Err(Failure::running(format!(
                 "{address}: --resign needs a member of release 0.2.0 or later; nothing was changed"
             )));
         }
-        is_new if resign || is_new == Some(true) => MemberChange::Drain { resigns: resign },
+        is_new if resign || (is_new == Some(true) && !undo) => MemberChange::Drain { resigns: resign },
         _ => MemberChange::Draining(!undo),
     };
     // An idle member releases its shards at once, so count them first.
     let shards = if undo { None } else { Some(OwnedShards::read(&seed, member.id).await?) };
-    let campaigns = request(&seed.auth_for(&status.seed)?, &member, change).await?;
+    let campaigns = request(&seed, &status, &member, change).await?;
     let clock = Clock::start();
     print(&format!("{address} is {}", if undo { "not draining" } else { "draining" }))?;
     match campaigns {
@@ -171,7 +182,7 @@ pub async fn tag(TagArgs { member, set, remove, seed }: TagArgs) -> Result<(), F
         return Err(Failure::usage("nothing to change; pass KEY=VALUE or --remove KEY"));
     }
     let (member, status) = look_up(&seed, &member).await?;
-    request(&seed.auth_for(&status.seed)?, &member, MemberChange::Tags(edits)).await?;
+    request(&seed, &status, &member, MemberChange::Tags(edits)).await?;
     print(&format!("changed the tags of {}", member.id.address)).map(drop)
 }
 
@@ -184,16 +195,20 @@ async fn look_up(seed: &AnySeed, name: &str) -> Result<(Member, SeedStatus), Fai
 
 /// Sends `change` to `member`, and waits for the commit. Returns the member's campaigns if it has listed them.
 async fn request(
-    auth: &Authenticator,
+    seed: &AnySeed,
+    status: &SeedStatus,
     member: &Member,
     change: MemberChange,
 ) -> Result<Option<Campaigns>, Failure> {
     let address = member.id.address;
     let failure = |problem: &str| Failure::running(format!("{address}: {problem}"));
     let needed = if matches!(change, MemberChange::Drain { .. }) { Version::FIFTH } else { Version::FOURTH };
-    if member.wire == Wire::Json {
-        return Err(failure("this member uses the JSON protocol, so only its own program can change it"));
-    }
+    let auth = seed.auth_for(&status.seed)?;
+    let key = match (member.wire, &change) {
+        (Wire::Json, MemberChange::Tags(_)) => return Err(failure(OWN_PROGRAM)),
+        (Wire::Json, _) => seed.seed_key(&auth, &status.seed)?,
+        (Wire::Native, _) => None,
+    };
     let identity = Identity::Member(address, member.life, member.wire);
     let dialled = auth.dial_named(&address.to_string(), identity, ANSWER_TIME_MAX).await;
     let mut stream =
@@ -212,6 +227,12 @@ async fn request(
         _ => None,
     };
     let exchange = async {
+        if member.wire == Wire::Json {
+            let (is_draining, resigns) =
+                (change != MemberChange::Draining(false), change == MemberChange::Drain { resigns: true });
+            let answer = json_drain::exchange(&mut stream, member, key, is_draining, resigns).await?;
+            return Ok(Some(answer.map(|listed| campaigns.set(Some(listed)))));
+        }
         let me = Address::from(stream.local_addr()?);
         stream.send_message(&Message::Link(LinkMessage::ChangeRequest(change)), Wire::Native, me).await?;
         read_message(&mut stream, result).await

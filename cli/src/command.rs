@@ -109,8 +109,8 @@ pub enum Command {
     ///
     /// Prints one seed's view: the epoch, and each member's address, incarnation, degree (number of links) and tags.
     /// The table marks a member in maintenance mode as `draining`, and one that the seeds cannot reach as
-    /// `unreachable` while its removal waits for its lease or pause tolerance. If the seed is out of sync with the cluster, a warning on
-    /// stderr says for how long.
+    /// `unreachable` while its removal waits for its lease or pause tolerance. If the seed is out of sync with the
+    /// cluster, a warning on stderr says for how long.
     #[command(after_help = "Example:\n  coterie members --tag role=cache --format json")]
     Members(MembersArgs),
     /// List the instances of services

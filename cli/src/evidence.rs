@@ -90,7 +90,8 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     [title].into_iter().chain(steps.into_iter().map(line)).collect()
 }
 
-/// Returns the lines that follow the timeline: the member's pause tolerance, and the advice for a death without a report.
+/// Returns the lines that follow the timeline: the member's pause tolerance, and the advice for a death without a
+/// report.
 pub(crate) fn remarks(evidence: &Evidence, tolerance: Option<Duration>) -> Vec<String> {
     let is_silent =
         evidence.seeds.iter().all(|seed| seed.finding == Finding::Silent) && !evidence.cause.is_break();

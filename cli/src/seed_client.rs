@@ -18,7 +18,7 @@ use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
-use coterie_common::{Address, Member, Rejection};
+use coterie_common::{Address, Member, Rejection, SeedKey};
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
@@ -99,19 +99,25 @@ impl AnySeed {
     /// Builds the authenticator for a session with the seed `name`. It presents a seed's key if this host has one.
     pub(crate) fn auth_for(&self, name: &str) -> Result<Authenticator, Failure> {
         let auth = self.auth()?;
+        self.seed_key(&auth, name)?.inspect(|key| auth.set_key(key));
+        Ok(auth)
+    }
+
+    /// Returns a seed's key, preferably that of `name`, if the cluster is secure and this host has one.
+    pub(crate) fn seed_key(&self, auth: &Authenticator, name: &str) -> Result<Option<SeedKey>, Failure> {
         if auth.is_secure() {
             let source = self.source()?;
             let list_file = source.file().unwrap_or(Path::new(""));
             let key = find_seed_key(self.key_file.as_deref(), list_file, self.read_seed_list()?, name)?;
             match (key, &self.key_file) {
-                (Some(key), _) => auth.set_key(&key),
+                (Some(key), _) => return Ok(Some(key)),
                 (None, Some(file)) if self.token_file.is_none() => {
                     return Err(Failure::usage(format!("--key-file {file}: no such file")));
                 }
                 (None, _) => {}
             }
         }
-        Ok(auth)
+        Ok(None)
     }
 
     /// Runs `request` against each seed in turn and returns the first success, or every seed's error.

@@ -55,9 +55,14 @@ async function campaign() {
   }
 
   async function work(line, stop) {
-    while (!stop.aborted && !hasEnded) {
-      if (isValid()) await write(stores[line.shard], line.token);
-      await sleep(100, null, { signal: stop }).catch(() => {});
+    try {
+      while (!stop.aborted && !hasEnded) {
+        if (isValid()) await write(stores[line.shard], line.token);
+        await sleep(100, null, { signal: stop }).catch(() => {});
+      }
+    } catch (error) {
+      // The other shards continue. The peer pauses a shard that keeps failing.
+      console.log(`shard ${line.shard} failed:`, error.message);
     }
     stopped.push(line);
     // One request is in flight at a time. The shards that stop meanwhile share the next one.

@@ -135,9 +135,9 @@ impl Join {
 
     /// Lets this member be silent for `time`, at most 60 s, before the seeds remove it. The default is zero.
     ///
-    /// While the member is paused or cut off, its instances are unavailable, but it keeps its incarnation, leaderships and
-    /// shards. If its host has failed, those wait for the same time. A crash of the process is detected as quickly as
-    /// without a tolerance.
+    /// While the member is paused or cut off, its instances are unavailable, but it keeps its incarnation, leaderships
+    /// and shards. If its host has failed, those wait for the same time. A crash of the process is detected as quickly
+    /// as without a tolerance.
     ///
     /// It needs cluster version 7, and has no effect if the seeds grant leases.
     pub fn pause_tolerance(mut self, time: Duration) -> Self {

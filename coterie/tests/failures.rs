@@ -94,14 +94,15 @@ async fn dropped_candidacy_ends_before_the_next_one_starts() {
     }
 }
 
+/// No other worker can take the shard, so the member keeps only the short pace.
 #[tokio::test(flavor = "multi_thread")]
-async fn supervised_worker_that_keeps_panicking_joins_after_a_pause() {
+async fn supervised_worker_that_keeps_panicking_is_paced() {
     let cluster = TestCluster::start(1).await.unwrap();
     let member = member(&cluster).await;
     let mut failed_at = time_including_suspend();
     for failures in 0..=5 {
         let mut shards = with_deadline("the candidacy", member.shard_group(JOBS, 1).join()).await.unwrap();
-        assert!(failures < 5 || time_including_suspend() >= failed_at + Duration::from_secs(1));
+        assert!(failures < 5 || time_including_suspend() >= failed_at + Duration::from_millis(250));
         let shard = with_deadline("the shard", shards.next()).await.unwrap();
         failed_at = time_including_suspend();
         let task = tokio::spawn(async move {

@@ -143,8 +143,8 @@ impl StatusBoard {
         self.nodes[index].role == Role::Peer && self.is_up(index)
     }
 
-    /// Returns whether the node is unreachable, and its removal waits for its lease or pause tolerance. A node that is up does not count,
-    /// because a slow seed may log the mark late.
+    /// Returns whether the node is unreachable, and its removal waits for its lease or pause tolerance. A node that is
+    /// up does not count, because a slow seed may log the mark late.
     pub(super) fn is_unreachable(&self, index: usize) -> bool {
         self.nodes[index].is_marked && !self.nodes[index].is_removed && !self.is_up(index)
     }

@@ -50,9 +50,9 @@ pub(super) fn messages(fixture: &mut Fixture, name: &str) {
 /// Checks that `change`, a command with `{}` for the member, says why it cannot change a JSON member.
 ///
 /// Unlike ca2e877, the older member can decode the request. The rolling upgrade test covers that release.
-fn assert_json_members_refuse(fixture: &Fixture, change: &str) {
+fn assert_json_members_refuse(fixture: &Fixture, change: &str, reason: &str) {
     for member in fixture.members.iter().filter(|member| member.protocol == Protocol::Json) {
-        fixture.assert_fails(&change.replace("{}", &member.address.to_string()), "uses the JSON protocol");
+        fixture.assert_fails(&change.replace("{}", &member.address.to_string()), reason);
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) fn drain(fixture: &mut Fixture, name: &str) {
     fixture.wait_for_state();
     assert_eq!(fixture.stdout(&format!("{name} {web} --undo")), format!("{web} is not draining\n"));
     fixture.member("web").is_draining = false;
-    assert_json_members_refuse(fixture, &format!("{name} {{}}"));
+    assert_json_members_refuse(fixture, &format!("{name} {{}}"), "its program does not allow a drain");
 }
 
 /// `end_draining` undoes this case.
@@ -90,7 +90,7 @@ pub(super) fn tag(fixture: &mut Fixture, name: &str) {
     let web = fixture.member("web").address;
     assert_eq!(fixture.stdout(&format!("{name} {web} name=renamed")), format!("changed the tags of {web}\n"));
     fixture.member("web").name = Some("renamed");
-    assert_json_members_refuse(fixture, &format!("{name} {{}} a=b"));
+    assert_json_members_refuse(fixture, &format!("{name} {{}} a=b"), "uses the JSON protocol");
 }
 
 pub(super) fn edit_tags(fixture: &mut Fixture, name: &str) {

@@ -346,6 +346,17 @@ fn stop_is_bounded_without_a_quorum() {
     assert!(stubborn.is_group_dead() && stubborn.read("stderr").contains("did not exit within 100ms"));
 }
 
+/// The drain and the command take 8 s, so the limit of the whole stop cuts the leave short.
+#[test]
+fn one_limit_covers_all_steps_of_a_stop() {
+    let mut cluster = form(&[]);
+    let mut peer = Peer::serve(&cluster, &SERVICE, "trap '' TERM");
+    cluster.pause(0);
+    peer.signal(Signal::TERM);
+    peer.assert_exits_with(137);
+    assert!(peer.read("stderr").contains("the stop has taken 9.5s"), "{}", peer.read("stderr"));
+}
+
 /// The seed rejects the peer, because another peer answers at its address. The seed starts only when the shell has set
 /// its trap. `join_timeout_exits_with_failure` shows on simulated time that `--join-timeout` causes the same exit.
 #[test]

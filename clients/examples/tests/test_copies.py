@@ -73,7 +73,8 @@ def test_failed_work_is_reported_and_the_standby_takes_over(tmp_path, name):
         HttpCandidate(cluster, "Node", ["node", standby], [store])
         wait_until("the standby's writes", store.settled)
         failing.process.wait_for_output("the work failed")
-        failing.peer.wait_for_output("HTTP_CANDIDATE_ENDED.* candidate=1 .*reason=closed")
+        event = "SHARD_FAILING" if name == "shards.mjs" else "HTTP_CANDIDATE_ENDED.* candidate=1 .*reason=closed"
+        failing.peer.wait_for_output(event)
 
 
 @every_example

@@ -11,8 +11,9 @@ from .elections import Leader
 from .errors import DeadlineError, ForkedError, LeftError, RejectedError, UnsupportedError
 from .gossip.blocking import Messages
 from .instances import Endpoint, Health, ServiceInstance
+from .join_token import Token
 from .loop_thread import LoopThread
-from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, seed_entries
 from .seed_list import read_seeds
 from .shard_group.blocking import Candidacy, OwnerChanges, Shard, ShardGroup
 from .shard_group.table import ShardOwner, ShardOwners
@@ -33,13 +34,14 @@ def join(
     address: str = "127.0.0.1:0",
     *,
     seeds: Seeds,
-    token: Optional[str] = None,
+    token: Token = None,
     timeout: Optional[float] = None,
     tags: Optional[Mapping[str, str]] = None,
     leases: bool = False,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
     pause_tolerance: float = 0,
+    accept_changes_from: ChangeSource = "nowhere",
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -47,6 +49,7 @@ def join(
     timeout it retries until the seeds are available, because they may start later than this program.
 
     In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in.
+    If `token` is a `Path`, the member follows that file, and presents each new token to the seeds.
 
     `tags` are this member's first tags. With `leases`, it holds a lease if the seeds grant them. With `fast_detection`,
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
@@ -55,8 +58,11 @@ def join(
     `pause_tolerance` is the number of seconds, up to 60, for which this member may be silent and stay a member. It needs
     `cryptography` and cluster version 7, and has no effect while the member holds a lease.
 
+    `accept_changes_from` allows `coterie drain`: with "host" from this host and those of the seeds, or from "anywhere".
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
-    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance)
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance,
+                      accept_changes_from)
     return Member(address, seed_entries(seeds), token, timeout, options)
 
 
@@ -65,7 +71,7 @@ class Member(Features):
     taken for dead."""
 
     def __init__(
-        self, address: str, seeds: list[str], token: Optional[str], timeout: Optional[float], options: Options = Options()
+        self, address: str, seeds: list[str], token: Token, timeout: Optional[float], options: Options = Options()
     ) -> None:
         self._thread = LoopThread()
         self._loop = self._thread.loop

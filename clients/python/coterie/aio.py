@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Coroutine, Literal, Mapping, Optional, Union, overload
 
 from . import detector, failures, resolver, tokens, wire
+from .drains import Drains
 from .errors import DeadlineError, ForkedError
 from .extension import Extension
 from .features import Election as Election, Features, Leadership as Leadership, ShardEvents as ShardEvents
@@ -19,9 +20,10 @@ from .gossip import shell as gossip
 from .gossip.keys import Verify
 from .gossip.readers import Messages as Messages
 from .history import History, Roster, jitter
+from .join_token import JoinToken, Token
 from .keepalive import Keepalive
 from .listener import Listener
-from .options import HAND_OVER_TIMEOUT, Options, Seeds, seed_entries
+from .options import HAND_OVER_TIMEOUT, ChangeSource, Options, Seeds, seed_entries
 from .process import Lifetime
 from .push_parser import PushParser
 from .push_session import RELEASE, VERSION
@@ -88,13 +90,14 @@ async def join(
     address: str = "127.0.0.1:0",
     *,
     seeds: Seeds,
-    token: Optional[str] = None,
+    token: Token = None,
     timeout: Optional[float] = None,
     tags: Optional[Mapping[str, str]] = None,
     leases: bool = False,
     fast_detection: bool = False,
     hand_over_timeout: float = HAND_OVER_TIMEOUT,
     pause_tolerance: float = 0,
+    accept_changes_from: ChangeSource = "nowhere",
 ) -> Member:
     """Becomes a member, to be reached by the others at `address`; a name there stands for its first IP. Waits for the
     seeds, for `timeout` seconds at most. Where nobody can be a member, that is a `ValueError` with their reason.
@@ -102,6 +105,7 @@ async def join(
     timeout it retries until the seeds are available, because they may start later than this program.
 
     In a closed cluster the seeds are lines of its list, `ip,port,key`, and a token lets this program in.
+    If `token` is a `Path`, the member follows that file, and presents each new token to the seeds.
 
     `tags` are this member's first tags. With `leases`, it holds a lease if the seeds grant them. With `fast_detection`,
     the cluster removes it after a pause of about a second, as it does a Rust peer. These three raise `UnsupportedError`
@@ -110,9 +114,12 @@ async def join(
     `pause_tolerance` is the number of seconds, up to 60, for which this member may be silent and stay a member. It needs
     `cryptography` and cluster version 7, and has no effect while the member holds a lease.
 
+    `accept_changes_from` allows `coterie drain`: with "host" from this host and those of the seeds, or from "anywhere".
+
     `hand_over_timeout` limits the seconds that `leave` waits for the release of this member's shards in shard groups."""
     started_at = time.monotonic()
-    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance)
+    options = Options({} if tags is None else tags, leases, fast_detection, hand_over_timeout, pause_tolerance,
+                      accept_changes_from)
     member = Member(seed_entries(seeds), token, options)
     for name in options.used():
         member._extension.require(f"the argument `{name}`")
@@ -128,7 +135,7 @@ async def join(
             raise ValueError(f"{member.address} cannot be a member: {member._refusal}")
         remaining = SETTLE_TIMEOUT if timeout is None else started_at + timeout - time.monotonic()
         await member._extension.signal.wait_for(member._is_settled, min(remaining, SETTLE_TIMEOUT))
-        for name in replace(options, fast_detection=False, pause_tolerance=0).used():
+        for name in replace(options, fast_detection=False, pause_tolerance=0, accept_changes_from="nowhere").used():
             member._extension.require(f"the argument `{name}`")
     except DeadlineError:
         # A download must not extend the caller's timeout.
@@ -144,14 +151,14 @@ class Member(Features):
     """This program, as a member of its cluster. Its event loop has to be free for it: one that is blocked for a few seconds
     (one, with `fast_detection`) is taken for dead, and comes back."""
 
-    def __init__(self, seeds: list[str], token: Optional[str], options: Options = Options()) -> None:
+    def __init__(self, seeds: list[str], token: Token, options: Options = Options()) -> None:
         keys = wire.seeds(seeds)
         if not keys:
             raise ValueError("the seed list is empty; pass at least one host:port in `seeds`")
         self._seeds = list(keys)
-        self._guard = _guard({seed: key for seed, key in keys.items() if key is not None}, token)
-        is_restricted = tokens.is_restricted(token)
-        if is_restricted and self._guard is None:
+        self._token = JoinToken(token)
+        self._guard = _guard({seed: key for seed, key in keys.items() if key is not None}, self._token.current)
+        if tokens.is_restricted(self._token.current) and self._guard is None:
             raise ValueError("a scoped or read-only token needs a secure cluster, but the seed list has no keys")
         self._life_at: dict[str, int] = {}
         self._dialling: set[str] = set()
@@ -189,7 +196,8 @@ class Member(Features):
         self._fast_links: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._has_tried_link = False
         self._shard_readers = weakref.WeakSet()
-        self._extension = Extension(self, options, is_restricted)
+        self._extension = Extension(self, options, self._token)
+        self._drains = Drains(self, self._guard)
 
     def view(self) -> View:
         """All members, as this one was told last."""
@@ -404,6 +412,9 @@ class Member(Features):
         self._start_run()
         self._start_sessions()
         self._begin(self._leave_with_loop())
+        # Without TLS, a new token would be sent unencrypted.
+        if self._guard is not None and self._token.path is not None:
+            self._begin(keep_running(self.address, "the token file", lambda: self._token.watch(self._extension.poll_soon)))
         self._begin(keep_running(self.address, "the check of the view", self._keep_view))
         self._start_links()
 
@@ -466,7 +477,7 @@ class Member(Features):
             return connection.close()
         self._open.add(connection)
         # In a secure cluster the seed derives the life from the key.
-        credentials: Json = {"life": life} if self._guard is None else {"token": self._guard.token}
+        credentials: Json = {"life": life} if self._guard is None else {"token": self._token.for_session()}
         session = self._sessions[seed] = self._extension.open_session(seed, connection, credentials, life)
         try:
             await self._read_session(session)
@@ -565,6 +576,7 @@ class Member(Features):
                 if message["reason"].startswith("ended"):
                     self._on_removed()
                 if not message.get("retry"):
+                    self._token.on_rejected(session.token, message["reason"])
                     self._refusal = message["reason"]
                     self._is_answered.set()
                 # Asked again on another connection.
@@ -719,6 +731,9 @@ class Member(Features):
             try:
                 if message.get("type") in gossip.KINDS:
                     await self._gossip.receive(connection, message)
+                elif message.get("type") == "COTERIE_DRAIN" and neighbour is None:
+                    self._keepalive.forget(connection)
+                    await self._drains.serve(connection, message, self._life)
                 else:
                     neighbour = self._on_link(connection, neighbour, message)
                     # `hear` does not yield while it has buffered frames.

@@ -134,9 +134,11 @@ class Features:
         """Registers an instance in place of any with the same ID, and waits until the seeds have committed it."""
         self._run(self._member.register(instance, timeout))
 
-    def set_instance_health(self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT) -> None:
+    def set_instance_health(
+        self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT, *, reason: str | None = None
+    ) -> None:
         """Makes a registered instance `healthy`, `degraded` or `unhealthy`, and waits for the commit."""
-        self._run(self._member.set_instance_health(id, health, timeout))
+        self._run(self._member.set_instance_health(id, health, timeout, reason=reason))
 
     def set_instance_draining(self, id: str, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Sets maintenance mode for one registered instance, and waits for the commit."""
@@ -192,7 +194,7 @@ class Leadership:
 
     def resign(self, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
-        if self.is_leader():
+        if self._leadership._holds_election():
             self._member._run(self._leadership.resign(timeout))
         else:
             self.__exit__()

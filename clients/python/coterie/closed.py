@@ -58,6 +58,15 @@ class Guard:
         """The private key of the current run."""
         return self._key
 
+    def is_signed_by_seed(self, proof: str, signed: bytes, seeds: list[str]) -> bool:
+        """Returns whether one of `seeds` has made the proof with its current key."""
+        try:
+            raw = bytes.fromhex(proof)
+            Ed25519PublicKey.from_public_bytes(raw[:32]).verify(raw[32:], signed)
+        except (InvalidSignature, ValueError):
+            return False
+        return any(raw[:32].hex() == self._announced.get(seed, self._seeds.get(seed)) for seed in seeds)
+
     def forget_seed(self, seed: str) -> None:
         self._announced.pop(seed, None)
 

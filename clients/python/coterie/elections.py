@@ -5,7 +5,7 @@ complete set of its campaigns under a rising sequence number. A campaign leads o
 number. A removal, a lapsed lease or a change of cluster *interrupts* all campaigns: one that leads is lost, and one
 that waits starts again under a new number. `lost_work` delays the update that follows a loss. From cluster
 version 6, an update also lists the numbers that have ended by a failure, which includes an interruption. After repeated
-failures of a leadership, `pauses` delays new campaigns in that election.
+failures of a leadership, `pauses` delays new campaigns in that election while it has a leader.
 
 Below cluster version 6, the campaigns that one entry adds to an election share a token. The member therefore submits
 them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one
@@ -15,13 +15,14 @@ token.
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from . import signing
 from .errors import RejectedError
-from .failures import FailedNumbers
+from .failures import FailedNumbers, describe, is_failure
 from .leaders import Leader as Leader
 from .leaders import Leaders
 from .lease import Lease
@@ -32,6 +33,9 @@ from .waiting import Resend
 
 CAMPAIGNS_MAX = 32
 """The maximum number of campaigns that one member runs at a time."""
+
+DRAINED_LEADER_TIME_MAX = 30.0
+"""Seconds after its lease for which a program may keep a drained leadership."""
 
 _log = logging.getLogger("coterie")
 
@@ -52,8 +56,17 @@ class Campaign:
     error: Exception | None = None
     has_failed: bool = False
     """Whether the program ends the campaign by a failure."""
+    claim: str | None = None
+    """Why the leadership ends, for the history."""
+    resign_at: float = math.inf
+    """When the member resigns a drained leadership for the program."""
     omitted_from: int = 0
     """The sequence number of the first set without this campaign, once it has resigned."""
+
+    def record_exit(self, error: object) -> None:
+        """Records the exception, or None, with which the program leaves the block of the leadership or the member."""
+        if is_failure(error):
+            self.has_failed, self.claim = True, describe(error)
 
     def is_leading(self, lease: Lease) -> bool:
         """Reads the clock itself, so it is correct while the event loop is stalled. A false result is final."""
@@ -73,6 +86,10 @@ class Elections:
         """The lost leaderships that the program has not resigned."""
         self.failed = FailedNumbers()
         self.pauses: Pauses[str] = Pauses("the program has failed as the leader of %s")
+        self.is_drained = False
+        """Whether an operator keeps this member from winning elections."""
+        self._claims: dict[str, str] = {}
+        """Why leaderships have ended, by election, until the seeds have confirmed that."""
         self._needs_lease = False
         self._sequence = 0
         self._resubmitted = 0
@@ -98,6 +115,26 @@ class Elections:
                 self._change_set()
                 campaign.omitted_from = self._sequence
 
+    def drain(self, lease: Lease) -> None:
+        """Withdraws the campaigns that wait. A leader learns of its loss, and keeps its place until it resigns."""
+        self.is_drained = True
+        for campaign in self._submitted():
+            if campaign.leader is None:
+                campaign.number = None
+                self._change_set()
+            elif campaign.is_leading(lease):
+                campaign.loss, campaign.claim = "drained", "an operator has drained it"
+                campaign.resign_at = time.monotonic() + lease.remaining() + DRAINED_LEADER_TIME_MAX
+
+    def poll_timers(self) -> float:
+        """Ends the pauses and the drained leaderships whose time is over. Returns when to repeat."""
+        now = time.monotonic()
+        for campaign in [it for it in self.campaigns if now >= it.resign_at]:
+            _log.warning("the program has not resigned the drained leadership of %s; resigning", campaign.election)
+            self.resign(campaign)
+        self.pauses.poll(now)
+        return min([self.pauses.delay_due_at(), *(campaign.resign_at for campaign in self.campaigns)])
+
     def _count_resignation(self, campaign: Campaign) -> None:
         if campaign.has_failed:
             self.pauses.remove_expired(time.monotonic())
@@ -114,6 +151,9 @@ class Elections:
         self.campaigns.remove(campaign)
         campaign.loss = campaign.loss or reason
         if campaign.leader is not None:
+            claim = "its lease has run out" if campaign.loss == "lease_lapsed" else campaign.claim
+            if claim is not None and len(self._claims) < CAMPAIGNS_MAX:
+                self._claims[campaign.election] = claim
             self.pauses.on_stopped(campaign.election, time.monotonic() - campaign.elected_at)
             _log.info("%s no longer leads %s: %s", campaign.leader.id.address, campaign.election, campaign.loss)
 
@@ -158,6 +198,7 @@ class Elections:
         self.failed.confirm(sequence)
         if self.confirmed == self._sequence:
             self.resend.stop()
+            self._claims.clear()
 
     def interrupt(self, reason: str) -> None:
         if self._submitted():
@@ -208,7 +249,7 @@ class Elections:
         if needed_lease and not needs_lease and self._submitted():
             # No lease will begin, and the seeds may have ended the campaigns for lack of one.
             self._resubmit()
-        if any(campaign.loss for campaign in self.campaigns):
+        if any(campaign.loss == "lease_lapsed" for campaign in self.campaigns):
             self.interrupt("lease_lapsed")
         if any(it.leader is not None and it.leader != self._won(it, own) for it in self.campaigns):
             # The announcement has overtaken the change that removes this member.
@@ -221,7 +262,8 @@ class Elections:
         for campaign in self.campaigns:
             if campaign.leader is None and (leader := self._won(campaign, own)):
                 self._on_elected(campaign, leader)
-            is_paused = campaign.election in self.pauses.paused
+            is_vacant = self.leader(campaign.election) is None
+            is_paused = self.is_drained or self.pauses.delays(campaign.election, time.monotonic(), is_vacant)
             if campaign.number is None and not is_paused and not self._has_unconfirmed(campaign.election):
                 self._change_set()
                 campaign.number, campaign.used_token = self._sequence, None
@@ -249,4 +291,5 @@ class Elections:
 
     def request(self, own: MemberId, allows_failures: bool) -> signing.Request:
         submitted = {it.number: it.election for it in self.campaigns if it.number is not None}
-        return signing.set_campaigns(own, self._sequence, submitted, self.failed.numbers() if allows_failures else ())
+        failed = self.failed.numbers() if allows_failures else ()
+        return signing.with_claims(signing.set_campaigns(own, self._sequence, submitted, failed), self._claims)

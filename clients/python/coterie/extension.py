@@ -18,6 +18,7 @@ from . import failures, lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
 from .elections import Elections
 from .errors import RejectedError, UnsupportedError
+from .join_token import JoinToken
 from .leaders import Leader, Leaders
 from .options import Options, check_tags
 from .own_instances import CHANGES as INSTANCE_CHANGES
@@ -49,6 +50,9 @@ RECONNECT_DELAY_MIN = 0.1
 LEASE_BYTES_MAX = 8 << 10
 """The size up to which a frame may be a grant. One that names the largest sets of voters is smaller."""
 
+CLAIMS_VERSION = 7
+"""The first version of a session whose requests can have reasons and claims."""
+
 _UPGRADE = "install a newer release on the seeds and run `coterie upgrade`"
 
 _log = logging.getLogger("coterie")
@@ -78,9 +82,9 @@ def _refusals(message: wire.Json, key: str) -> dict[Any, Exception]:
 class Extension:
     """Without the `cryptography` package it announces nothing, so that all sessions are basic."""
 
-    def __init__(self, host: Host, options: Options, has_restricted_token: bool = False) -> None:
+    def __init__(self, host: Host, options: Options, token: JoinToken | None = None) -> None:
         self._host = host
-        self._has_restricted_token = has_restricted_token
+        self.token = token or JoinToken(None)
         self._process = process.current()
         self._key_type = _key_type()
         self._key: RunKey | None = None
@@ -114,6 +118,8 @@ class Extension:
         self.hand_over_until: float | None = None
         """Until when a leave waits for the release of the shards, or None before the leave."""
         self.is_leaving = False
+        self.resigns = False
+        """Whether the current drain includes the leaderships."""
         self.wants_lease = options.leases
         self.lease_time = 0.0
         """The length of the cluster's leases in seconds, or 0 if none was offered."""
@@ -213,6 +219,7 @@ class Extension:
             self.on_removed("removed")
             self.own = own
             self.services.send_again()
+            self.token.on_admitted()
         records = records_of(self.sync.catalog, own)
         self.services.on_catalog(records.advertised)
         self.instances.on_catalog(records.registered)
@@ -224,6 +231,7 @@ class Extension:
         self.elections.leaders = Leaders()
         self.candidacies.on_removed("cluster_changed")
         self.topics.forget_history()
+        self.token.repeat()
         self._tolerance.repeat()
         self.lease.clear()
         for session in self.sync.sessions():
@@ -239,6 +247,7 @@ class Extension:
 
     def on_history_read(self) -> None:
         self.elections.on_history_read()
+        self.token.repeat()
         self._tolerance.repeat()
         self.candidacies.sender.on_history_read()
 
@@ -248,7 +257,7 @@ class Extension:
             for candidacy in self.candidacies.candidacies:
                 candidacy.record_outcome(has_failed=True)
             for campaign in self.elections.campaigns:
-                campaign.has_failed = True
+                campaign.record_exit(error)
 
     def start_hand_over(self) -> float:
         """Requests the release of all shards before a leave, and returns until when the leave waits for them."""
@@ -352,7 +361,7 @@ class Extension:
             session.is_extended = self._is_extended[session.seed] = kind == "COTERIE_EXTENDED"
             if session.is_extended:
                 session.version = min(int(message["version"]), VERSION)
-            if self._has_restricted_token and session.version < tokens.RESTRICTED_VERSION:
+            if session.version < tokens.RESTRICTED_VERSION and tokens.is_restricted(session.token):
                 # An older seed treats the token as missing. With `--admit open` it would admit the member unscoped.
                 needs = f"needs seeds that support cluster version {tokens.RESTRICTED_VERSION}"
                 return self._host._on_refused(session, f"a scoped or read-only token {needs}; {_UPGRADE}")
@@ -388,6 +397,8 @@ class Extension:
         elif kind == "RECORD_UPDATED" and message["kind"] == PAUSE_TOLERANCE.name:
             if _error(message) is None:
                 self._tolerance.on_committed(message["sequence"])
+        elif kind == "TOKEN_RENEWED":
+            self.token.on_answer(message)
         elif kind == "LEADERS":
             session.leaders = Leaders.parse(message)
         elif kind == "CAMPAIGNS_UPDATED":
@@ -479,12 +490,12 @@ class Extension:
         self.lease.update()
         self.candidacies.poll_lease()
         self.elections.poll_lease(self.lease.until)
-        self.elections.pauses.poll(time.monotonic())
-        deadlines.append(self.elections.pauses.due_at)
+        self._poll_drain()
+        deadlines.append(self.elections.poll_timers())
         if self.lease.until:
             deadlines.append(time.monotonic() + self.lease.remaining())
         if (own := self.own) is not None:
-            deadlines.append(self._poll_tolerance(own))
+            deadlines += [self._poll_tolerance(own), self._poll_token(own)]
             self._poll_elections(own)
             deadlines.append(self._poll_last_report())
             deadlines.append(self._poll_requests(own))
@@ -496,6 +507,25 @@ class Extension:
         deadlines.append(self.hold.poll(self.has_quorum(), timeout / DEFAULT_TIMEOUT))
         self._poll_at(min(deadlines))
         self.signal.notify()
+
+    def _poll_drain(self) -> None:
+        """Drains the campaigns once an operator's drain is committed, and resumes them when it ends."""
+        if not self.services.is_draining:
+            self.resigns = self.elections.is_drained = False
+        elif self.resigns and self.own is not None and records_of(self.sync.catalog, self.own).advertised.is_draining:
+            self.elections.drain(self.lease)
+
+    def _poll_token(self, own: MemberId) -> float:
+        """Presents a new join token if that is due, and returns when to repeat."""
+        if self.token.due_at == math.inf or self.is_leaving:
+            return math.inf
+        trusted = self.sync.trusted()
+        if sessions := [it for it in trusted if it.version >= tokens.RENEWAL_VERSION]:
+            self.token.poll(own, lambda request, attempt: self._send(request, 1, [sessions[attempt % len(sessions)]]))
+            return self.token.due_at
+        if trusted:
+            self.token.warn("the seeds cannot record the new token before this member's next join; upgrade them")
+        return math.inf
 
     def _poll_tolerance(self, own: MemberId) -> float:
         """Sends the pause tolerance if it is due, or warns once if the cluster is too old. Returns when to repeat."""
@@ -539,12 +569,17 @@ class Extension:
             # Without a lease the member submits nothing, so the seeds would never reject it.
             text = f"shard groups need cluster version {SHARD_GROUPS.version}; run `coterie upgrade`"
             candidacies.on_unsupported(UnsupportedError(text))
-        candidacies.poll(self.own, hands_over=self.services.is_draining or self.hand_over_until is not None)
+        hands_over = self.services.is_draining or self.hand_over_until is not None
+        candidacies.poll(self.own, hands_over)
         due_at, for_failures = math.inf, self._sessions_for_failures()
         sessions = for_failures or [session for session in trusted if session.version >= SHARD_GROUPS.version]
         if self.own is not None and sessions:
+            cause = "it is draining" if self.hand_over_until is None else "it is stopping"
+            claims = {"": cause} if hands_over else {}
             due_at = candidacies.poll_update(
-                self.own, bool(for_failures), lambda request, attempt: self._send(request, attempt, sessions)
+                self.own,
+                bool(for_failures),
+                lambda request, attempt: self._send(signing.with_claims(request, claims), attempt, sessions),
             )
         return min(due_at, candidacies.due_at())
 
@@ -614,6 +649,10 @@ class Extension:
     def _send(self, request: signing.Request, attempt: int, sessions: Sequence[PushSession]) -> None:
         """Signs a request and sends it to two seeds, because one may have just failed."""
         assert self._key is not None, "a member with an extended session has a key"
+        accepting = [it for it in sessions if it.version >= CLAIMS_VERSION and it.cluster_version >= failures.VERSION]
+        # Every second attempt can go to an older seed, because the newer ones may have failed.
+        if request.annotated is not None and accepting and (attempt % 2 or len(accepting) == len(sessions)):
+            request, sessions = request.annotated, accepting
         proof = self._key.prove(request.signed)
         for session in {sessions[(attempt + offset) % len(sessions)] for offset in (0, 1)}:
             session.request(request.kind, request.fields, proof, is_retry=attempt > 1)

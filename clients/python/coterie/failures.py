@@ -38,6 +38,13 @@ def is_failure(error: object) -> bool:
     return error is not None and not isinstance(error, _REQUESTS_TO_STOP)
 
 
+def describe(error: object) -> str:
+    """Returns the claim about a failure. It omits the exception's text, because all teams can read the history."""
+    if isinstance(error, SystemExit) and isinstance(error.code, int):
+        return f"the program has exited with status {error.code}"
+    return f"the program has raised {type(error).__name__}"
+
+
 def uncaught_exception() -> object:
     """Returns the exception that is ending the interpreter, if any. An interactive one outlasts its exceptions."""
     return None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)

@@ -13,9 +13,8 @@ from .catalog import Catalog, Service
 from .elections import Campaign, Leader
 from .errors import DeadlineError, LeftError, RejectedError, UnsupportedError
 from .extension import Extension
-from .failures import is_failure
 from .instance_checks import check_instance, check_limits
-from .instances import Health, ServiceInstance
+from .instances import Health, ServiceInstance, with_reason
 from .options import check_name, check_service, check_tags
 from .own_instances import KIND as INSTANCES
 from .process import Lifetime
@@ -24,6 +23,7 @@ from .pushes import Delta, replay
 from .shard_group.aio import ShardGroup
 from .shard_group.table import KIND as SHARD_GROUPS
 from .shards import ShardEvent, Shards, ShardTracker
+from .signing import REASON_BYTES_MAX, short_line
 from .steps import Pacer, Steps
 from .view import MemberId, View
 from .waiting import Latest
@@ -266,6 +266,8 @@ class Features:
         extension = self._require_running("`register`", INSTANCES.version)
         own = extension.instances
         check_instance(instance)
+        # An instance from the catalog has the reason of another member.
+        instance = instance if instance.reason is None else replace(instance)
         check_limits(own.sizes_with(instance))
         if instance.id in extension.services.services:
             raise _id_conflict(instance.id)
@@ -279,16 +281,24 @@ class Features:
                 extension.poll()
             raise
 
-    async def set_instance_health(self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT) -> None:
-        """Makes a registered instance `healthy`, `degraded` or `unhealthy`, and waits for the commit."""
+    async def set_instance_health(
+        self, id: str, health: Health, timeout: float | None = COMMIT_TIMEOUT, *, reason: str | None = None
+    ) -> None:
+        """Makes a registered instance `healthy`, `degraded` or `unhealthy`, and waits for the commit.
+
+        `reason` says why it is not healthy. All members can read its first 64 bytes.
+        """
+        if reason is not None and not isinstance(reason, str):
+            raise TypeError(f'invalid reason {reason!r}: pass a string, such as "database: timeout"')
         instance = replace(self._own_instance("`set_instance_health`", id), health=health)
         check_instance(instance)
-        await self._put_instance(id, instance, timeout)
+        short = short_line(reason, REASON_BYTES_MAX) if reason and health != "healthy" else None
+        await self._put_instance(id, with_reason(instance, short), timeout)
 
     async def set_instance_draining(self, id: str, draining: bool, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Sets maintenance mode for one registered instance, and waits for the commit."""
-        instance = replace(self._own_instance("`set_instance_draining`", id), is_draining=draining)
-        await self._put_instance(id, instance, timeout)
+        before = self._own_instance("`set_instance_draining`", id)
+        await self._put_instance(id, with_reason(replace(before, is_draining=draining), before.reason), timeout)
 
     async def deregister(self, id: str, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Removes a registered instance, if this member has one with this ID, and waits for the commit."""
@@ -367,6 +377,8 @@ class Election:
         extension, leader = self._member._extension, self.leader()
         if extension.needs_lease and not extension.lease.remaining():
             return f"this member has no lease; check that all seeds run with --lease: {self._member._describe_seeds()}"
+        if extension.elections.is_drained:
+            return "an operator has drained this member"
         if leader is None and self.name in extension.elections.pauses.paused:
             return "this member delays its campaigns, because its leaderships keep failing"
         return f"{leader.id} leads" if leader else self._member._describe_seeds()
@@ -402,14 +414,19 @@ class Leadership:
     async def lost(self, timeout: float | None = None) -> str | None:
         """Waits until the leadership ends and returns the reason, or None if it lasts for `timeout` seconds.
 
-        The reason is `resigned`, `left`, `removed`, `lease_lapsed` or `cluster_changed`.
+        The reason is `resigned`, `left`, `drained`, `removed`, `lease_lapsed` or `cluster_changed`.
         """
         await self._member._extension.signal.wait_for(lambda: not self.is_leader(), timeout)
         return self._campaign.loss
 
+    def _holds_election(self) -> bool:
+        """Returns whether a successor waits for the resignation. That is also the case after a drain."""
+        campaign, extension = self._campaign, self._member._extension
+        return self.is_leader() or (campaign.loss == "drained" and campaign in extension.elections.campaigns)
+
     async def resign(self, timeout: float | None = COMMIT_TIMEOUT) -> None:
         """Ends the leadership at once, and waits for the commit. Stop the leader's work first."""
-        was_leader, elections = self.is_leader(), self._member._extension.elections
+        was_leader, elections = self._holds_election(), self._member._extension.elections
         elections.resign(self._campaign)
         if was_leader:
             await self._member._commit(
@@ -424,7 +441,7 @@ class Leadership:
     async def __aexit__(self, _type: object = None, error: object = None, *_: object) -> None:
         """Resigns without waiting for the seeds, so that it raises nothing. After an error, they record a failure."""
         if not self._member._lifetime.is_inherited:
-            self._campaign.has_failed |= is_failure(error)
+            self._campaign.record_exit(error)
             self._member._extension.elections.resign(self._campaign)
             self._member._extension.poll()
 

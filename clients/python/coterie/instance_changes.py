@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from . import wire
-from .instances import Registration, ServiceInstance, parse_instance
+from .instances import Registration, ServiceInstance, is_same, parse_instance
 from .view import MemberId
 
 
@@ -23,7 +23,7 @@ class InstanceChanges:
 
 def difference(earlier: Registration, current: Mapping[str, ServiceInstance]) -> InstanceChanges | None:
     """Returns None if no instance is unchanged, because the whole record is then shorter."""
-    changed = {key: current[key] for key in sorted(current) if current[key] != earlier.instances.get(key)}
+    changed = {key: current[key] for key in sorted(current) if not is_same(current[key], earlier.instances.get(key))}
     removed = [key for key in earlier.instances if key not in current]
     return InstanceChanges(earlier.sequence, changed, removed) if len(changed) < len(current) else None
 

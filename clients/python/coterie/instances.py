@@ -142,10 +142,15 @@ def to_json(instance: ServiceInstance) -> wire.Json:
 
 
 def with_reason(instance: ServiceInstance, reason: object) -> ServiceInstance:
-    """Completes a new instance with the reason that a seed has sent, if any."""
+    """Completes a new instance with its reason, if it has one."""
     if reason is not None:
         vars(instance)["reason"] = str(reason)
     return instance
+
+
+def is_same(one: ServiceInstance | None, other: ServiceInstance | None) -> bool:
+    """Compares two instances including their reasons, which `==` ignores."""
+    return one == other and (one and one.reason) == (other and other.reason)
 
 
 def parse_instance(item: wire.Json) -> ServiceInstance:

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Literal, get_args
 
 from .seed_list import read_seeds
 
@@ -20,6 +21,9 @@ PAUSE_TOLERANCE_MAX = 60
 
 Seeds = Iterable[str] | os.PathLike[str]
 
+ChangeSource = Literal["nowhere", "host", "anywhere"]
+"""The hosts from which a member accepts `coterie drain`. `host` is its own host and those of the seeds."""
+
 
 @dataclass(frozen=True)
 class Options:
@@ -30,18 +34,22 @@ class Options:
     fast_detection: bool = False
     hand_over_timeout: float = HAND_OVER_TIMEOUT
     pause_tolerance: float = 0
+    accept_changes_from: ChangeSource = "nowhere"
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "tags", check_tags(self.tags))
         if not isinstance(self.hand_over_timeout, int | float) or not self.hand_over_timeout >= 0:
             raise ValueError(f"invalid hand_over_timeout {self.hand_over_timeout!r}: pass seconds, such as 30")
+        if (source := self.accept_changes_from) not in get_args(ChangeSource):
+            raise ValueError(f'invalid accept_changes_from {source!r}: pass "nowhere", "host" or "anywhere"')
         time = self.pause_tolerance
         if isinstance(time, bool) or not isinstance(time, int | float) or not 0 <= time <= PAUSE_TOLERANCE_MAX:
             raise ValueError(f"invalid pause_tolerance {time!r}: pass 0 to {PAUSE_TOLERANCE_MAX} seconds, such as 6")
 
     def used(self) -> list[str]:
         """Returns the names of the arguments that ask for a feature."""
-        return [name for name in ("tags", "leases", "fast_detection", "pause_tolerance") if getattr(self, name)]
+        names = [name for name in ("tags", "leases", "fast_detection", "pause_tolerance") if getattr(self, name)]
+        return names if self.accept_changes_from == "nowhere" else [*names, "accept_changes_from"]
 
 
 def seed_entries(seeds: Seeds) -> list[str]:

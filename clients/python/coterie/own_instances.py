@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from . import signing
 from .instance_changes import InstanceChanges, difference
-from .instances import Registration, ServiceInstance, to_json
+from .instances import Registration, ServiceInstance, is_same, to_json
 from .own_state import REJECTED_RETRY
 from .records import Record, RecordKind, RecordSender
 from .view import MemberId
@@ -32,13 +32,19 @@ _log = logging.getLogger("coterie")
 def record(instances: Mapping[str, ServiceInstance]) -> Record:
     # Python orders strings by code point, which is also the order of their UTF-8 bytes.
     ordered = [instances[key] for key in sorted(instances)]
-    return Record(KIND, [to_json(instance) for instance in ordered], signing.instances(ordered))
+    items, reasons = [to_json(instance) for instance in ordered], _reasons(instances)
+    return Record(KIND, items, signing.instances(ordered), reasons, signing.instances(ordered, True) if reasons else b"")
+
+
+def _reasons(instances: Mapping[str, ServiceInstance]) -> dict[str, str]:
+    return {key: it.reason for key, it in instances.items() if it.reason is not None}
 
 
 def _changes_record(changes: InstanceChanges) -> Record:
     changed = [to_json(instance) for instance in changes.changed.values()]
     fields = {"base": changes.base, "changed": changed, "removed": changes.removed}
-    return Record(CHANGES, fields, signing.instance_changes(changes))
+    signed, reasons = signing.instance_changes(changes), _reasons(changes.changed)
+    return Record(CHANGES, fields, signed, reasons, signing.instance_changes(changes, True) if reasons else b"")
 
 
 class OwnInstances:
@@ -68,7 +74,7 @@ class OwnInstances:
 
     def put(self, instance_id: str, instance: ServiceInstance | None) -> None:
         """Replaces or removes one instance. Repeating an instance that the seeds have refused tries it again."""
-        if instance != self.desired.get(instance_id) or self.error(instance_id) is not None:
+        if not is_same(instance, self.desired.get(instance_id)) or self.error(instance_id) is not None:
             others = {key: it for key, it in self.desired.items() if key != instance_id}
             self.desired = others if instance is None else {**others, instance_id: instance}
             self._sizes.pop(instance_id, None)

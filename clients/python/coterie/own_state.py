@@ -101,6 +101,8 @@ class OwnServices:
     def __init__(self) -> None:
         self.services: Mapping[str, Service] = {}
         self.is_draining = False
+        self.claims: Mapping[str, str] = {}
+        """The cause of the last change of `is_draining`, until it is committed."""
         self.sequence = 0
         self.confirmed = 0
         self.error: Exception | None = None
@@ -116,6 +118,8 @@ class OwnServices:
 
     def set(self, services: Mapping[str, Service], is_draining: bool, name: str | None = None) -> ServiceCall:
         """Replaces the state. Repeating a service `name` that the seeds have refused tries it again."""
+        if is_draining != self.is_draining:
+            self.claims = {}
         is_retry = self.error is not None or name in self._refused
         if (services, is_draining) != (self.services, self.is_draining) or is_retry:
             self.services, self.is_draining = services, is_draining
@@ -147,7 +151,7 @@ class OwnServices:
         self._logged = {name for name in self._logged if name not in shown.services}
         is_explained = all(name in shown.services or name in self._refused for name in self.services)
         if shown.sequence == self.sequence and is_explained:
-            self.error = None
+            self.error, self.claims = None, {}
             self.resend.stop()
         elif self.resend.due_at == math.inf:
             self.resend.start()
@@ -178,4 +182,5 @@ class OwnServices:
             self.resend.start(REJECTED_RETRY)
 
     def request(self, own: MemberId) -> signing.Request:
-        return signing.set_services(own, self.sequence, self.services, self.is_draining)
+        request = signing.set_services(own, self.sequence, self.services, self.is_draining)
+        return signing.with_claims(request, self.claims)

@@ -1,7 +1,9 @@
-"""The rule that pauses work which keeps ending as soon as it starts. peer/src/core/pauses.rs has it for Rust.
+"""The rule that pauses work which keeps ending as soon as it starts.
 
 The work is a shard that the program releases without a request, or a leadership or candidacy that fails. A few such
 ends cause no pause, because a program may release a shard on purpose, and a single error needs a quick restart.
+
+The Rust twin is `peer/src/core/pauses.rs`. Both run `peer/tests/conformance/cases.txt`.
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Collection, Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 K = TypeVar("K", bound=Hashable)
@@ -22,6 +24,9 @@ STEADY_TIME = 5.0
 
 PAUSE = (1.0, 60.0)
 """The first and the longest pause, in seconds. Each is twice as long as the one before."""
+
+PACE = 0.25
+"""Seconds that replace a pause while nobody else does the work. They prevent a busy loop."""
 
 FORGET_AFTER = 600.0
 """Seconds for which a count outlasts its pause if the work does not start again."""
@@ -47,7 +52,7 @@ class Pauses(Generic[K]):
     def __init__(self, warning: str) -> None:
         self._warning = warning
         """Describes the failing work. It has a `%s` for the key."""
-        self._warned_at = -math.inf
+        self._warned_at = self._polled_at = -math.inf
         self._counts: dict[K, _Count] = {}
         self._pause_ends: dict[K, float] = {}
         self.due_at = math.inf
@@ -58,6 +63,17 @@ class Pauses(Generic[K]):
         """The work whose pause had not ended at the last `poll`."""
         return self._pause_ends.keys()
 
+    def delays(self, work: K, now: float, is_vacant: bool) -> bool:
+        """Returns whether a new campaign or candidacy must wait. Work that `is_vacant` waits for only `PACE`."""
+        return work in self._pause_ends and (now < self._pace_end(work) or not is_vacant)
+
+    def _pace_end(self, work: K) -> float:
+        return self._counts[work].ended_at + PACE if work in self._counts else -math.inf
+
+    def delay_due_at(self) -> float:
+        """Returns when the time alone can next change the result of `delays`, after the last `poll`."""
+        return min([self.due_at, *(end for end in map(self._pace_end, self._pause_ends) if self._polled_at < end)])
+
     def on_started(self, work: K, now: float) -> None:
         if work in self._counts and now >= self._counts[work].expires_at:
             self.restart_count(work)
@@ -67,8 +83,14 @@ class Pauses(Generic[K]):
         if duration >= STEADY_TIME:
             self.restart_count(work)
 
+    def on_handed_over(self, work: K, now: float) -> None:
+        """Starts the gap before the next attempt only now, because the failed one has kept its shards."""
+        if (count := self._counts.get(work)) is not None:
+            self._counts[work] = replace(count, expires_at=max(count.expires_at, now + STEADY_TIME))
+
     def restart_count(self, work: K) -> None:
         self._counts.pop(work, None)
+        self._pause_ends.pop(work, None)
 
     def overlaps_last_end(self, work: K, started_at: float) -> bool:
         """Returns whether work that started then was running at the last counted end. Such ends count once."""
@@ -87,7 +109,7 @@ class Pauses(Generic[K]):
         self.due_at = min(self.due_at, end)
         if now >= self._warned_at + WARNING_INTERVAL:
             self._warned_at = now
-            text = f"{self._warning} %d times in a row, so it pauses for %g s (%d paused); check the program's errors"
+            text = f"{self._warning} %d times in a row, so it pauses for up to %g s (%d paused); check its errors"
             _log.warning(text, work, ends, pause, len(self._pause_ends))
 
     def remove_expired(self, now: float) -> None:
@@ -96,6 +118,7 @@ class Pauses(Generic[K]):
 
     def poll(self, now: float) -> list[K]:
         """Ends the pauses that are over, and returns their work."""
+        self._polled_at = now
         if now < self.due_at:
             return []
         ended = [work for work, end in self._pause_ends.items() if end <= now]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from . import wire
@@ -41,6 +41,9 @@ class Record:
     items: list[wire.Json] | wire.Json | int
     signed: bytes
     """The items as the member signs them."""
+    reasons: Mapping[str, str] | None = None
+    """The reasons of its instances, by ID."""
+    signed_with_reasons: bytes = b""
 
 
 class RecordSender:

@@ -26,7 +26,16 @@ _SEPARATORS = ",;\t"
 _KEY = re.compile(r"\b[0-9a-fA-F]{64}\b")
 
 _HOST_NAMES = {
-    "host", "hostname", "ip", "ipaddress", "address", "addr", "endpoint", "seedhost", "seedip", "seedaddress",
+    "host",
+    "hostname",
+    "ip",
+    "ipaddress",
+    "address",
+    "addr",
+    "endpoint",
+    "seedhost",
+    "seedip",
+    "seedaddress",
 }
 _HOST_OR_LABEL_NAMES = {"seed", "seeds", "server", "node", "name"}
 _PORT_NAMES = {"port", "portnumber", "seedport", "tcpport"}
@@ -36,7 +45,11 @@ _JSON_NAMES = ("Seed_addresses", "seeds", "Seeds", "seed_addresses", "Seed_Addre
 
 def read_seeds(file: str | os.PathLike[str]) -> list[str]:
     """Returns the lines of a seed list file, for the `seeds` of `join`. Detects the file's encoding."""
-    data = Path(file).read_bytes()
+    return re.split(r"\r\n?|\n", decode_text(Path(file).read_bytes()))
+
+
+def decode_text(data: bytes) -> str:
+    """Decodes UTF-16, UTF-8 or Latin-1. A byte order mark stays."""
     if data.startswith(b"\xff\xfe") or data[1:2] == b"\0":
         text = data.decode("utf-16-le")
     elif data.startswith((b"\xfe\xff", b"\0")):
@@ -46,7 +59,7 @@ def read_seeds(file: str | os.PathLike[str]) -> list[str]:
             text = data.decode()
         except UnicodeDecodeError:
             text = data.decode("latin-1")
-    return re.split(r"\r\n?|\n", text)
+    return text
 
 
 def parse(entries: Iterable[str]) -> dict[str, str | None]:

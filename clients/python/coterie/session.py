@@ -25,6 +25,7 @@ class Session:
         self.backlog = Backlog()
         self._address = wire.place("", address)
         self._credentials = credentials
+        self.token: str | None = credentials.get("token")
         self._lists: deque[Deadline] = deque()
         self._registration: Deadline | None = None
         self._polled_at = 0.0

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from . import wire
 from .catalog import MemberRecords, Service
@@ -18,6 +19,9 @@ _PURPOSE = "coterie: a member's own wish"
 
 RUMOR_PURPOSE = "coterie: said to everybody"
 
+CLAIM_BYTES_MAX = 200
+REASON_BYTES_MAX = 64
+
 
 @dataclass(frozen=True)
 class Request:
@@ -25,6 +29,22 @@ class Request:
     fields: wire.Json
     signed: bytes
     """The bytes to sign."""
+    annotated: Request | None = None
+    """The same request with its reasons and claims, for a seed that accepts those."""
+
+
+def short_line(text: str, bytes_max: int) -> str:
+    """Returns the beginning of `text`, without control characters. The Rust twin is `common/src/short_line.rs`."""
+    return re.sub("[\x00-\x1f\x7f-\x9f]", " ", text.encode(errors="replace")[:bytes_max].decode(errors="ignore"))
+
+
+def with_claims(request: Request, claims: Mapping[str, str]) -> Request:
+    """Adds the causes of a request, by the election that each concerns. The empty key stands for the whole member."""
+    if not claims:
+        return request
+    base, short = request.annotated or request, {key: short_line(it, CLAIM_BYTES_MAX) for key, it in claims.items()}
+    signed = _text(_PURPOSE) + _number(6) + base.signed.removeprefix(_text(_PURPOSE)) + _pairs(short)
+    return replace(request, annotated=Request(base.kind, {**base.fields, "claims": short}, signed))
 
 
 def id_fields(member: MemberId) -> wire.Json:
@@ -63,8 +83,22 @@ def set_services(member: MemberId, sequence: int, services: Mapping[str, Service
 
 def set_record(member: MemberId, sequence: int, record: Record) -> Request:
     fields = {"sequence": sequence, "record": {record.kind.name: record.items}}
-    body = _number(sequence) + _number(record.kind.variant) + record.signed
-    return _request("COTERIE_SET_RECORD", 4, member, fields, body)
+    head = _number(sequence) + _number(record.kind.variant)
+    request = _request("COTERIE_SET_RECORD", 4, member, fields, head + record.signed)
+    if not record.reasons:
+        return request
+    fields["reasons"] = dict(record.reasons)
+    return replace(request, annotated=_request(request.kind, 4, member, fields, head + record.signed_with_reasons))
+
+
+def renew_token(member: MemberId, sequence: int, token: str) -> Request:
+    signed = _text("coterie: a member's new token") + _member(member) + _number(sequence) + bytes.fromhex(token)
+    return Request("COTERIE_RENEW_TOKEN", {**id_fields(member), "sequence": sequence, "token": token}, signed)
+
+
+def drain(member: MemberId, run_id: int, is_draining: bool, resigns: bool) -> bytes:
+    """Returns the bytes that an operator signs to drain a member, or to end its drain."""
+    return _text("coterie: an operator's drain") + _member(member) + _number(run_id) + bytes([is_draining, resigns])
 
 
 def candidacies(items: Sequence[wire.Json]) -> bytes:
@@ -85,22 +119,25 @@ def failing_candidacies(
     return candidacies(items) + pairs + _numbers(failed)
 
 
-def instances(items: Sequence[ServiceInstance]) -> bytes:
+def instances(items: Sequence[ServiceInstance], with_reasons: bool = False) -> bytes:
     """Returns the signed bytes of a record of instances."""
-    return _list([instance(item) for item in items])
+    return _list([instance(item, with_reasons) for item in items])
 
 
-def instance_changes(changes: InstanceChanges) -> bytes:
+def instance_changes(changes: InstanceChanges, with_reasons: bool = False) -> bytes:
     """Returns the signed bytes of changes of single instances."""
     removed = _list([_text(key) for key in changes.removed])
-    return _number(changes.base) + instances(list(changes.changed.values())) + removed
+    return _number(changes.base) + instances(list(changes.changed.values()), with_reasons) + removed
 
 
-def instance(item: ServiceInstance) -> bytes:
-    """Returns the signed bytes of one instance. Their length is the size that counts against the limits."""
+def instance(item: ServiceInstance, with_reason: bool = False) -> bytes:
+    """Returns the signed bytes of one instance. Their length without the reason counts against the limits."""
     address = b"\0" if item.address is None else b"\1" + _text(item.address)
     head = _text(item.id) + _text(item.service) + _number(item.port) + address
-    state = _number(item.weight) + _number(HEALTH_VALUES.index(item.health)) + bytes([item.is_draining])
+    health = _number(HEALTH_VALUES.index(item.health))
+    if with_reason and item.reason is not None:
+        health = b"\3" + health + b"\0\1" + _text(item.reason)
+    state = _number(item.weight) + health + bytes([item.is_draining])
     return head + _list([_text(tag) for tag in item.tags]) + _pairs(item.metadata) + state
 
 

@@ -5,6 +5,9 @@ from __future__ import annotations
 RESTRICTED_VERSION = 5
 """The first version whose seeds can decode a restricted token."""
 
+RENEWAL_VERSION = 7
+"""The first version of a session on which a member can present a new token."""
+
 _IS_RESTRICTED = 1 << 32
 """The bit of the token's third number, its uses, that announces a restriction."""
 

@@ -171,6 +171,10 @@ class Connection:
     def fileno(self) -> int:
         return -1 if self._socket is None or self._writer.is_closing() else int(self._socket.fileno())
 
+    def hosts(self) -> tuple[str, str]:
+        """Returns the IP addresses of this end and of the other."""
+        return self._writer.get_extra_info("sockname")[0], self._writer.get_extra_info("peername")[0]
+
     def remote(self) -> object:
         """Returns the socket address of the other end."""
         return self._writer.get_extra_info("peername")

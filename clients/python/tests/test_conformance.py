@@ -12,6 +12,10 @@ import simulated_loop
 from model_seeds import ELECTION, GROUP, HOST, SHARDS, Seeds, seed_address
 
 import coterie.aio
+from coterie.gossip.frames import Head, Rumor
+from coterie.gossip.keys import Keys
+from coterie.gossip.origins import Origins
+from coterie.gossip.sequences import Span
 
 CASES = ROOT / "peer/tests/conformance/cases.txt"
 OWN_ADDRESS = f"{HOST}:6001"
@@ -47,7 +51,7 @@ class Program:
 
     def __init__(self, seeds):
         self.seeds = seeds
-        self.member = None
+        self.member = self.candidacy = None
         self.tasks, self.changes = [], []
         self.campaigns, self.resigned, self.tokens, self.shards = [], 0, [], []
 
@@ -66,13 +70,15 @@ class Program:
         self.tokens.append(leadership.token)
         return leadership
 
-    def resign(self):
+    def resign(self, fails):
         oldest, self.resigned = self.campaigns[self.resigned], self.resigned + 1
         if not oldest.cancel():
-            self.start(oldest.result().resign())
+            self.start(oldest.result().__aexit__(OSError, OSError()) if fails else oldest.result().resign())
 
     async def work(self):
-        async for shard in await self.member.shard_group(GROUP, SHARDS).join():
+        self.candidacy = None
+        self.candidacy = await self.member.shard_group(GROUP, SHARDS).join()
+        async for shard in self.candidacy:
             self.shards.append(shard)
 
     async def stop(self):
@@ -112,6 +118,7 @@ class Program:
             "shards": listed([await it.lost(timeout=0) or f"{it.index}@{it.token}" for it in self.shards]),
             "owners": listed(str(it["port"]) for log in logs for _, (it, _) in sorted(log.group.owners.items())),
             "ports": listed(short(instance.address) for instance in self.member.catalog().instances("web")),
+            "candidacy": "joined" if self.candidacy else "waiting",
             "updates": str(self.seeds.update_count),
         }
 
@@ -130,8 +137,10 @@ class ConformanceTest(unittest.TestCase):
                     program.start(program.join(options["seeds"].split(",")))
                 elif verb == "campaign":
                     program.campaigns.append(program.start(program.campaign()))
-                elif verb == "resign":
-                    program.resign()
+                elif verb in ("resign", "fail"):
+                    program.resign(verb == "fail")
+                elif verb == "crash":
+                    await program.candidacy.__aexit__(OSError, OSError())
                 elif verb == "work":
                     program.start(program.work())
                 elif verb == "release":
@@ -159,3 +168,37 @@ class ConformanceTest(unittest.TestCase):
                     seeds = Seeds()
                     seeds.version = version
                     simulated_loop.run(self.play(steps, seeds), seeds.connect)
+
+
+class BroadcastConformanceTest(unittest.TestCase):
+    def play(self, steps):
+        origins, now, sender, states = Origins(Keys()), 0, coterie.MemberId(f"{HOST}:7002", 3), set()
+        origins.handle_admission(now, 9)
+        for verb, *words in map(str.split, steps):
+            match verb, *map(int, words):
+                case "origin", incarnation:
+                    sender = coterie.MemberId(sender.address, incarnation)
+                case "stated", low, high:
+                    origins.set_head(now, sender, Head(Span(low, high), None))
+                case "rumor", number, age:
+                    origins.insert(now, Rumor(sender, number, b""), now - age / 1000)
+                case "expired", number, age:
+                    origins.record_expired(now, sender, number, age / 1000)
+                case "after", milliseconds, expected:
+                    losses = []
+                    for _ in range(milliseconds // 1000):
+                        now += 1
+                        losses += origins.poll_losses(
+                            now, lambda *_: "offered" in states, lambda _: "arriving" in states
+                        )
+                    self.assertEqual(sum(loss.messages for loss in losses), expected, words)
+                case _:
+                    self.assertIn(verb, ("offered", "arriving"))
+                    states.add(verb)
+
+    def test_origins_meet_every_case(self):
+        cases = CASES.with_name("broadcasts.txt").read_text().split("\ncase ")[1:]
+        self.assertTrue(cases)
+        for name, *steps in map(str.splitlines, cases):
+            with self.subTest(name):
+                self.play(steps)

@@ -323,7 +323,7 @@ class StoppedWorkTest(FailureTest):
             self.assertEqual((self.seeds.failures[-1], self.seeds.campaigns[-1]), (([], [1]), ([], [1])))
 
     @simulated
-    async def test_failing_leader_campaigns_after_a_growing_pause(self):
+    async def test_failing_leader_of_a_vacant_election_is_paced(self):
         async with await self.start():
             led_at = []
             for fails in [False] * 6 + [True] * 7 + [False, True, True]:
@@ -333,11 +333,10 @@ class StoppedWorkTest(FailureTest):
                         if fails:
                             raise OSError
             gaps = [later - earlier for earlier, later in itertools.pairwise(led_at)]
-            self.assertEqual([int(gap) for gap in gaps[:11] + gaps[13:]], [0] * 10 + [1, 0, 0])
-            self.assertTrue(2 <= gaps[11] < 3.1 and 4 <= gaps[12] < 5.1, gaps)
+            self.assertEqual([int(gap / 0.25) for gap in gaps], [0] * 10 + [1, 1, 1, 0, 0])
 
     @simulated
-    async def test_failing_worker_joins_again_after_a_growing_pause(self):
+    async def test_failing_worker_of_a_vacant_group_is_paced(self):
         async with await self.start():
             joined_at = []
             for fails in [False] * 6 + [True] * 7:
@@ -349,9 +348,11 @@ class StoppedWorkTest(FailureTest):
                         async with await candidacy.next(1):
                             if fails:
                                 raise OSError
+                self.seeds.free([2])
                 await settle()
             gaps = [later - earlier for earlier, later in itertools.pairwise(joined_at)]
-            self.assertTrue(max(gaps[:10]) < 1 <= gaps[10] < 2.5 and 2 <= gaps[11] < 3.5, gaps)
+            self.assertEqual([int(gap / 0.25) for gap in gaps], [0] * 10 + [1, 1])
+            self.seeds.grant(range(self.seeds.shards), number=99)
             with self.assertRaisesRegex(coterie.DeadlineError, "they keep failing"):
                 await self.group.join(1)
 
@@ -363,6 +364,7 @@ class StoppedWorkTest(FailureTest):
                     async with await self.group.join(1):
                         raise OSError
                 await settle()
+            self.seeds.grant(range(self.seeds.shards), number=99)
             with self.assertRaisesRegex(coterie.DeadlineError, "they keep failing"):
                 await self.group.join(0.5)
 

@@ -410,3 +410,39 @@ class ReaderTest(unittest.IsolatedAsyncioTestCase):
             reader = self.readers.add(True)
             self.push(Missed(5), *[content] * (kept + 2))
             self.assertEqual((await anext(reader)).missed, 7)
+
+
+class ReturningSenderTest(unittest.TestCase):
+    def readmit(self, network, node):
+        node.id, node.key = MemberId(node.address, network.epoch + 1), RunKey()
+        network.nodes[node.address] = node
+        network.publish()
+        node.core.handle_admission(network.now, node.id, node.key.prove if network.is_secure else None)
+
+    def test_member_that_joined_during_the_partition_gets_the_message_or_a_notice(self):
+        for is_secure, seconds, is_confirmed in itertools.product((True, False), (1, 700), (True, False)):
+            network = Network(is_secure)
+            old = network.join()
+            sender = network.join(old)
+            network.remove(sender)
+            new = network.join(old)
+            network.run(1)
+            network.send(sender, b"late")
+            sender.core.own.handle_confirmed(int(is_confirmed))
+            network.run(seconds)
+            self.readmit(network, sender)
+            network.link(sender, old)
+            network.run(40)
+            self.assertTrue(new.delivered or new.losses, (is_secure, seconds, is_confirmed))
+
+    def test_rejoin_after_confirmed_broadcasts_causes_no_notice(self):
+        network = Network()
+        old = network.join()
+        sender = network.join(old)
+        network.send(sender, b"early")
+        network.run(2)
+        network.remove(sender)
+        self.readmit(network, sender)
+        network.link(sender, old)
+        network.run(40)
+        self.assertEqual((len(old.delivered), old.losses), (1, []))

@@ -224,13 +224,13 @@ class InterfaceTest(ClusterTest):
             change()
             self.assertEqual(ports()["web"], expected)
 
-    def test_operator_cannot_drain_a_python_member(self):
+    def test_operator_cannot_drain_a_python_member_by_default(self):
         member = self.join()
         member.register(web("a"), DEADLINE)
         wait_until(lambda: self.watcher.catalog().endpoints_of(member.id()), "the instance")
         with self.assertRaises(subprocess.CalledProcessError) as failure:
             self.nodes._ask("drain", member.address, "--config", str(self.nodes.config))
-        self.assertIn("JSON protocol", failure.exception.stderr.decode())
+        self.assertIn("does not allow a drain", failure.exception.stderr.decode())
         self.assertTrue(member.catalog().endpoints_of(member.id())[0].is_available)
 
 

@@ -8,7 +8,8 @@ use crate::shard_group::CandidateId;
 /// The members, elections and shards that do no work although no death explains it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
-    /// The members that a majority of the seeds has failed to reach, and whose removal waits for a lease or pause tolerance. Ordered.
+    /// The members that a majority of the seeds has failed to reach, and whose removal waits for a lease or pause
+    /// tolerance. Ordered.
     pub unreachable: Vec<MemberId>,
     /// The elections without a candidate whose last candidate has failed. Ordered.
     pub stopped_elections: Vec<String>,

@@ -80,8 +80,8 @@ impl OwnRequest {
     }
 
     /// Creates a request that a JSON client has signed.
-    pub(crate) fn with_proof(action: OwnAction, proof: Proof) -> Self {
-        OwnRequest { action, claims: Claims::default(), proof }
+    pub(crate) fn with_proof(action: OwnAction, claims: Claims, proof: Proof) -> Self {
+        OwnRequest { action, claims, proof }
     }
 
     /// Returns the requesting member.
@@ -110,15 +110,15 @@ impl OwnRequest {
 
     /// Returns the first version that has this request.
     pub fn version(&self) -> Version {
-        match &self.action {
-            _ if !self.claims.is_empty() => Version::SIXTH,
+        let of_action = match &self.action {
             OwnAction::Services(update) if !update.reasons.is_empty() => Version::SIXTH,
             OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
             OwnAction::Campaigns(_) => Version::THIRD,
             OwnAction::Services(_) => Version::FOURTH,
             OwnAction::FailedCampaigns { .. } => Version::SIXTH,
             OwnAction::Record(update) => update.record.version(),
-        }
+        };
+        if self.claims.is_empty() { of_action } else { of_action.max(Version::SIXTH) }
     }
 
     /// Returns whether the member with `run_id` signed the request.

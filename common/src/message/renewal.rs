@@ -37,7 +37,7 @@ pub struct Renewal {
     pub sequence: u64,
     /// The new token.
     pub token: Token,
-    proof: Proof,
+    pub(crate) proof: Proof,
 }
 
 impl Renewal {

@@ -32,8 +32,8 @@ impl CutOff {
         self.is_removed = is_removed;
     }
 
-    /// Records a push that is about to remove the members of `view` at the addresses `removed`. Returns whether this peer and
-    /// most other members of its last view are then removed or marked.
+    /// Records a push that is about to remove the members of `view` at the addresses `removed`. Returns whether this
+    /// peer and most other members of its last view are then removed or marked.
     #[must_use]
     pub(crate) fn record_push(
         &mut self,

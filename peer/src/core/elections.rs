@@ -12,7 +12,8 @@
 //! `lost_work` delays the update that follows a loss.
 //!
 //! The updates name the campaigns that have failed or were interrupted, so that an election whose last candidate ends
-//! this way stays visible. After repeated failures of a leadership, `pauses` delays new campaigns in that election.
+//! this way stays visible. After repeated failures of a leadership, `pauses` delays new campaigns in that election
+//! while it has a leader.
 //!
 //! Below cluster version 6, the campaigns that one entry adds to an election share a token. The peer therefore submits
 //! them one at a time. It cannot always know which campaigns the seeds still have, so it also never leads twice with one token.
@@ -419,8 +420,8 @@ impl Elections {
     }
 
     /// Returns when the next pause ends, or `Instant::NEVER` if there is none.
-    pub(crate) fn pause_deadline(&self) -> Instant {
-        self.pauses.deadline()
+    pub(crate) fn pause_deadline(&self, now: Instant) -> Instant {
+        self.pauses.delay_deadline(now)
     }
 
     /// Returns whether the seeds have not confirmed the end of a failed campaign.
@@ -434,8 +435,8 @@ impl Elections {
     }
 
     /// Adds the campaigns that are not submitted to the current set.
-    pub(crate) fn submit(&mut self) {
-        while let Some(id) = self.next_to_submit().filter(|_| !self.is_paused) {
+    pub(crate) fn submit(&mut self, now: Instant) {
+        while let Some(id) = self.next_to_submit(now).filter(|_| !self.is_paused) {
             self.change_set();
             self.campaigns
                 .entry(id)
@@ -445,12 +446,14 @@ impl Elections {
 
     /// Returns the first campaign that is not submitted and may be. A campaign waits while another in its election is
     /// unconfirmed, because one log entry would give both the same token.
-    fn next_to_submit(&self) -> Option<CampaignId> {
+    fn next_to_submit(&self, now: Instant) -> Option<CampaignId> {
         let is_unconfirmed = |number: u64| number.max(self.resubmitted) > self.confirmed;
         let has_unconfirmed = |election: &str| {
             self.campaigns.values().any(|it| it.election == election && it.number.is_some_and(is_unconfirmed))
         };
-        let mut campaigns = self.campaigns.iter().filter(|(_, it)| !self.pauses.is_paused(&it.election));
+        let is_delayed =
+            |name: &String| self.pauses.delays(name, now, || !self.leaders.elections.contains_key(name));
+        let mut campaigns = self.campaigns.iter().filter(|(_, it)| !is_delayed(&it.election));
         campaigns.find(|(_, it)| it.number.is_none() && !has_unconfirmed(&it.election)).map(|(id, _)| *id)
     }
 

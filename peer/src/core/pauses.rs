@@ -2,11 +2,14 @@
 //!
 //! The work is a shard that the application releases without a request, or a leadership or candidacy that fails. A few such
 //! ends cause no pause, because an application may release a shard on purpose, and a single crash needs a quick restart.
+//!
+//! The Python twin is `clients/python/coterie/pauses.py`. Both run `peer/tests/conformance/cases.txt`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::knob::Knob;
 
 /// The number of ends in a row at which the first pause starts.
 const ENDS_BEFORE_PAUSE: u32 = 5;
@@ -16,6 +19,9 @@ const STEADY_TIME: Duration = Duration::from_secs(5);
 
 /// The first and the longest pause. Each further end doubles the pause.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// The delay that replaces a pause while nobody else does the work. It prevents a busy loop.
+const VACANT_WORK_PACE: Knob<Duration> = Knob::new("VACANT_WORK_PACE", Duration::from_millis(250));
 
 /// How long a count outlasts its pause if the work does not start again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
@@ -97,6 +103,7 @@ impl<K: Ord + Clone> Pauses<K> {
 
     pub(crate) fn restart_count(&mut self, work: &K) {
         self.counts.remove(work);
+        self.paused.remove(work);
     }
 
     /// Frees the counts that no end can continue. It is needed only if there is no bound on the keys.
@@ -116,6 +123,24 @@ impl<K: Ord + Clone> Pauses<K> {
 
     pub(crate) fn is_paused(&self, work: &K) -> bool {
         self.paused.contains_key(work)
+    }
+
+    /// Returns whether a new campaign or candidacy must wait. A pause only gives way to others, so work that `is_vacant`
+    /// waits for no more than [`VACANT_WORK_PACE`].
+    pub(crate) fn delays(&self, work: &K, now: Instant, is_vacant: impl FnOnce() -> bool) -> bool {
+        self.is_paused(work) && (Some(now) < self.pace_end(work) || !is_vacant())
+    }
+
+    fn pace_end(&self, work: &K) -> Option<Instant> {
+        self.counts.get(work).map(|count| count.ended_at + VACANT_WORK_PACE.get())
+    }
+
+    /// Returns when the time alone can next change the result of [`delays`](Self::delays).
+    pub(crate) fn delay_deadline(&self, now: Instant) -> Instant {
+        self.paused()
+            .filter_map(|work| self.pace_end(work))
+            .filter(|end| now < *end)
+            .fold(self.deadline, Instant::min)
     }
 
     /// Returns the paused work, in ascending order.

@@ -9,7 +9,7 @@
 //!
 //! `lost_work` delays the update that follows a loss. `pauses` decides when the work on a shard is failing. The peer then
 //! *declines* the shard, so that the seeds lend it to another candidate, and starts no work on it until the pause ends.
-//! If whole candidacies keep failing, the peer delays its new ones in that group.
+//! If whole candidacies keep failing, the peer delays its new ones in that group while another one works.
 
 mod candidacy;
 
@@ -19,7 +19,7 @@ use coterie_common::limits::{
     CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
 use coterie_common::record::{Record, RecordUpdate, Refusals, Topic};
-use coterie_common::shard_group::{FailingCandidacies, check_group};
+use coterie_common::shard_group::{FailingCandidacies, ShardTable, check_group};
 use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
@@ -313,8 +313,12 @@ impl ShardGroups {
             }
             // Without a push from a connected seed, the peer cannot know whether it needs a lease.
             let may_submit = !hands_over && !lacks_lease && topics.needs_lease(candidacy.topic()).is_some();
-            let is_paused = !candidacy.has_joined() && self.pauses.is_paused(&candidacy.topic().name);
-            if may_submit && !is_paused && candidacy.wants_number() {
+            let is_delayed = || {
+                let table = topics.state(candidacy.topic()).and_then(|state| state.shard_table());
+                !candidacy.has_joined()
+                    && self.pauses.delays(&candidacy.topic().name, cx.now, || table.is_some_and(has_vacancy))
+            };
+            if may_submit && candidacy.wants_number() && !is_delayed() {
                 self.last_number += 1;
                 candidacy.submit(self.last_number, self.sender.next_sequence());
                 is_changed = true;
@@ -390,14 +394,25 @@ impl ShardGroups {
     }
 
     /// Returns when the pause of a shard, a group or a refused candidacy ends, or `Instant::NEVER` if there is none.
-    pub(crate) fn pause_deadline(&self) -> Instant {
-        self.candidacies.values().map(OwnCandidacy::pause_deadline).fold(self.pauses.deadline(), Instant::min)
+    pub(crate) fn pause_deadline(&self, now: Instant) -> Instant {
+        self.candidacies
+            .values()
+            .map(OwnCandidacy::pause_deadline)
+            .fold(self.pauses.delay_deadline(now), Instant::min)
     }
 
     /// Returns when the next update is due, or `Instant::NEVER` if the seeds have the record.
     pub(crate) fn update_deadline(&self) -> Instant {
         self.lost.postpone(self.sender.deadline())
     }
+}
+
+/// Returns whether shards lack an owner, and no candidate keeps one. Beside such a candidate, a shard is free only
+/// because its own work fails, and each attempt of a failing worker would interrupt the others.
+fn has_vacancy(table: &ShardTable) -> bool {
+    // A group without candidates may have no table.
+    table.owners().all(|(_, owner)| owner.is_release_requested)
+        && table.owners().count() < table.count().max(1) as usize
 }
 
 /// Counts the end of `candidacy` toward a pause of its group, if the application has just ended it.

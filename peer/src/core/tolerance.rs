@@ -11,7 +11,8 @@ use crate::core::resend::Resend;
 /// The time after a pause within which a peer reconnects and learns of its removal.
 const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The part of a lease that covers no pause. The last renewal can precede the pause by a second, and the next one takes time.
+/// The part of a lease that covers no pause. The last renewal can precede the pause by a second, and the next one takes
+/// time.
 pub(crate) const LEASE_MARGIN: Duration = Duration::from_secs(2);
 
 /// The progress of the statement. Its value never changes, so a repeat has the same sequence number and costs no entry.

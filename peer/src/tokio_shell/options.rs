@@ -242,16 +242,16 @@ impl PeerArgs {
         for group in shard_groups {
             tokio::spawn(keep_holding_shards(handle.candidacies().clone(), group));
         }
-        let status = match wrapper {
-            Some(wrapper) => wrapper.run(&handle, running, &registrations, || checks.stop()).await?,
-            None => until_stopped(running, stopped, async || handle.stop().await).await.map(|()| 0)?,
-        };
-        // After a failure, waiting would delay the restart.
-        if status == 0 {
+        let finish = async {
             registrations.flush().await;
             hooks.finish().await;
+        };
+        if let Some(wrapper) = wrapper {
+            return wrapper.run(&handle, running, &registrations, || checks.stop(), finish).await;
         }
-        Ok(status)
+        until_stopped(running, stopped, async || handle.stop().await).await?;
+        finish.await;
+        Ok(0)
     }
 
     /// Returns the distinct groups of `--shard-group`.

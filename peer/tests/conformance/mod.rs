@@ -95,22 +95,27 @@ fn play(steps: &[Step], rng_seed: u8) -> Result<(), String> {
                 program.campaign = (CampaignId(program.campaign.0.0 + 1), CampaignState::Waiting);
                 seeds.inputs.push_back(Input::Campaign(program.campaign.0, ELECTION.to_owned()));
             }
-            ("resign", Some(program)) => {
+            (verb @ ("resign" | "fail"), Some(program)) => {
+                let end = if verb == "fail" { Input::FailCampaign } else { Input::Resign };
                 program.resigned += 1;
-                seeds.inputs.push_back(Input::Resign(CampaignId(program.resigned)));
+                seeds.inputs.push_back(end(CampaignId(program.resigned)));
             }
             ("advertise", _) => {
                 let port = step.words.get(1).map_or(80, |port| port.parse().unwrap());
                 seeds.inputs.push_back(Input::SetServices(web(port), Default::default()));
             }
-            ("work", _) => {
+            ("crash", Some(program)) => {
+                seeds.inputs.push_back(Input::Candidacy(program.candidacy.0, CandidacyRequest::Fail));
+            }
+            ("work", Some(program)) => {
+                program.candidacy = (CandidacyId(program.candidacy.0.0 + 1), false);
                 let join = CandidacyRequest::Join { group: GROUP.to_owned(), shards: SHARDS };
-                seeds.inputs.push_back(Input::Candidacy(CandidacyId(1), join));
+                seeds.inputs.push_back(Input::Candidacy(program.candidacy.0, join));
             }
             ("release", Some(program)) => {
                 let (shard, token, _) = program.shards.remove(0);
                 seeds.inputs.push_back(Input::Candidacy(
-                    CandidacyId(1),
+                    program.candidacy.0,
                     CandidacyRequest::Release(vec![(shard, token)]),
                 ));
             }
@@ -138,6 +143,8 @@ struct Program {
     resets: usize,
     is_active: bool,
     campaign: (CampaignId, CampaignState),
+    /// The latest candidacy, and whether the seeds have accepted it.
+    candidacy: (CandidacyId, bool),
     /// The number of resigned campaigns. They are the oldest.
     resigned: u64,
     /// The token of each leadership so far.
@@ -159,6 +166,7 @@ impl Program {
             resets: 0,
             is_active: false,
             campaign: (CampaignId(0), CampaignState::Waiting),
+            candidacy: (CandidacyId(0), false),
             resigned: 0,
             tokens: Vec::new(),
             shards: Vec::new(),
@@ -213,6 +221,7 @@ impl Program {
             Effect::Candidacy(_, CandidacyEvent::Lost(reason)) => {
                 self.shards.iter_mut().for_each(|(_, _, loss)| *loss = loss.or(Some(reason)));
             }
+            Effect::Candidacy(_, CandidacyEvent::Joined) => self.candidacy.1 = true,
             Effect::Exit(result) => panic!("the peer exits with {result:?}"),
             _ => {}
         }
@@ -272,6 +281,7 @@ impl Program {
             "ports" => {
                 catalog.instances("web").map(|instance| instance.address().port().to_string()).collect()
             }
+            "candidacy" => vec![if self.candidacy.1 { "joined" } else { "waiting" }.to_owned()],
             "updates" => vec![seeds.updates.to_string()],
             _ => panic!("unknown key {key:?}"),
         };

@@ -277,7 +277,8 @@ impl Namespaces {
         run("ip", &["link", "set", &outside(&self.lab, index), "up"]).map(drop)
     }
 
-    /// Makes the bridge forward or drop a host's packets. The host keeps its carrier, its routes and its neighbour cache.
+    /// Makes the bridge forward or drop a host's packets. The host keeps its carrier, its routes and its neighbour
+    /// cache.
     pub(super) fn set_forwarding(&self, index: usize, forwards: bool) -> io::Result<()> {
         run(
             "bridge",

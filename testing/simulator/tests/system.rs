@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
+mod broadcasts;
 mod pauses;
 mod scenario;
 mod shard_groups;

@@ -168,7 +168,7 @@ fn few_releases_and_many_resignations_on_purpose_cause_no_pause() {
 }
 
 #[test]
-fn http_leader_in_a_crash_loop_waits_for_a_pause() {
+fn http_leader_in_a_crash_loop_is_paced() {
     let (mut cluster, [peer]) = form(&[], &[]);
     let times: Vec<_> = (0..=ENDS_BEFORE_PAUSE)
         .map(|_| {
@@ -177,13 +177,13 @@ fn http_leader_in_a_crash_loop_waits_for_a_pause() {
             elected
         })
         .collect();
-    assert!((times[ENDS_BEFORE_PAUSE] - times[ENDS_BEFORE_PAUSE - 1]).as_secs() >= 1);
+    assert!((times[ENDS_BEFORE_PAUSE] - times[ENDS_BEFORE_PAUSE - 1]).as_millis() >= 250);
     cluster
         .wait_for("the event", 0, &[1], |_, it| it.event == "LEADER_FAILING" && it.get("election") == "jobs");
 }
 
 #[test]
-fn http_worker_in_a_crash_loop_waits_for_a_pause() {
+fn http_worker_in_a_crash_loop_is_paced() {
     let (mut cluster, [peer]) = form(&[], &[]);
     let times: Vec<_> = (0..=ENDS_BEFORE_PAUSE)
         .map(|_| {
@@ -192,7 +192,7 @@ fn http_worker_in_a_crash_loop_waits_for_a_pause() {
             granted
         })
         .collect();
-    assert!((times[ENDS_BEFORE_PAUSE] - times[ENDS_BEFORE_PAUSE - 1]).as_secs() >= 1);
+    assert!((times[ENDS_BEFORE_PAUSE] - times[ENDS_BEFORE_PAUSE - 1]).as_millis() >= 250);
     cluster
         .wait_for("the event", 0, &[1], |_, it| it.event == "CANDIDACY_FAILING" && it.get("group") == "jobs");
 }

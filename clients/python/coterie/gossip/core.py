@@ -117,6 +117,8 @@ class Gossip:
         self._early: list[_Early] = []
         self._covered = 0
         """An unknown origin that joined up to this epoch departed before the admission or before a notice."""
+        self._member_epoch = 0
+        """The epoch of the last view that had `own`."""
         self._is_leaving = False
         self._sweep_at = -math.inf
         self._effects: list[Effect] = []
@@ -131,12 +133,22 @@ class Gossip:
         if self.own is not None or previous is not None:
             # Origins may have come and gone unseen.
             self._effects.append(Loss(1, "rejoined"))
+        is_unverifiable = self._has_unverifiable_broadcasts(member)
         self.own = OwnBroadcasts(member, sign, previous or 0)
         self.origins.handle_admission(now, member.incarnation)
-        self._covered = self.keys.epoch
+        self._covered = self._member_epoch = self.keys.epoch
+        if is_unverifiable:
+            self.handle_discarded_broadcasts(now)
+
+    def _has_unverifiable_broadcasts(self, member: MemberId) -> bool:
+        """Returns whether a member that joined after this one's removal may be owed a broadcast. It lacks that key."""
+        if self._verify is None or self.own is None or not self.own.sent.length:
+            return False
+        incarnations = (it for it, _ in self.keys.members.values() if it != member.incarnation)
+        return self.own.unconfirmed().length > 0 or max(incarnations, default=0) > self._member_epoch
 
     def handle_discarded_broadcasts(self, now: float) -> None:
-        """States a number that is never sent. It gives a notice to the members that changed to this history earlier."""
+        """States a number that is never sent. It gives a notice to the members that cannot get earlier ones."""
         assert self.own is not None
         number = self.own.next_rumor(b"", self.origins.seen(self.own.id)).sequence
         self.own.handle_confirmed(number)
@@ -152,6 +164,8 @@ class Gossip:
     def handle_view(self, now: float, epoch: int, members: Mapping[str, tuple[int, int]]) -> None:
         """Takes the incarnation and the run ID of each member. Call it before `handle_admission`."""
         self.keys.handle_view(epoch, members)
+        if self.own is not None and self.keys.is_member(self.own.id):
+            self._member_epoch = epoch
         early, self._early = self._early, []
         for held in early:
             if held.rumor.origin.incarnation > epoch:
@@ -165,7 +179,7 @@ class Gossip:
         """Starts the exchange on a link that is new or may have lost frames."""
         link = self._links.setdefault(neighbour, _Link())
         link.number, link.is_congested = next(self._link_numbers), False
-        link.unsent.update(dict.fromkeys(self.origins.current(now)))
+        link.unsent.update(dict.fromkeys(self.origins.current(now, self.own.id.address if self.own else None)))
         self._repeat_requests(neighbour)
 
     def _repeat_requests(self, neighbour: str) -> None:

@@ -5,6 +5,8 @@ has stated or this member has received. A neighbour's claims prove nothing. An e
 missed, unless it was used before this member joined.
 
 Members pass on ages, so no clocks need to agree. An age omits the time in transit, so it is never too high.
+
+The Rust twin is `peer/src/core/gossip/origin.rs`. Both run `peer/tests/conformance/broadcasts.txt`.
 """
 
 from __future__ import annotations
@@ -161,6 +163,8 @@ class Origin:
             return None
         self._wait, self._settled = None, span.high
         if missed := sum(gap.length for gap in self.seen.gaps(owed)):
+            # The later numbers are owed too, even if a faster clock dates them before the join.
+            self.record_time(span.high, is_before_join=False)
             # A member that joins later must not report these numbers.
             self.record_expired(span.high, since)
         return missed

@@ -1,4 +1,7 @@
-"""The table of origins: which have changed, which wait for a repair, and when they expire."""
+"""The table of origins: which have changed, which wait for a repair, and when they expire.
+
+The Rust twin is `peer/src/core/gossip/origins.rs`. Both run `peer/tests/conformance/broadcasts.txt`.
+"""
 
 from __future__ import annotations
 
@@ -138,10 +141,14 @@ class Origins:
         origin = self.all.get(member)
         return None if origin is None else origin.summary(now)
 
-    def current(self, now: float) -> list[MemberId]:
-        """Returns the origins of the summary for a new link."""
+    def current(self, now: float, own: str | None = None) -> list[MemberId]:
+        """Returns the origins of the summary for a new link. They include the former IDs at the address `own`."""
         since = now - DEPARTED_TIME
-        return [it.id for it in self.all.values() if self._keys.is_member(it.id) or not it.is_idle_since(since)]
+        return [
+            it.id
+            for it in self.all.values()
+            if self._keys.is_member(it.id) or it.id.address == own or not it.is_idle_since(since)
+        ]
 
     def hurry_summary(self) -> None:
         self._summary_at = -math.inf
@@ -158,7 +165,10 @@ class Origins:
     # ---- losses and expiry ----
 
     def poll_losses(
-        self, now: float, is_offered: Callable[[MemberId, int], bool], transfers: Callable[[MemberId], int]
+        self,
+        now: float,
+        is_offered: Callable[[MemberId, int], bool],
+        transfers: Callable[[MemberId], int] = lambda _: 0,
     ) -> Iterator[Loss]:
         while self._checks and now >= self._checks[0][0]:
             if (origin := self.all.get(self._checks.popleft()[1])) is None:

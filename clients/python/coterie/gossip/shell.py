@@ -65,8 +65,6 @@ class Broadcasts:
         self._timer: asyncio.TimerHandle | None = None
         self._due_at = math.inf
         self._sent_at = self._receiving_checked_at = -math.inf
-        self._has_sent_in_run = False
-        """Whether the member has broadcast since it took its run ID. Before the admission, that uses its former ID."""
         self._not_sent_to_basic = 0
         """The number of this member's latest broadcast that no basic link has carried."""
         self._abandoned = 0, -math.inf
@@ -77,7 +75,6 @@ class Broadcasts:
     def handle_run(self, address: str, run_id: int, sign: Sign | None) -> None:
         """Takes the identity under which the member registers from now on."""
         self._address, self._run_id, self._sign = address, run_id, sign
-        self._has_sent_in_run = False
 
     def handle_view(self, roster: Roster, resets: int) -> None:
         now, before, previous = time.monotonic(), self.core.own, None
@@ -98,9 +95,7 @@ class Broadcasts:
         self.core.handle_view(now, roster.epoch, {**roster.others, member.address: (member.incarnation, self._run_id)})
         if is_admission:
             self.core.handle_admission(now, member, self._sign, previous)
-        # A member that joined after this one's removal cannot verify the former ID.
-        has_sent_unverifiable = is_admission and self._has_sent_in_run and self._verify is not None
-        if has_sent_unverifiable or (previous is not None and self._sent_at > -math.inf):
+        if previous is not None and self._sent_at > -math.inf:
             self.core.handle_discarded_broadcasts(now)
         self._run_at(now)
 
@@ -208,7 +203,7 @@ class Broadcasts:
         if self.readers.has_ended:
             _log.warning("%s: a broadcast was not sent, because the member has left", self._address)
             return await asyncio.sleep(0)
-        self._sent_at, self._has_sent_in_run = time.monotonic(), True
+        self._sent_at = time.monotonic()
         rumor = self.core.broadcast(self._sent_at, content)
         if not self._flood_basic(rumor, Source(self._sent_at)):
             self._not_sent_to_basic = rumor.sequence

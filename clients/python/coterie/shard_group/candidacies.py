@@ -7,7 +7,8 @@ a new number, so no earlier grant can start work. With leases, a number lives wi
 
 `lost_work` delays the update that follows a loss. A candidacy *declines* the shards that `pauses` has paused, and holds
 them back if they are granted anyway. From cluster version 6, an update lists the declined shards, and the numbers that
-have ended by a failure. If whole candidacies keep failing, the member delays its new ones in that group.
+have ended by a failure. If whole candidacies keep failing, the member delays its new ones in that group while
+another one works.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ..records import Record, RecordKind, RecordSender
 from ..topics import Topics
 from ..view import MemberId
 from .candidacy import HeldShard, OwnCandidacy, Submission
-from .table import KIND
+from .table import KIND, has_vacancy
 
 CANDIDACIES_MAX = 32
 """The maximum number of one member's candidacies."""
@@ -213,6 +214,7 @@ class Candidacies:
                 self.sender.mark_changed()
                 if submission and candidacy.submission is None and candidacy.ends_by_failure(submission):
                     self.failed.add(submission.number, self.sender.next_sequence)
+                    self.pauses.on_handed_over(candidacy.topic.name, time.monotonic())
             if own is not None:
                 is_dispossessed |= not self._follow(candidacy, own)
                 if not hands_over:
@@ -231,7 +233,7 @@ class Candidacies:
 
     def due_at(self) -> float:
         """Returns when the next pause of a shard, a group or a refused candidacy ends."""
-        return min([self.pauses.due_at, *(candidacy.due_at() for candidacy in self.candidacies)])
+        return min([self.pauses.delay_due_at(), *(candidacy.due_at() for candidacy in self.candidacies)])
 
     def _count_end(self, candidacy: OwnCandidacy) -> None:
         """Counts the end of `candidacy` toward a pause of its group, if the program has just ended it."""
@@ -257,7 +259,10 @@ class Candidacies:
 
     def _submit(self, candidacy: OwnCandidacy) -> None:
         if not candidacy.has_joined and candidacy.topic.name in self.pauses.paused:
-            return
+            state = self._topics.state(candidacy.topic)
+            is_vacant = state is not None and has_vacancy(state.content)
+            if self.pauses.delays(candidacy.topic.name, time.monotonic(), is_vacant):
+                return
         # Without a push from a connected seed, the member cannot know whether it needs a lease.
         may_submit = not self.lacks_lease and self._topics.needs_lease(candidacy.topic) is not None
         if may_submit and candidacy.submission is None and not candidacy.is_ending and candidacy.retry_at is None:

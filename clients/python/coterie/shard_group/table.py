@@ -33,6 +33,11 @@ Table = tuple[Grant | None, ...]
 """The grant of each shard. A group that does not exist has no shards."""
 
 
+def has_vacancy(table: Table) -> bool:
+    """Returns whether shards lack an owner, and no candidate keeps one. Otherwise only a failing shard is free."""
+    return all(grant is None or grant.is_release_requested for grant in table) and not (table and all(table))
+
+
 def group_topic(name: str) -> Topic[Table]:
     return Topic(KIND, name, _apply, _can_precede)
 

@@ -1,22 +1,24 @@
 //! Converts a client's requests to messages.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::{Id, JsonService};
+use crate::history::Claims;
 use crate::json::JsonError;
 use crate::json::fields::{address, invalid_value};
 use crate::log_event::unhex;
 use crate::message::{
-    Cause, CloseReason, ClusterId, Credentials, DeathReport, Joiner, OwnAction, OwnRequest, SessionMessage,
-    TagUpdate, TransferMessage,
+    Cause, CloseReason, ClusterId, Credentials, DeathReport, Joiner, OwnAction, OwnRequest, Renewal,
+    RenewalMessage, SessionMessage, TagUpdate, TransferMessage,
 };
 use crate::record::{Record, RecordUpdate, Topic};
 use crate::{
-    Advertisement, Build, CampaignUpdate, Epoch, MemberId, Message, RunId, Service, ServiceUpdate, Tags,
-    Timestamp, Version, VersionRange, Wire,
+    Advertisement, Build, CampaignUpdate, Epoch, MemberId, Message, Proof, RunId, Service, ServiceInstance,
+    ServiceUpdate, Tags, Timestamp, Version, VersionRange, Wire,
 };
 
 #[derive(Deserialize)]
@@ -85,6 +87,15 @@ enum Request {
         signer: Signer,
         sequence: u64,
         record: Record,
+        #[serde(default)]
+        reasons: BTreeMap<String, String>,
+    },
+    #[serde(rename = "COTERIE_RENEW_TOKEN")]
+    RenewToken {
+        #[serde(flatten)]
+        signer: Signer,
+        sequence: u64,
+        token: String,
     },
     #[serde(rename = "COTERIE_SUBSCRIBE")]
     Subscribe(Topic),
@@ -113,6 +124,8 @@ struct Signer {
     #[serde(flatten)]
     id: Id,
     proof: String,
+    #[serde(default)]
+    claims: Claims,
 }
 
 #[derive(Deserialize)]
@@ -183,13 +196,34 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             signer
                 .request(|member| OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement)))?
         }
-        Request::SetRecord { signer, sequence, record } => {
+        Request::RenewToken { signer, sequence, token } => {
+            // An error would close the session, and a damaged token file must not cost a lease.
+            let Ok(token) = token.parse() else { return Ok(None) };
+            let renewal =
+                Renewal { member: signer.id.parse()?, sequence, token, proof: parse_proof(signer.proof)? };
+            SessionMessage::Renewal(RenewalMessage::Present(Box::new(renewal)))
+        }
+        Request::SetRecord { signer, sequence, mut record, reasons } => {
+            add_reasons(&mut record, reasons);
             signer.request(|member| OwnAction::Record(RecordUpdate { member, sequence, record }))?
         }
         Request::Subscribe(topic) => SessionMessage::Subscribe(topic),
         Request::Unsubscribe(topic) => SessionMessage::Unsubscribe(topic),
     };
     Ok(Some(Message::Session(message)))
+}
+
+fn add_reasons(record: &mut Record, mut reasons: BTreeMap<String, String>) {
+    let add = |instance: &mut ServiceInstance| instance.reason = reasons.remove(&instance.id);
+    match record {
+        Record::Instances(instances) => instances.iter_mut().for_each(add),
+        Record::InstanceChanges(changes) => changes.changed.iter_mut().map(Arc::make_mut).for_each(add),
+        Record::ShardGroups(_) | Record::FailingShardGroups(_) | Record::PauseTolerance(_) => {}
+    }
+}
+
+fn parse_proof(text: String) -> Result<Proof, JsonError> {
+    text.parse().map_err(|()| invalid_value("proof", text, "a key and a signature"))
 }
 
 fn build(version: u8, release: String) -> Result<Build, JsonError> {
@@ -218,8 +252,7 @@ impl Suspicion {
 impl Signer {
     /// Attaches the proof to the member's action. The seeds verify it.
     fn request(self, action: impl FnOnce(MemberId) -> OwnAction) -> Result<SessionMessage, JsonError> {
-        let Signer { id, proof } = self;
-        let proof = proof.parse().map_err(|()| invalid_value("proof", proof, "a key and a signature"))?;
-        Ok(SessionMessage::Own(OwnRequest::with_proof(action(id.parse()?), proof)))
+        let Signer { id, proof, claims } = self;
+        Ok(SessionMessage::Own(OwnRequest::with_proof(action(id.parse()?), claims, parse_proof(proof)?)))
     }
 }

@@ -9,7 +9,8 @@ use serde_json::{Map, Value, json};
 use super::parts::{List, split};
 use super::{Id, JsonService};
 use crate::message::{
-    CloseReason, ClusterId, Lease, Registration, Roster, SessionMessage, SilenceMessage, TransferMessage,
+    CloseReason, ClusterId, Lease, Registration, RenewalMessage, Roster, SessionMessage, SilenceMessage,
+    TransferMessage,
 };
 use crate::record::{RecordAnswer, TopicChanges, TopicUpdate};
 use crate::shard_group::ShardChanges;
@@ -114,6 +115,10 @@ fn encode_session(message: &SessionMessage) -> Option<Value> {
             "type": "COTERIE_MARKS", "epoch": count.epoch, "members": count.members,
             "includes_receiver": count.includes_receiver,
         }),
+        SessionMessage::Renewal(RenewalMessage::Answer { sequence, result }) => with_rejection(
+            json!({"type": "COTERIE_TOKEN_RENEWED", "sequence": sequence}),
+            result.as_ref().err(),
+        ),
         SessionMessage::Leads(leads) => json!({"type": "COTERIE_LEADS", "leads": leads}),
         SessionMessage::Confirmed { member, epoch, is_member } => {
             with_id(json!({"type": "COTERIE_CONFIRMED", "epoch": epoch, "is_member": is_member}), *member)

@@ -81,6 +81,8 @@ pub(crate) struct Gossip {
     left: VecDeque<Link>,
     /// The epoch up to which an unverifiable origin needs no notice, because the admission or a notice covers it.
     covered: Epoch,
+    /// The epoch of the last view that had this member.
+    member_epoch: Epoch,
     /// Whether this process has been admitted before, to any cluster.
     was_member: bool,
     /// Whether this process has broadcast in the current history.
@@ -97,6 +99,7 @@ impl Gossip {
     pub(crate) fn handle_admission(&mut self, cx: &mut Context, members: &Membership) {
         let Some(me) = members.id() else { return };
         self.rumors.origins.handle_admission(cx.now, me.incarnation);
+        self.has_discarded_own |= cx.config.signs && self.may_owe_newcomer(members, me);
         (self.own, self.covered) = (None, members.view().epoch);
         if std::mem::replace(&mut self.was_member, true) {
             report_missed(cx, Missed { origin: None, count: 1, cause: MissCause::Rejoined });
@@ -106,6 +109,14 @@ impl Gossip {
             let sequence = self.next_sequence(cx, members, me, Audience::Empty);
             self.rumors.origins.skip_own(cx.now, me, sequence);
         }
+    }
+
+    /// Returns whether a member that joined after this peer's removal may be owed a broadcast of the former incarnation.
+    /// Such a member lacks that key. A confirmation proves little, because its sender may have been cut off too.
+    fn may_owe_newcomer(&self, members: &Membership, me: MemberId) -> bool {
+        let has_newcomer =
+            || members.view().members().any(|it| it.id != me && it.id.incarnation.0 > self.member_epoch.0);
+        self.own.as_ref().is_some_and(|own| own.unconfirmed().is_some() || has_newcomer())
     }
 
     /// Takes this incarnation's next sequence number. It skips those that other peers would drop as seen. A process of a
@@ -322,6 +333,7 @@ impl Gossip {
         if members.id().is_none() {
             return;
         }
+        self.member_epoch = members.view().epoch;
         self.rumors.origins.enforce_limit(cx.now, |id| members.view().get(id).is_some());
         self.poll_sync(cx, members, overlay);
         while let Some(missed) = self.rumors.origins.poll_missed(

@@ -1,4 +1,6 @@
 //! The table of origins: which have changed, which wait for a repair, and when they expire.
+//!
+//! The Python twin is `clients/python/coterie/gossip/origins.py`. Both run `peer/tests/conformance/broadcasts.txt`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -171,11 +173,12 @@ impl Origins {
         self.all.get_mut(&id)?.summary(now, id)
     }
 
-    /// Returns the summary for a new link.
+    /// Returns the summary for a new link. It keeps this peer's former IDs, because a partition can last any time.
     pub(super) fn whole_summary(&mut self, now: Instant, members: &Membership) -> Vec<OriginSummary> {
         let entry = |(id, origin): (&MemberId, &mut Origin)| {
             let summary = origin.summary(now, *id)?;
-            (members.view().get(*id).is_some() || !origin.is_idle_for(now, departed_time()))
+            let is_own = members.id().is_some_and(|me| me.address == id.address);
+            (is_own || members.view().get(*id).is_some() || !origin.is_idle_for(now, departed_time()))
                 .then_some(summary)
         };
         self.all.iter_mut().filter_map(entry).collect()
@@ -331,3 +334,6 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod conformance;

@@ -45,7 +45,7 @@ impl Peer {
         self.elections.poll_leadership(&mut self.cx, me, has_lease);
         // A candidate without a lease could not lead, and would hold up those behind it.
         if !lacks_lease && !self.seeds.lacks_lease() {
-            self.elections.submit();
+            self.elections.submit(self.cx.now);
         }
         if self.seeds.are_all_older_than(Version::THIRD) {
             self.elections.reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Version::THIRD));
@@ -71,6 +71,6 @@ impl Peer {
         }
         let has_failures = self.elections.has_failures();
         self.deadline_of_work_update(self.elections.deadline(), Version::THIRD, has_failures)
-            .min(self.elections.pause_deadline())
+            .min(self.elections.pause_deadline(self.cx.now))
     }
 }

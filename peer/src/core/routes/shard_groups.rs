@@ -130,6 +130,6 @@ impl Peer {
             self.deadline_of_work_update(groups.update_deadline(), KIND.version(), groups.has_failures());
         let report = self.report_deadline.filter(|at| self.stop_deadline.is_some() && self.cx.now < *at);
         let waits = [groups.lost_until(), self.hand_over_deadline(), report];
-        waits.into_iter().flatten().fold(update.min(groups.pause_deadline()), Instant::min)
+        waits.into_iter().flatten().fold(update.min(groups.pause_deadline(self.cx.now)), Instant::min)
     }
 }

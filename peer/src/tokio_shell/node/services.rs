@@ -63,8 +63,8 @@ impl Services {
         self.catalog.clone()
     }
 
-    /// Returns whether this peer has a catalog in which `service` has no available instance. A catalog that it keeps while
-    /// members rejoin counts as such, because the seeds may have none.
+    /// Returns whether this peer has a catalog in which `service` has no available instance. A catalog that it keeps
+    /// while members rejoin counts as such, because the seeds may have none.
     pub fn is_down(&self, service: &str) -> bool {
         let is_kept = self.progress.borrow().is_catalog_kept;
         self.catalog

@@ -47,6 +47,7 @@ impl Wrapper {
         _: JoinHandle<Result<(), Failure>>,
         _: &Registrations,
         _: impl FnOnce(),
+        _: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {
         match self {}
     }

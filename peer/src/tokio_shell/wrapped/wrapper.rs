@@ -18,7 +18,7 @@ use coterie_supervision::child::{
     self, Group, KillMode, Launcher, Progress, Request, Signal, Signals, Supervisor, suspend,
 };
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::WrapArgs;
 use crate::core::ServiceNotes;
@@ -27,9 +27,14 @@ use crate::tokio_shell::Handle;
 /// The default of `--drain-time` for a peer with services. It lets load balancers that poll every second catch up.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How long the peer waits for the commit of its drain. With the default times, a stop without a quorum then takes at
-/// most the 10 s that `docker stop` allows.
+/// How long the peer waits for the commit of its drain.
 const DRAIN_COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The time that a stop has for all steps after the command's, if the earlier steps take their whole time.
+const LEAVE_TIME_MIN: Duration = Duration::from_millis(1_500);
+
+/// The time limit of a stop, unless the options need more. The process must exit within the 10 s of `docker stop`.
+const STOP_TIME_MAX: Duration = Duration::from_millis(9_500);
 
 /// How long the peer waits for the commit of its command's failure. The wait delays the command's restart.
 const FAILURE_COMMIT_TIME_MAX: Duration = Duration::from_millis(250);
@@ -57,19 +62,21 @@ impl Wrapper {
         self.signals.unless_stopped(std::future::pending::<()>()).await;
     }
 
-    /// Runs the command until it or the peer ends, then ends the other. Returns the exit status.
+    /// Runs the command until it or the peer ends, then ends the other. Returns the exit status. `finish` is the
+    /// last step if that is 0.
     pub(in crate::tokio_shell) async fn run(
         self,
         peer: &Handle,
         mut running: JoinHandle<Result<(), Failure>>,
         registrations: &Registrations,
         stop_checks: impl FnOnce(),
+        finish: impl Future<Output = ()>,
     ) -> Result<u8, Failure> {
         let Wrapper { launcher, args, signals } = self;
         let mut command = match Child::start(&launcher, args.kill_mode, signals).await {
             Ok(command) => command,
             Err(error) => {
-                leave(peer, running).await?;
+                leave(peer, &mut running).await?;
                 return Err(Failure::running(format!("cannot start the command: {error}")));
             }
         };
@@ -77,18 +84,41 @@ impl Wrapper {
             event = command.next() => event,
             ended = &mut running => {
                 let status = command.stop(Signal::TERM, args.stop_timeout).await;
-                return ended.map_err(Failure::running)?.map(|()| status);
+                ended.map_err(Failure::running)??;
+                return Ok(finish_with(status, finish).await);
             }
         };
         notify::stopping();
         match event {
             Event::Stop(signal) => {
-                command.wait_during(drain(peer, args.drain_time)).await;
+                let drain_time =
+                    args.drain_time.unwrap_or(if has_instances(peer) { DRAIN_TIME } else { Duration::ZERO });
+                let steps = [DRAIN_COMMIT_TIME_MAX, drain_time, args.stop_timeout, LEAVE_TIME_MIN];
+                let time_max =
+                    steps.into_iter().fold(Duration::ZERO, Duration::saturating_add).max(STOP_TIME_MAX);
+                let deadline = sleep(time_max);
+                command.wait_during(drain(peer, drain_time)).await;
                 stop_checks();
                 // Many servers reload on SIGHUP, which the peer gets when its terminal closes.
                 let signal = if signal == Signal::HUP { Signal::TERM } else { signal };
                 let status = command.stop(signal, args.stop_timeout).await;
-                leave(peer, running).await.map(|()| status)
+                let rest = async {
+                    // The leave can take all the remaining time.
+                    tokio::join!(leave(peer, &mut running), registrations.flush()).0?;
+                    Ok(finish_with(status, finish).await)
+                };
+                if let Ok(result) = timeout_at(deadline.deadline(), rest).await {
+                    return result;
+                }
+                let consequence = if running.is_finished() {
+                    "hooks and writes of the registrations file may be unfinished"
+                } else {
+                    running.abort();
+                    let _ = running.await;
+                    "the cluster may record a death, and unconfirmed broadcasts may be lost"
+                };
+                print_line(&format!("peer: exiting because the stop has taken {time_max:?}; {consequence}"));
+                Ok(status)
             }
             Event::Exited(status) => {
                 stop_checks();
@@ -97,7 +127,8 @@ impl Wrapper {
                 let has_services = mark_unhealthy(peer, &format!("command: exit status {status}"));
                 command.kill().await;
                 if status == 0 {
-                    return leave(peer, running).await.map(|()| 0);
+                    leave(peer, &mut running).await?;
+                    return Ok(finish_with(0, finish).await);
                 }
                 if has_services {
                     let _ = timeout(FAILURE_COMMIT_TIME_MAX, failure_committed(peer)).await;
@@ -111,19 +142,27 @@ impl Wrapper {
     }
 }
 
-async fn leave(peer: &Handle, running: JoinHandle<Result<(), Failure>>) -> Result<(), Failure> {
+async fn finish_with(status: u8, finish: impl Future<Output = ()>) -> u8 {
+    // After a failure, waiting would delay the restart.
+    if status == 0 {
+        finish.await;
+    }
+    status
+}
+
+async fn leave(peer: &Handle, running: &mut JoinHandle<Result<(), Failure>>) -> Result<(), Failure> {
     peer.stop().await;
     running.await.map_err(Failure::running)?
 }
 
 /// Tells the cluster that this member drains, and gives the clients time to notice.
-async fn drain(peer: &Handle, time: Option<Duration>) {
+async fn drain(peer: &Handle, time: Duration) {
     let services = peer.services();
-    let default = if has_instances(peer) { DRAIN_TIME } else { Duration::ZERO };
+
     if services.update(|state| state.is_draining = true).is_ok() {
         let _ = timeout(DRAIN_COMMIT_TIME_MAX, services.committed()).await;
     }
-    sleep(time.unwrap_or(default)).await;
+    sleep(time).await;
 }
 
 fn has_instances(peer: &Handle) -> bool {

@@ -323,7 +323,8 @@ impl Deaths {
                     }
                     open.schedule_retry(cx);
                     if open.ballot.waits_for_tolerance() {
-                        // The next round needs new probes. A connection that broke during this one may end the tolerance.
+                        // The next round needs new probes. A connection that broke during this one may end the
+                        // tolerance.
                         let pause = if open.broke_since {
                             Duration::ZERO
                         } else {

@@ -21,6 +21,9 @@ const SEQUENCES: &str = "record sequences";
 /// The name of the section with the declined shards. The encoding of the shard groups is released, so it lacks them.
 const DECLINES: &str = "declined shards";
 
+/// The name of the section with the names that have failed in each shard group.
+const FAILED_NAMES: &str = "failed names";
+
 /// The stores of all kinds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Records {
@@ -180,7 +183,12 @@ impl Records {
         let kinds = RecordKind::ALL.into_iter().filter(|kind| is_supported(*kind));
         let stores = kinds.map(|kind| (kind.name().to_owned(), self.store(kind).encode()));
         let declines = section(DECLINES, &self.shard_groups.declines());
-        stores.chain([(SEQUENCES.to_owned(), to_bytes(&self.sequences))]).chain(declines).collect()
+        let failed_names = section(FAILED_NAMES, &self.shard_groups.failed_names());
+        stores
+            .chain([(SEQUENCES.to_owned(), to_bytes(&self.sequences))])
+            .chain(declines)
+            .chain(failed_names)
+            .collect()
     }
 
     /// Reads the sections of a snapshot. A missing section means an empty store. An unknown one is an error, because
@@ -188,6 +196,7 @@ impl Records {
     pub(super) fn from_sections(mut sections: BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
         let mut records = Records::default();
         let declines = take_section(&mut sections, DECLINES)?;
+        let failed_names = take_section(&mut sections, FAILED_NAMES)?;
         for (name, bytes) in &sections {
             let result = match RecordKind::ALL.into_iter().find(|kind| kind.name() == name) {
                 Some(kind) => records.store_mut(kind).decode(bytes),
@@ -199,6 +208,7 @@ impl Records {
             result.map_err(|cause| format!("cannot read the snapshot's section {name:?}: {cause}"))?;
         }
         records.shard_groups.set_declines(declines)?;
+        records.shard_groups.set_failed_names(failed_names)?;
         Ok(records)
     }
 }

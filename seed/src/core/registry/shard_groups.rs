@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record_store::{EntryContext, RecordStore};
 use super::tokens::known_tokens::Bounds;
-use group::{Declines, Group};
+use group::{Declines, FailedNames, Group};
 
 pub(super) use group::ShardMove;
 
@@ -77,6 +77,22 @@ impl ShardGroups {
             let group = self.groups.get_mut(&name);
             group.ok_or_else(|| format!("the missing shard group {name:?} has declined shards"))?.declines =
                 declines;
+        }
+        Ok(())
+    }
+
+    /// Returns the failed names of each group that has any, for a snapshot.
+    pub(super) fn failed_names(&self) -> BTreeMap<String, FailedNames> {
+        let groups = self.groups.iter().filter(|(_, group)| group.failed_names != FailedNames::default());
+        groups.map(|(name, group)| (name.clone(), group.failed_names.clone())).collect()
+    }
+
+    /// Adds the failed names of a snapshot to its groups.
+    pub(super) fn set_failed_names(&mut self, all: BTreeMap<String, FailedNames>) -> Result<(), String> {
+        for (name, names) in all {
+            let group = self.groups.get_mut(&name);
+            group.ok_or_else(|| format!("the missing shard group {name:?} has failed names"))?.failed_names =
+                names;
         }
         Ok(())
     }

@@ -28,7 +28,8 @@ impl Seed {
         self.registry.marks().is_unreachable(member) && self.has_pause_tolerance(member)
     }
 
-    /// Returns whether a reported break may be a timeout, which must not end a tolerance. An older reporter names both alike.
+    /// Returns whether a reported break may be a timeout, which must not end a tolerance. An older reporter names both
+    /// alike.
     pub(super) fn may_be_timeout(&self, id: SessionId, report: &DeathReport) -> bool {
         let was_silent = self.registry.marks().is_unreachable(report.dead)
             || report.suspected.is_some_and(|at| report.timestamp.since(at) > SESSION_SILENCE_MAX.get());

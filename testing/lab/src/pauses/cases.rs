@@ -84,8 +84,8 @@ pub(super) fn failure(subject: &mut dyn Subject, host: usize) -> io::Result<Dura
     Ok(time)
 }
 
-/// Returns the time from the first broken link of a killed member until all nodes know of its death. That leaves out the time
-/// that Docker needs to send the signal.
+/// Returns the time from the first broken link of a killed member until all nodes know of its death. That leaves out
+/// the time that Docker needs to send the signal.
 pub(super) fn kill(subject: &mut dyn Subject, host: usize) -> io::Result<Duration> {
     subject.observe()?;
     let lab = subject.lab();

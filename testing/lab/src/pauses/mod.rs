@@ -1,4 +1,5 @@
-//! `lab pauses`: compares the accuracy and the speed of failure detection, with and without a pause tolerance, with Serf's.
+//! `lab pauses`: compares the accuracy and the speed of failure detection, with and without a pause tolerance, with
+//! Serf's.
 
 mod cases;
 mod cluster;
@@ -107,8 +108,8 @@ impl PausesArgs {
     }
 }
 
-/// Runs `lab pauses` and prints the results. It fails if a disturbance within the tolerance has a cost, but not if a time
-/// misses its target.
+/// Runs `lab pauses` and prints the results. It fails if a disturbance within the tolerance has a cost, but not if a
+/// time misses its target.
 pub fn run(args: &PausesArgs) -> Result<(), Failure> {
     // A namespace for the bridge keeps the packets away from this machine's firewall.
     let _switch = args.image.is_none().then(Loopback::enter_new).transpose()?;

@@ -98,6 +98,10 @@ impl Candidacies {
         self.open.values()
     }
 
+    pub(crate) fn by_id(&self) -> impl Iterator<Item = (CandidacyId, &OpenCandidacy)> {
+        self.open.iter().map(|(id, candidacy)| (*id, candidacy))
+    }
+
     pub(crate) fn holding(&self, id: CandidacyId, shard: u32, token: u64) -> Option<&Holding> {
         self.holdings.get(&(id, shard, token))
     }

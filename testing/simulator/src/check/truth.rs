@@ -332,6 +332,11 @@ impl Truth {
         if *known_run_id == run_id { since.iter().filter_map(long).collect() } else { BTreeSet::new() }
     }
 
+    /// Returns whether a process runs at `peer`, and is neither paused nor starved.
+    pub fn is_running(&self, peer: Address) -> bool {
+        self.reached.contains_key(&peer)
+    }
+
     /// Returns the time since which this process runs, is not being revoked, and has working paths to all seeds.
     pub fn unhindered_since(&self, address: Address, run_id: RunId) -> Option<Instant> {
         self.unhindered.get(&address).filter(|(known, _)| *known == run_id).map(|(_, since)| *since)

@@ -1,7 +1,8 @@
 //! A member receives each broadcast, or a notice that it may have missed some.
 //!
-//! The check covers the broadcasts during faults whose origin is still a member at the end, and the receivers that then
+//! The check covers the broadcasts during faults whose process is a member at the end, and the receivers that then
 //! have a path of peers of version 6 to it. Notices that name the origin must count every message that did not arrive.
+//! If the sender has rejoined since, any later notice that names its address is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ struct Receiver {
     absent: BTreeMap<Bytes, (MemberId, RunId)>,
     /// The sum of the notices for each origin.
     reported: BTreeMap<MemberId, u64>,
+    /// The absent broadcasts after which a notice has named their sender's address.
+    noticed: BTreeSet<Bytes>,
 }
 
 impl Invariant for DeliveredOrMissed {
@@ -41,7 +44,12 @@ impl Invariant for DeliveredOrMissed {
             Observed::Installed { host, max_version } if max_version < Version::SIXTH => {
                 self.older.insert(host.address());
             }
-            Observed::Started { host } => drop(self.receivers.remove(&host.address())),
+            Observed::Started { host } => {
+                self.receivers.remove(&host.address());
+                for receiver in self.receivers.values_mut() {
+                    receiver.absent.retain(|_, (origin, _)| origin.address != host.address());
+                }
+            }
             Observed::ViewChanged { peer, .. } => _ = self.receivers.entry(peer).or_default(),
             Observed::Broadcasting { origin, run_id, content } => {
                 for (_, receiver) in self.receivers.iter_mut().filter(|(peer, _)| **peer != origin.address) {
@@ -52,7 +60,14 @@ impl Invariant for DeliveredOrMissed {
                 self.receivers.entry(peer).or_default().absent.remove(content);
             }
             Observed::Missed { peer, missed: Missed { origin: Some(origin), count, .. } } => {
-                let reported = self.receivers.entry(peer).or_default().reported.entry(origin).or_default();
+                let Receiver { absent, reported, noticed } = self.receivers.entry(peer).or_default();
+                noticed.extend(
+                    absent
+                        .iter()
+                        .filter(|(_, (it, _))| it.address == origin.address)
+                        .map(|(content, _)| content.clone()),
+                );
+                let reported = reported.entry(origin).or_default();
                 *reported = reported.saturating_add(count);
             }
             Observed::Missed { peer, .. } => drop(self.receivers.insert(peer, Receiver::default())),
@@ -69,7 +84,10 @@ impl Invariant for DeliveredOrMissed {
             for (peer, receiver) in component.iter().filter_map(|peer| self.receivers.get_key_value(peer)) {
                 let mut unused = receiver.reported.clone();
                 for (content, sender @ (origin, _)) in &receiver.absent {
-                    if members.contains(sender) && component.contains(&origin.address) {
+                    let has_rejoined = || members.iter().any(|(id, _)| id.address == origin.address);
+                    let is_owed =
+                        members.contains(sender) || (has_rejoined() && !receiver.noticed.contains(content));
+                    if is_owed && component.contains(&origin.address) {
                         let Some(count @ 1..) = unused.get_mut(origin) else {
                             let content = String::from_utf8_lossy(content.trim_ascii_end());
                             return Some(format!(

@@ -20,6 +20,7 @@ mod epochs;
 mod evidence;
 mod followers;
 mod frame_versions;
+mod idle_shards;
 mod lapses;
 mod leader_order;
 mod leaders_agree;
@@ -109,6 +110,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<shards_kept::ShardsKept>::default(),
         Box::<shards_exclusive::ShardsExclusive>::default(),
         Box::<shards_assigned::ShardsAssigned>::default(),
+        Box::<idle_shards::IdleShards>::default(),
         Box::<shard_moves::ShardMoves>::default(),
         Box::<shard_placement::ShardPlacement>::default(),
         Box::<stopped_work::StoppedWork>::default(),

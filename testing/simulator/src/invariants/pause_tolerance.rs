@@ -1,6 +1,7 @@
 //! Silence alone removes a member with a pause tolerance only after it has been marked for that long.
 //!
-//! The rule does not apply to a ballot that began before the tolerance was committed, or once a seed has run with leases.
+//! The rule does not apply to a ballot that began before the tolerance was committed, or once a seed has run with
+//! leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -4,6 +4,7 @@
 //! - A newcomer causes no move if its unreachable namesakes hold a whole share.
 //! - A candidate gets no shard that it declines. Such a shard waits only if three candidates decline it, or all.
 //! - A newcomer that works in several groups and ranks first gets a shard, also if the group has too few for all.
+//!   From version 7, that is certain only for a new name, because a known one may have failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,8 @@ pub(super) struct ShardPlacement {
     declined: BTreeMap<CandidateId, BTreeSet<u32>>,
     /// The hash of each candidacy's name when the registry added it.
     names: BTreeMap<CandidateId, u64>,
+    /// The hashes of all names that each group has had.
+    known: BTreeSet<(String, u64)>,
 }
 
 impl ShardPlacement {
@@ -84,7 +87,9 @@ impl ShardPlacement {
             let rank =
                 |id: CandidateId| self.names.get(&id).map(|hash| ShardHash::of_group(name).score(*hash));
             let mut others = after.candidates.iter().filter(|it| it.id != id);
-            if truth.registry().version() >= Version::SIXTH
+            let (is_new, version) =
+                (self.known.insert((name.clone(), member_hash(member))), truth.registry().version());
+            if (version == Version::SIXTH || (version > Version::SIXTH && is_new))
                 && candidacies.iter().any(|other| other.group != *name)
                 && !after.has_declines
                 && self.reachable(after).count() == after.candidates.len()

@@ -165,6 +165,8 @@ pub enum Fault {
     /// For this long, the work of a peer's application fails on each shard whose number, modulo 32, is set in the mask. The
     /// application then releases the shard.
     FailWork(usize, u32, Duration),
+    /// For this long, each candidacy of a peer fails soon after it has joined, and its worker joins again.
+    FailWorkers(usize, Duration),
     /// A peer takes the `name` tag that all peers with this fault share.
     TakeSharedName(usize),
     /// A peer's application repeats all its earlier releases.
@@ -215,6 +217,7 @@ impl Fault {
             | Fault::WithdrawFromGroup(peer, _)
             | Fault::DropShard(peer)
             | Fault::FailWork(peer, ..)
+            | Fault::FailWorkers(peer, _)
             | Fault::TakeSharedName(peer)
             | Fault::RepeatReleases(peer)
             | Fault::ExpireShardLease(peer)
@@ -260,6 +263,7 @@ impl Fault {
                 | Fault::WithdrawFromGroup(..)
                 | Fault::DropShard(_)
                 | Fault::FailWork(..)
+                | Fault::FailWorkers(..)
                 | Fault::TakeSharedName(_)
                 | Fault::RepeatReleases(_)
                 | Fault::ExpireShardLease(_)

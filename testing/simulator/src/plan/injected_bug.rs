@@ -183,6 +183,8 @@ pub enum InjectedBug {
     MarksIgnored,
     /// The registry ignores the shards that a candidate declines.
     DeclinesIgnored,
+    /// A failing worker waits for its whole pause, although nobody else can take the shards.
+    PausesIgnoreVacancy,
     /// The registry treats a failed candidacy or campaign as one that has ended on purpose.
     FailuresIgnored,
     /// The registry sees only the newest candidacy of a member, so it does not spread small groups.
@@ -223,6 +225,7 @@ impl InjectedBug {
             InjectedBug::RecentTrafficIgnored => &[("RECENT_FRAME", 0.0), ("RECENT_TRAFFIC_WINDOW", 0.0)],
             InjectedBug::NoRemovalSlowdown => &[("REJOINS_MIN", 1e6)],
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
+            InjectedBug::PausesIgnoreVacancy => &[("VACANT_WORK_PACE", 1e3)],
             InjectedBug::VotesIgnoreTolerance => &[("TOLERATED_PERCENT", 0.0)],
             InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
@@ -308,12 +311,13 @@ impl InjectedBug {
 
     /// The bugs that each omit one rule for unreachable members, failing work or small groups. The scenarios in
     /// `testing/simulator/tests/shard_groups/failing_workers.rs` detect them.
-    pub const FAILURE_RULES: [InjectedBug; 7] = [
+    pub const FAILURE_RULES: [InjectedBug; 8] = [
         InjectedBug::MarksWithoutProbe,
         InjectedBug::MarksClearedWithoutProbe,
         InjectedBug::MarksNeverCleared,
         InjectedBug::MarksIgnored,
         InjectedBug::DeclinesIgnored,
+        InjectedBug::PausesIgnoreVacancy,
         InjectedBug::FailuresIgnored,
         InjectedBug::OtherGroupsIgnored,
     ];

@@ -85,6 +85,12 @@ pub(super) fn generate(plan: &Plan) -> Vec<(u64, Fault)> {
                 .push((at, Fault::FailWork(peer, mask, Duration::from_millis(rng.random_range(200..8_000)))));
         }
     }
+    if rng.random_bool(HAS_FAILING_WORK / 2.0) {
+        let at = time(rng, plan);
+        for peer in 0..rng.random_range(1..=candidates) {
+            faults.push((at, Fault::FailWorkers(peer, Duration::from_millis(rng.random_range(200..1_500)))));
+        }
+    }
     faults.retain(|(at, _)| *at < until);
     faults
 }

@@ -80,6 +80,7 @@ impl Simulation {
             Fault::WithdrawFromGroup(peer, group) => self.withdraw(*peer, *group),
             Fault::DropShard(peer) => self.drop_shard(*peer),
             Fault::FailWork(peer, mask, time) => self.fail_work(*peer, *mask, *time),
+            Fault::FailWorkers(peer, time) => self.fail_workers(*peer, *time),
             Fault::TakeSharedName(peer) => self.set_tag(*peer, "name", "worker".to_owned()),
             Fault::RepeatReleases(peer) => self.repeat_releases(*peer),
             Fault::ExpireShardLease(peer) => self.expire_shard_lease(*peer),

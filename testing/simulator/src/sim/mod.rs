@@ -210,6 +210,7 @@ impl Simulation {
             SimEvent::TokenRead { peer, start } => self.finish_token_read(peer, start),
             SimEvent::SeedOutdated { seed, needed } => self.upgrade_outdated_seed(seed, needed),
             SimEvent::CampaignsDue(peer) => self.retry_campaigns(peer),
+            SimEvent::CandidacyFails(peer, id) => self.fail_candidacy(peer, id),
             SimEvent::CandidaciesDue(peer) => self.retry_candidacies(peer),
             SimEvent::ReleaseDue(release) => self.release(release),
             SimEvent::LogTick => self.log_tick(),

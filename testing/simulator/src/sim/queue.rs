@@ -107,6 +107,8 @@ pub(super) enum SimEvent {
     CampaignsDue(usize),
     /// The idle workers of this peer join their shard groups again.
     CandidaciesDue(usize),
+    /// A candidacy of this peer fails.
+    CandidacyFails(usize, coterie_peer::core::CandidacyId),
     /// An application has finished its work on some shards.
     ReleaseDue(Release),
     LogTick,

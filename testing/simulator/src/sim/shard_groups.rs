@@ -79,6 +79,20 @@ impl Simulation {
         self.request(index, id, CandidacyRequest::Withdraw);
     }
 
+    /// Makes the candidacies of a peer fail, for `time` or until fault injection ends.
+    pub(super) fn fail_workers(&mut self, index: usize, time: Duration) {
+        self.workers.crashing.insert(index, self.now + time);
+        self.workers.open_candidacies(index).into_iter().for_each(|id| self.fail_candidacy(index, id));
+    }
+
+    pub(super) fn fail_candidacy(&mut self, index: usize, id: CandidacyId) {
+        if matches!(self.phase, RunPhase::Chaos) && self.workers.candidacy(id).is_some() {
+            self.tally.marks.hit("candidacies_failed");
+            self.observe(&Observed::Withdrawing { id });
+            self.request(index, id, CandidacyRequest::Fail);
+        }
+    }
+
     /// Lets a worker react to a change of its candidacy. While faults are injected, it joins again after a rejection.
     pub(super) fn note_candidacy(&mut self, index: usize, id: CandidacyId, mut event: CandidacyEvent) {
         self.tamper_with_candidacy(id, &mut event);
@@ -86,7 +100,11 @@ impl Simulation {
         let Some(candidacy) = self.workers.candidacy(id) else { return };
         let marks = &mut self.tally.marks;
         match event {
-            CandidacyEvent::Joined => {}
+            CandidacyEvent::Joined => {
+                if self.workers.crashing.get(&index).is_some_and(|until| self.now < *until) {
+                    self.after(UNTIL_FAILURE, SimEvent::CandidacyFails(index, id));
+                }
+            }
             CandidacyEvent::Granted { needs_lease, shards, .. } => {
                 marks.hit(if needs_lease { "shards_granted_with_lease" } else { "shards_granted" });
                 candidacy.kept.extend(shards);
@@ -107,6 +125,9 @@ impl Simulation {
             CandidacyEvent::Withdrawn => {
                 marks.hit("candidacies_withdrawn");
                 self.workers.end_candidacy(id);
+                if self.workers.crashing.contains_key(&index) && self.workers.begin_retry(index) {
+                    self.after(UNTIL_FAILURE, SimEvent::CandidaciesDue(index));
+                }
             }
             CandidacyEvent::Stopped => self.workers.end_candidacy(id),
             CandidacyEvent::Rejected(_) => {

@@ -50,6 +50,8 @@ pub(super) struct Workers {
     hanging: Vec<Release>,
     /// The peers whose work fails, each with the mask of the shards and the end of the failure.
     failing: BTreeMap<usize, (u32, Instant)>,
+    /// Until when the candidacies of each peer fail.
+    pub(super) crashing: BTreeMap<usize, Instant>,
     /// The releases so far.
     completed: Vec<Release>,
     /// The last state that each peer's application has seen of each group that it watches.

@@ -152,3 +152,12 @@ fn election_stays_visible_after_its_leader_has_lost_its_lease() {
     Timeline::of(&plan);
     assert_found(&plan, InjectedBug::FailuresIgnored, "stopped_work", "election e0 has vanished");
 }
+
+/// The failures end when each worker has a pause of a minute, or of half that with the injected bug.
+#[test]
+fn recovered_workers_take_the_idle_shards_during_their_pauses() {
+    let crashes = (0..3).map(|peer| (AT, Fault::FailWorkers(peer, 45_000 * MS)));
+    let plan = fenced(crashes.chain([(AT + 110_000, Fault::Heal)]));
+    assert_eq!(Timeline::of(&plan).counts::<3>(AT + 46_500).iter().sum::<usize>(), 12);
+    assert_found(&plan, InjectedBug::PausesIgnoreVacancy, "idle_shards", "has been idle");
+}

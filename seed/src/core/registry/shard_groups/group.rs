@@ -7,6 +7,7 @@
 //! Every seed runs the planner on the same entries, so a change to it needs a new cluster version.
 
 mod declines;
+mod failed_names;
 mod moves;
 mod planner;
 mod planner_v5;
@@ -24,6 +25,7 @@ use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 
 pub(in crate::core::registry) use declines::Declines;
+pub(in crate::core::registry) use failed_names::FailedNames;
 pub(in crate::core::registry) use moves::ShardMove;
 
 use crate::core::registry::record_store::EntryContext;
@@ -46,6 +48,9 @@ pub(super) struct Group {
     /// Empty below version 6. The encoding of this type is released, so they have a section of their own.
     #[serde(skip)]
     pub(super) declines: Declines,
+    /// They have a section of their own too.
+    #[serde(skip)]
+    pub(super) failed_names: FailedNames,
     /// Whether the current entry has changed the group. It is false between entries.
     #[serde(skip)]
     needs_plan: bool,
@@ -110,6 +115,7 @@ impl Group {
             previous_owners: vec![0; shards as usize],
             empty_since: None,
             declines: Declines::default(),
+            failed_names: FailedNames::default(),
             needs_plan: true,
             causes: moves::Causes::default(),
         }
@@ -127,6 +133,9 @@ impl Group {
     pub(super) fn remove(&mut self, index: u64, id: CandidateId, cause: UpdateKind) {
         if let Some(candidate) = self.candidates.remove(&id) {
             self.causes.note(id.member, cause);
+            if cause == UpdateKind::Failed {
+                self.failed_names.note(candidate.hash);
+            }
             for shard in candidate.shards() {
                 self.causes.note_freed(shard, id.member, cause);
                 self.free(index, shard, candidate.hash);
@@ -194,6 +203,7 @@ impl Group {
         }
         let EntryContext { index, at, .. } = entry;
         self.empty_since = self.candidates.is_empty().then_some(at);
+        self.failed_names.finish_entry(entry);
         let mut is_changed = false;
         for candidate in self.candidates.values_mut().filter(|it| it.is_withdrawing && !it.kept.is_empty()) {
             candidate.shed(0, |_| (), index, at);

@@ -7,10 +7,14 @@
 //! - the shards of an unreachable candidate with its name, if it joined after that one was marked.
 //!
 //! Unreachable candidates take no part while a reachable one exists. They keep their shards, and the others divide the rest.
+//!
+//! From version 7, a name that has recently failed claims no extra shard, and gets a free one last. A single failure
+//! does not count if all names have failed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use coterie_common::Version;
 use coterie_common::shard_group::CandidateId;
 use coterie_common::shards::ShardHash;
 
@@ -27,6 +31,15 @@ struct Participant<'a> {
     inherited: usize,
     /// The highest ranks get the shards that do not divide evenly. The order differs by group, so small groups spread.
     rank: (u64, u64),
+    /// The recent failures of its name. Each unreachable namesake counts as one.
+    failures: u32,
+}
+
+impl Participant<'_> {
+    /// Returns the order in which equal loads get a free shard, highest first.
+    fn priority(&self) -> (Reverse<u32>, (u64, u64)) {
+        (Reverse(self.failures), self.rank)
+    }
 }
 
 struct Planner<'a> {
@@ -41,18 +54,27 @@ struct Planner<'a> {
 
 /// Grants the free shards and requests releases. Returns whether it changed a shard.
 pub(super) fn plan(group: &mut Group, name: &str, entry: EntryContext<'_>) -> bool {
-    let Group { candidates, declines, unowned, previous_owners, .. } = group;
+    let Group { candidates, declines, unowned, previous_owners, failed_names, .. } = group;
     let is_marked = |id: &CandidateId| entry.marks.is_unreachable(id.member);
     let has_reachable = candidates.iter().any(|(id, it)| !it.is_withdrawing && !is_marked(id));
     let active = candidates.iter_mut().filter(|(_, it)| !it.is_withdrawing);
     let (excluded, included): (Vec<_>, Vec<_>) = active.partition(|(id, _)| has_reachable && is_marked(id));
     let salt = ShardHash::of_group(name);
+    let mut marked = BTreeMap::<u64, u32>::new();
+    for (_, candidate) in excluded.iter().filter(|_| entry.version >= Version::SEVENTH) {
+        *marked.entry(candidate.hash).or_default() += 1;
+    }
     let participants = included.into_iter().map(|(id, candidate)| {
         let among_namesakes = salt.score(id.member.incarnation.0.rotate_left(32) ^ id.number);
         let rank = (salt.score(candidate.hash), among_namesakes);
-        Participant { id: *id, load: candidate.kept.len(), inherited: 0, rank, candidate }
+        let failures = failed_names
+            .count(candidate.hash)
+            .saturating_add(marked.get(&candidate.hash).copied().unwrap_or(0));
+        Participant { id: *id, load: candidate.kept.len(), inherited: 0, rank, failures, candidate }
     });
-    let participants = participants.collect();
+    let mut participants: Vec<_> = participants.collect();
+    let excused = participants.iter().map(|it| it.failures).fold(1, u32::min);
+    participants.iter_mut().for_each(|it| it.candidate.claims_remainder &= it.failures <= excused);
     let mut planner = Planner { participants, declines, holders: BTreeMap::new(), entry, is_changed: false };
     planner.count_declined();
     if !planner.participants.is_empty() {
@@ -138,7 +160,7 @@ impl Planner<'_> {
                 least_loaded.extend((0..all.len()).filter(|it| Some(all[*it].load) == least));
                 let remaining = shards.len() - done;
                 if least_loaded.len() > remaining {
-                    least_loaded.sort_by_key(|it| Reverse(all[*it].rank));
+                    least_loaded.sort_by_key(|it| Reverse(all[*it].priority()));
                     least_loaded.truncate(remaining);
                 }
             }
@@ -174,10 +196,10 @@ impl Planner<'_> {
     fn remainder_holders(&self, share: usize, remainder: usize) -> Vec<usize> {
         let all = &self.participants;
         let without = all.iter().filter(|it| it.load <= share && !it.candidate.claims_remainder);
-        let best_without = without.map(|it| it.rank).max();
+        let best_without = without.map(Participant::priority).max();
         let competes = |it: &Participant<'_>| {
             it.inherited <= share
-                && (it.load > share || it.candidate.claims_remainder && Some(it.rank) > best_without)
+                && (it.load > share || it.candidate.claims_remainder && Some(it.priority()) > best_without)
         };
         let mut holders: Vec<usize> = (0..all.len()).filter(|it| competes(&all[*it])).collect();
         holders.sort_by_key(|it| Reverse(all[*it].rank));

@@ -97,3 +97,85 @@ fn live_namesakes_keep_full_shares() {
     let counts = log.counts();
     assert!(counts[0] == 8 && counts[3] == 0 && [1, 2, 4].iter().all(|it| counts[*it] >= 5), "{counts:?}");
 }
+
+impl Log {
+    /// Starts a process of the worker `name` with two groups. Returns it, and whether it has got the shard of `jobs`.
+    fn start_with_two_groups(&mut self, name: &str) -> (Member, bool) {
+        let port = 100 + self.index as u16;
+        let id = MemberId { incarnation: Incarnation(self.index + 1), ..member(port).id };
+        let new = Member { id, tags: [("name".to_owned(), name.to_owned())].into(), ..member(port) };
+        self.send(&new, &Record::ShardGroups(vec![candidacy(1, "jobs", 1), candidacy(2, "other", 1)]));
+        self.release_reachable();
+        (new, self.ports() == [port])
+    }
+}
+
+/// Returns a name that outranks member 1 in `jobs`.
+fn standby() -> String {
+    (0..)
+        .map(|it| format!("standby{it}"))
+        .find(|name| Log::balanced(1, 1).start_with_two_groups(name).1)
+        .unwrap()
+}
+
+#[test]
+fn failed_name_claims_no_shard_for_ten_minutes() {
+    for (version, seconds, claims) in [(6, 0, true), (7, 599, false), (7, 600, true)] {
+        let mut log = Log::balanced_at(Version(version), 1, 1);
+        let (first, _) = log.start_with_two_groups(&standby());
+        log.remove(&first);
+        assert_eq!(log.store.failed_names().is_empty(), version == 6);
+        log.now = log.now.after(Duration::from_secs(seconds));
+        assert_eq!(log.start_with_two_groups(&standby()).1, claims, "{version}, {seconds}");
+    }
+}
+
+#[test]
+fn shard_of_a_crashed_standby_returns_to_the_steady_worker() {
+    let mut log = Log::balanced(1, 1);
+    let (first, _) = log.start_with_two_groups(&standby());
+    log.mark(&first, false);
+    log.start_with_two_groups(&standby());
+    log.remove(&first);
+    assert_eq!(log.ports(), [1]);
+}
+
+#[test]
+fn groups_spread_again_after_all_workers_have_failed_or_one_has_left() {
+    let mut log = Log::balanced(1, 1);
+    let (first, _) = log.start_with_two_groups(&standby());
+    log.remove(&first);
+    log.kill(1);
+    log.update(1, [candidacy(1, "jobs", 1)]);
+    for _ in 0..2 {
+        let (next, has_claimed) = log.start_with_two_groups(&standby());
+        assert!(has_claimed);
+        log.entry(|store, index| store.remove_member(index, next.id, true));
+    }
+}
+
+#[test]
+fn group_remembers_the_last_64_failed_names() {
+    for (others, claims) in [(63, false), (64, true)] {
+        let mut log = Log::balanced(1, 1);
+        for name in [standby()].into_iter().chain((0..others).map(|it| it.to_string())) {
+            let (member, _) = log.start_with_two_groups(&name);
+            log.remove(&member);
+        }
+        assert_eq!(log.start_with_two_groups(&standby()).1, claims);
+    }
+}
+
+#[test]
+fn second_failure_counts_even_if_the_owner_has_failed_more_often() {
+    let mut log = Log::balanced(1, 1);
+    for _ in 0..5 {
+        log.kill(1);
+        log.update(1, [candidacy(1, "jobs", 1)]);
+    }
+    for claims in [true, true, false] {
+        let (member, has_claimed) = log.start_with_two_groups(&standby());
+        assert_eq!(has_claimed, claims);
+        log.remove(&member);
+    }
+}
