@@ -143,6 +143,7 @@ impl Peer {
                 self.seeds.send(&mut self.cx, seed, Message::Session(SessionMessage::Relay(answer)));
             }
             SessionMessage::Seeds { since, seeds, .. } => {
+                self.seeds.record_session_list(seed, since, &seeds);
                 self.seeds.handle_seed_list(&mut self.cx, since, &seeds);
             }
             SessionMessage::SilenceMax(limit) => self.seeds.set_session_timeout(&mut self.cx, seed, limit),

@@ -21,7 +21,7 @@ mod versions;
 
 use std::time::Duration;
 
-use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SESSION_SILENCE_MAX};
+use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
 use coterie_common::message::{CloseReason, ClusterId, Lease, SessionMessage};
 use coterie_common::{Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
@@ -48,6 +48,8 @@ const NO_ANSWER: &str = "accepts connections but does not answer";
 #[derive(Clone, Debug)]
 pub(crate) struct SeedSessions {
     slots: SeedSlots,
+    /// The last seed list of each open session, in the order of arrival. A seed sends each list only once.
+    session_lists: Vec<(SeedSlot, Vec<String>)>,
     clusters: Clusters,
     reasons: SessionErrors,
     /// Invariant: a registration is in flight only on an open session.
@@ -67,6 +69,7 @@ impl SeedSessions {
         let timeout = config.timeouts().scale(SESSION_SILENCE_MAX.get());
         SeedSessions {
             slots: SeedSlots::new(config, timeout, rng),
+            session_lists: Vec::new(),
             clusters: Clusters::new(timeout),
             reasons: SessionErrors::default(),
             registration: RegistrationAttempt::new(),
@@ -100,6 +103,24 @@ impl SeedSessions {
         if wants_all { in_use } else { majority(in_use) }
     }
 
+    /// Keeps the list that `seed` has sent, in case the current one is of a discarded history.
+    pub(crate) fn record_session_list(&mut self, seed: SeedSlot, since: u64, seeds: &[String]) {
+        if since > 0 && (1..=SEEDS_MAX).contains(&seeds.len()) {
+            self.session_lists.retain(|(from, _)| *from != seed);
+            self.session_lists.push((seed, seeds.to_vec()));
+        }
+    }
+
+    /// Adopts the last list of the sessions that a joiner has kept over a rollback. Any later list replaces it, because
+    /// the log indexes of two histories are not comparable.
+    fn restore_seed_list(&mut self, cx: &mut Context) {
+        if self.slots.has_initial_list()
+            && let Some((_, seeds)) = self.session_lists.last().cloned()
+        {
+            self.handle_seed_list(cx, 1, &seeds);
+        }
+    }
+
     /// Adopts the seed list committed at log index `since`, if it is newer than the known one.
     pub(crate) fn handle_seed_list(&mut self, cx: &mut Context, since: u64, seeds: &[String]) {
         let Some(change) = self.slots.apply_seed_list(cx, since, seeds) else { return };
@@ -128,6 +149,7 @@ impl SeedSessions {
     /// Ends the registration and the history check that depend on the session with `seed`. Before cluster version 2,
     /// the seed's lease grant ends too.
     fn end_session(&mut self, now: Instant, seed: SeedSlot) {
+        self.session_lists.retain(|(from, _)| *from != seed);
         self.registration.end_at(seed);
         self.leases.handle_session_ended(seed);
         self.history.handle_session_ended(now, seed);
@@ -577,6 +599,7 @@ impl SeedSessions {
             (LocalHealth::HEALTHY..=LocalHealth::WORST).contains(&health_score),
             "health score {health_score} is out of range"
         );
+        self.restore_seed_list(cx);
         let overdue = self.slots.poll_overdue(cx.now);
         // Timed-out sessions still count here, so the next step replaces them.
         let mut quorum = self.quorum();

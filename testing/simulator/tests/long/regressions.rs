@@ -240,3 +240,10 @@ fn gossip_flood_with_small_outboxes() {
 fn rejoiner_with_few_views_per_second() {
     run_pinned("rejoiner_with_few_views_per_second");
 }
+
+/// A joiner notices a restore and keeps its sessions. Its initial list lacks the seeds that it needs for a lease.
+#[test]
+fn joiner_keeps_the_added_seeds_over_a_restore() {
+    let report = run_pinned("joiner_notices_a_restore_with_added_seeds");
+    assert!(report.simulated < std::time::Duration::from_secs(300), "{:?}", report.simulated);
+}
