@@ -11,7 +11,7 @@ use coterie_common::net::{Authenticator, Failure, diagnostics};
 use coterie_common::{MemberId, RejectReason, Rejection, Version};
 
 use crate::seed_client::{AnySeed, find_member, print};
-use crate::tokens::inventory::{FULL_WAIT, Inventory};
+use crate::tokens::inventory::{FULL_WAIT, Inventory, SHORT_WAIT};
 
 /// Revokes `member` with its token, or the token in the file `token`.
 pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf>) -> Result<(), Failure> {
@@ -20,7 +20,41 @@ pub async fn revoke(seed: AnySeed, member: Option<String>, token: Option<PathBuf
         (None, Some(file)) => Revoked::Token(read_token(file)?.id()),
         (None, None) => return Err(Failure::usage("nothing to revoke; pass a member or --token")),
     };
-    send_to_seeds(&seed, revoked).await
+    // The revocation drops the record of the renewal.
+    let notice = match revoked.member() {
+        Some(member) => renewal_notice(&seed, member).await,
+        None => None,
+    };
+    let result = send_to_seeds(&seed, revoked).await;
+    notice.inspect(|notice| diagnostics::print_line(notice));
+    result
+}
+
+/// Names the token to which `member` has renewed, because its revocation leaves that token valid.
+async fn renewal_notice(seed: &AnySeed, member: MemberId) -> Option<String> {
+    let inventory = match Inventory::fetch(seed, SHORT_WAIT).await {
+        Ok(inventory) => inventory,
+        Err(failure) => {
+            return Some(format!("cannot check whether the member holds a newer token: {failure}"));
+        }
+    };
+    let token = inventory.tokens.iter().find(|it| it.summary.renewals.incoming.contains(&member.address))?;
+    let effect = if inventory.cluster_version >= Version::SEVENTH {
+        format!(
+            "The revocation bars it for {}, but its holder can still read, and join at another address",
+            member.address
+        )
+    } else {
+        format!(
+            "Below cluster version {} the member rejoins with it, and revoking the member again revokes it for all holders",
+            Version::SEVENTH
+        )
+    };
+    Some(format!(
+        "the member also holds {}. {effect}. To revoke that token, run `coterie revoke --token-id {}`",
+        token.label(),
+        token.summary.id
+    ))
 }
 
 /// Revokes the token that `coterie tokens` lists under `id`. The seeds supply its expiry, which a revocation includes.

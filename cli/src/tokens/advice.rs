@@ -101,7 +101,7 @@ pub(crate) async fn before_seed_removal(seed: &AnySeed, address: &str) -> Vec<St
     if seed.secure_list().is_none() {
         return Vec::new();
     }
-    let Inventory { tokens, warnings } = match Inventory::fetch(seed, SHORT_WAIT).await {
+    let Inventory { tokens, warnings, .. } = match Inventory::fetch(seed, SHORT_WAIT).await {
         Ok(inventory) => inventory,
         Err(failure) => return vec![format!("cannot list the tokens that {address} signed: {failure}")],
     };

@@ -31,6 +31,7 @@ pub(crate) struct Inventory {
     pub(crate) tokens: Vec<ListedToken>,
     /// The reasons why the list may be incomplete or out of date.
     pub(crate) warnings: Vec<String>,
+    pub(crate) cluster_version: Version,
 }
 
 /// One seed's answer.
@@ -89,7 +90,11 @@ impl Inventory {
             ListedToken { summary, signer, now }
         };
         let merged = merge(answers.iter().flat_map(|answer| &answer.tokens));
-        Ok(Inventory { tokens: merged.into_values().map(list).collect(), warnings })
+        Ok(Inventory {
+            tokens: merged.into_values().map(list).collect(),
+            warnings,
+            cluster_version: newest.cluster_version,
+        })
     }
 
     /// Returns the tokens whose ID or name is `selector`. Fails if there is none.

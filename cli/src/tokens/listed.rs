@@ -107,7 +107,7 @@ impl ListedToken {
     }
 
     /// Formats the ID and the name for messages.
-    pub(super) fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         let name = self.name().map(|name| format!(" ({})", Value::from(name))).unwrap_or_default();
         format!("token {}{name}", self.summary.id)
     }

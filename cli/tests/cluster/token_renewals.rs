@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::secure::key_of;
 use super::tokens::{coterie, expect, token_file};
-use crate::common::{ClusterLogs, TestCluster, wait_until};
+use crate::common::{ClusterLogs, TestCluster, command, wait_until};
 
 const FALLBACK: &str = "trying the token that last admitted this peer";
 
@@ -123,4 +123,43 @@ fn older_cluster_records_the_token_after_its_upgrade() {
     wait_for_warning(&cluster, "token renewals need cluster version 6, but the cluster is at version 5");
     expect(&cluster, &["upgrade"], 0, "from version 5");
     wait_for_renewal(&mut cluster, &new, &[0, peer]);
+}
+
+#[test]
+fn revoked_member_stays_out_despite_its_renewed_token() {
+    let mut cluster = TestCluster::form_secure(1, 2);
+    let new = renew(&cluster, tomorrow());
+    wait_for_renewal(&mut cluster, &new, &[1, 2]);
+    expect(&cluster, &["revoke", &cluster.address(1).to_string()], 0, &format!("--token-id {}", new.id()));
+    wait_until("the revoked member to exit", || !cluster.cluster.is_alive(1));
+    wait_for_warning(&cluster, "revoked for this address");
+    assert_eq!(holders(&cluster, &new), json!([[], [cluster.address(2).to_string()]]));
+}
+
+/// Follows "Rotate a seed's key" in `docs/operate/security.md`.
+#[test]
+fn guide_to_rotation_locks_no_reader_or_joiner_out() {
+    let mut cluster = TestCluster::form_secure(3, 1);
+    let laptop = tempfile::tempdir().unwrap();
+    fs::copy(cluster.path().join("config.csv"), laptop.path().join("config.csv")).unwrap();
+    let assert_access = |cluster: &mut TestCluster| {
+        let peer = cluster.add_peer();
+        cluster.wait_for_all("JOINED", &[peer]);
+        let mut members = command();
+        members.current_dir(laptop.path()).args(["members", "--token-file"]).arg(token_file(cluster));
+        let output = members.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let other_key = key_of(&cluster, 1);
+    let create = ["token", "--key-file", other_key.to_str().unwrap(), "--reusable", "--to", "join.token"];
+    expect(&cluster, &create, 0, "");
+    let new = read_token(&token_file(&cluster)).unwrap();
+    wait_for_renewal(&mut cluster, &new, &[3]);
+    assert_access(&mut cluster);
+    expect(&cluster, &["keygen", "--exchange", &cluster.address(0).to_string()], 0, "");
+    assert_access(&mut cluster);
+    cluster.stop(0);
+    cluster.start(0);
+    cluster.wait_for_all("SEED_KEY", &cluster.seeds());
+    assert_access(&mut cluster);
 }

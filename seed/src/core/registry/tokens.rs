@@ -22,6 +22,8 @@ use coterie_common::{
 
 use super::Registry;
 
+const WITHDRAWN: &str = "the token was revoked for this address; create a new one with `coterie token`";
+
 fn reject(detail: impl Into<String>) -> Result<(), Rejection> {
     Err(Rejection::new(RejectReason::NotAllowed, detail))
 }
@@ -36,7 +38,7 @@ impl Registry {
             return self.renewed_tokens.check_unchanged(token);
         }
         if self.bars.is_withdrawn(token.id(), joiner.address) {
-            return reject("the token was revoked for this address; create a new one with `coterie token`");
+            return reject(WITHDRAWN);
         }
         self.admissions.check_valid(&self.seeds, token, now)?;
         // An earlier version records every address, so churn would evict the records of revoked tokens.
@@ -80,6 +82,11 @@ impl Registry {
     pub fn is_member_key(&self, key: PublicKey, pass: &Credentials) -> bool {
         pass.member
             .is_some_and(|address| self.at(address).is_some_and(|member| member.life == key.run_id(address)))
+    }
+
+    /// Returns the keys whose tokens are valid.
+    pub fn seed_keys(&self) -> Vec<PublicKey> {
+        self.seeds.values().filter_map(|record| record.key).collect()
     }
 
     /// Returns whether any member has a scope.
@@ -151,6 +158,13 @@ impl Registry {
         {
             return self.renewed_tokens.check_unchanged(token);
         }
+        // The seeds may have voted before the revocation.
+        if self.version() >= Version::SEVENTH
+            && self.bars.is_withdrawn(id, address)
+            && !self.admissions.has_admitted(id, address)
+        {
+            return reject(WITHDRAWN);
+        }
         self.admissions.check_uses(token, address, self.renewed_tokens.used(id))
     }
 
@@ -180,10 +194,16 @@ impl Registry {
 
     /// Revokes the tokens of the member at `address`. A reusable token that admitted only an earlier member at that
     /// address stays valid, because it may belong to another workload. So does a token that the member has only
-    /// presented, but it no longer readmits the address.
+    /// presented, but it no longer readmits the address. From the seventh version on, it is barred there.
     pub(super) fn revoke_tokens_of(&mut self, address: Address) {
         let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
         let members = self.members.range(host_range).map(|(address, _)| *address).collect();
+        if let Some(token) =
+            self.renewed_tokens.token_at(address).filter(|_| self.version() >= Version::SEVENTH)
+        {
+            self.bars.withdraw(token, address);
+            self.bars.prune(&self.admissions, self.version());
+        }
         self.renewed_tokens.forget_address(address);
         self.admissions.tokens_of(address).for_each(|token| self.renewed_tokens.forget_token(token));
         self.admissions.ban(address, &members);
@@ -197,6 +217,7 @@ impl Registry {
         self.reusable_tokens.forget_address(address);
         self.renewed_tokens.forget_address(address);
         self.bars.add(address, at, &self.admissions);
+        self.bars.prune(&self.admissions, self.version());
     }
 }
 

@@ -2,11 +2,13 @@
 //!
 //! An orchestrator gives the member's address to another process later, so the address is barred only for a time. A
 //! token with a use limit belongs to fixed addresses, so it never readmits that address.
+//!
+//! From the seventh version on, a revoked member's renewed token is barred for its address too.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use coterie_common::limits::{ADDRESS_BAR_TIME, ADMISSIONS_KEPT, BARS_KEPT};
-use coterie_common::{Address, Timestamp, TokenId};
+use coterie_common::{Address, Timestamp, TokenId, Version};
 use serde::{Deserialize, Serialize};
 
 use super::admissions::Admissions;
@@ -17,7 +19,7 @@ pub(crate) struct Bars {
     /// The latest addresses that no token admits, each with the end of its bar, oldest first.
     addresses: VecDeque<(Address, Timestamp)>,
     /// The recorded admissions that no longer readmit their address. Their uses stay taken, or the revoked member could
-    /// spend them on another port.
+    /// spend them on another port. The barred renewals are here too.
     withdrawn: BTreeSet<(TokenId, Address)>,
 }
 
@@ -28,8 +30,22 @@ impl Bars {
         if self.addresses.len() > BARS_KEPT {
             self.addresses.pop_front();
         }
-        self.withdrawn.retain(|(token, address)| admissions.has_admitted(*token, *address));
         self.withdrawn.extend(admissions.tokens_of(address).map(|token| (token, address)));
+    }
+
+    /// Keeps `token` from admitting `address`.
+    pub(crate) fn withdraw(&mut self, token: TokenId, address: Address) {
+        self.withdrawn.insert((token, address));
+    }
+
+    /// Drops the withdrawals that have no recorded admission. From the seventh `version` on, it drops them only beyond
+    /// the limit, in the order of expiry.
+    pub(crate) fn prune(&mut self, admissions: &Admissions, version: Version) {
+        let kept = if version >= Version::SEVENTH { ADMISSIONS_KEPT } else { 0 };
+        let excess = self.withdrawn.len().saturating_sub(kept);
+        let unrecorded =
+            self.withdrawn.extract_if(.., |(token, address)| !admissions.has_admitted(*token, *address));
+        unrecorded.take(excess).for_each(drop);
     }
 
     /// Returns when the latest bar on `address` ends or ended.
@@ -54,7 +70,24 @@ impl Bars {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::{SecretKey, Token};
+
     use super::*;
+
+    #[test]
+    fn barred_renewal_that_expires_first_is_dropped_at_the_limit() {
+        let address = |number: usize| Address::new(u32::try_from(number).unwrap().to_be_bytes().into(), 1);
+        let [admitting, early, late] = [1, 2, 3]
+            .map(|until| Token::signed(&SecretKey::from_bytes([1; 32]), 1, Timestamp::from_micros(until), 1));
+        let (mut bars, mut admissions) = (Bars::default(), Admissions::default());
+        admissions.add(&admitting, address(1));
+        let ids = [admitting.id(), early.id(), late.id()];
+        ids.iter().for_each(|id| bars.withdraw(*id, address(1)));
+        (2..ADMISSIONS_KEPT).for_each(|number| bars.withdraw(ids[2], address(number)));
+        bars.prune(&admissions, Version::SEVENTH);
+        assert_eq!(ids.map(|id| bars.is_withdrawn(id, address(1))), [true, false, true]);
+        assert_eq!(bars.check(), Ok(()));
+    }
 
     #[test]
     fn oldest_bar_is_dropped_at_the_limit() {

@@ -182,6 +182,30 @@ fn revocation_of_a_member_ends_its_renewal_but_spares_that_token() {
 }
 
 #[test]
+fn seventh_version_bars_the_renewed_token_only_for_the_revoked_address() {
+    for (version, uses) in [(Version::SIXTH, 5), (Version::SEVENTH, 5), (Version::SEVENTH, Token::REUSABLE)] {
+        let (mut cluster, [member, other], _) = two_members(version);
+        let new = cluster.token(2, uses);
+        [member, other].into_iter().for_each(|it| cluster.renew(it, &new).unwrap());
+        cluster.revoke(Revoked::Member(member));
+        cluster.revoke(Revoked::MemberOnly(other));
+        let is_barred = version == Version::SEVENTH;
+        assert_eq!(cluster.registry.check_uses(&new, member.address).is_err(), is_barred);
+        assert_eq!(cluster.registry.check_uses(&new, other.address), Ok(()));
+
+        let seed = SeedRecord { address: "s:1".to_owned(), directory_id: Some(9), key: Some(new.seed) };
+        let recovered = successor_of(cluster.registry.clone(), seed.clone(), 1_000, cluster.now);
+        let restored = restored_from(cluster.registry.clone(), seed, 1_000, cluster.now);
+        for registry in [&cluster.registry, &recovered, &restored] {
+            let admits = |port| registry.check_token(&cluster.joiner(port, &new), cluster.now).is_ok();
+            assert_eq!([1, 3].map(admits), [!is_barred, true]);
+        }
+        let third = cluster.token(3, 1);
+        cluster.join(1, &third).unwrap();
+    }
+}
+
+#[test]
 fn revoked_token_readmits_no_address_that_only_presented_it() {
     for is_direct in [true, false] {
         let (mut cluster, [member, _], _) = two_members(Version::SIXTH);
