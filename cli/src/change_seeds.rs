@@ -45,7 +45,7 @@ async fn request_change(seed: &AnySeed, change: &SeedChange) -> Result<(), Failu
     let target = change.address();
     let is_named = !seed.has_list();
     let mut attempts = Attempts::default();
-    for name in seed.addresses()?.iter().filter(|name| is_named || *name != target) {
+    for name in seed.addresses_for_change()?.iter().filter(|name| is_named || *name != target) {
         let Some(mut session) = attempts.connect(seed, name).await? else { continue };
         session.send(SessionMessage::ChangeSeeds(change.clone()));
         let is_answer = |message| match message {

@@ -71,6 +71,17 @@ impl AnySeed {
         Ok(self.read_seed_list()?.seeds.iter().map(ToString::to_string).collect())
     }
 
+    /// Like [`addresses`](Self::addresses), but starts with the seeds whose key this host has. The others would refuse a
+    /// change or a backup, and log that.
+    pub(crate) fn addresses_for_change(&self) -> Result<Vec<String>, Failure> {
+        let (mut names, auth) = (self.addresses()?, self.auth()?);
+        names.sort_by_cached_key(|name| {
+            let key = self.seed_key(&auth, name).ok().flatten();
+            !key.is_some_and(|key| auth.is_seed_key(key.secret.public(), std::slice::from_ref(name)))
+        });
+        Ok(names)
+    }
+
     fn source(&self) -> Result<SeedSource, Failure> {
         SeedSource::find(self.config.as_deref(), &self.seeds)
     }
@@ -125,8 +136,17 @@ impl AnySeed {
         &self,
         request: impl AsyncFn(Observer) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        self.query_in_order(self.addresses()?, request).await
+    }
+
+    /// Like [`query`](Self::query), for the seeds `names`.
+    pub(crate) async fn query_in_order<T>(
+        &self,
+        names: Vec<String>,
+        request: impl AsyncFn(Observer) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let mut attempts = Attempts::default();
-        for name in self.addresses()? {
+        for name in names {
             let Some(session) = attempts.connect(self, &name).await? else { continue };
             match with_notice(&name, request(session)).await {
                 Ok(answer) => return Ok(answer),

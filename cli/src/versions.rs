@@ -158,7 +158,7 @@ async fn request_upgrade(
     request: SessionMessage,
 ) -> Result<Version, Failure> {
     let mut attempts = Attempts::default();
-    for name in seed.addresses()? {
+    for name in seed.addresses_for_change()? {
         let Some(mut session) = attempts.connect(seed, &name).await? else { continue };
         // The survey may be out of date, and the seed list may name a seed that the survey did not cover.
         let failure = match session.status().await {

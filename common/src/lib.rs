@@ -18,6 +18,7 @@ mod cluster_id;
 pub mod codec;
 pub mod confirmed;
 mod counters;
+pub mod denials;
 pub mod election;
 pub mod extensions;
 pub mod finding;

@@ -445,3 +445,45 @@ tests:
       - expr: *firing
         eval_time: 25m
         exp_samples: []
+
+  - name: a token loses its signer, and is replaced
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x40
+      - series: 'coterie_token_signer_valid{job="coterie", instance="s1", id="01", name="team-a"}'
+        values: 1x10 0x30
+      - series: 'coterie_token_signer_valid{job="coterie", instance="s1", id="02", name="team-a"}'
+        values: _x30 1x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CoterieTokenWithoutSigner"}'
+            value: 1
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: []
+
+  - name: a certificate nears its expiry, and is renewed
+    interval: 1m
+    input_series:
+      - series: 'coterie_certificate_expiry_timestamp_seconds{job="coterie", instance="s1"}'
+        values: 605400x30 9000000x10
+      - series: 'coterie_certificate_expiry_timestamp_seconds{job="coterie", instance="s2"}'
+        values: 0x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - labels: '{alertname="CoterieCertificateExpiring", instance="s1"}'
+            value: 1
+      - expr: *firing
+        eval_time: 35m
+        exp_samples: []

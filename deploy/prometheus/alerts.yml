@@ -196,3 +196,21 @@ groups:
         annotations:
           summary: "The token {{ $labels.name }} of {{ $labels.job }} is in use, and expires within 7 days or has expired."
           runbook: docs/operate/alerts.md#coterietokenexpiring
+
+      - alert: CoterieTokenWithoutSigner
+        expr: max by (job, name, rights) (coterie_token_signer_valid and on (job, instance) coterie_ready == 1) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token {{ $labels.name }} of {{ $labels.job }} is in use, and no seed has the key that signed it."
+          runbook: docs/operate/alerts.md#coterietokenwithoutsigner
+
+      - alert: CoterieCertificateExpiring
+        expr: (coterie_certificate_expiry_timestamp_seconds > 0) - time() < 7 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The HTTPS certificate of {{ $labels.instance }} expires within 7 days or has expired."
+          runbook: docs/operate/alerts.md#coteriecertificateexpiring

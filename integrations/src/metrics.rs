@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use coterie_common::metric::Metric;
-use coterie_common::{Build, Epoch, Version};
+use coterie_common::{Build, Epoch, Timestamp, Version};
+use tokio::sync::watch;
 
 use crate::consul::ConsulCounters;
 use crate::dns::DnsCounters;
 use crate::hooks::health::HookHealth;
+use crate::http::certificate::Certificate;
 use crate::http::state::MetricSource;
 
 /// The counters of the hooks and the servers.
@@ -19,11 +21,20 @@ pub(crate) struct IntegrationMetrics {
     pub(crate) dns: Arc<DnsCounters>,
     /// The counters of the Consul-compatible API. They stay 0 without `--consul`.
     pub(crate) consul: Arc<ConsulCounters>,
+    /// The content of `--http-cert`.
+    pub(crate) certificate: Option<watch::Receiver<Certificate>>,
 }
 
 impl MetricSource for IntegrationMetrics {
     fn metrics(&self) -> Vec<Metric> {
-        self.hooks.metrics().into_iter().chain(self.dns.metrics()).chain(self.consul.metrics()).collect()
+        let validity = self.certificate.as_ref().and_then(|it| it.borrow().validity);
+        let expiry = Metric::gauge(
+            "certificate_expiry_timestamp_seconds",
+            "Earliest Unix time at which a certificate of `--http-cert` expires, or 0 without that option",
+            validity.map_or(0, |it| it.not_after.since(Timestamp::default()).as_secs()),
+        );
+        let servers = self.dns.metrics().into_iter().chain(self.consul.metrics());
+        self.hooks.metrics().into_iter().chain(servers).chain([expiry]).collect()
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::denials::Denial;
 use coterie_common::message::MemberChange;
 use coterie_common::record::{Topic, TopicState};
 use coterie_common::{Address, Catalog, KnownLeaders, Rejection};
@@ -78,6 +79,9 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         None
     }
+
+    /// Logs and counts a request that the access rules have refused.
+    fn record_denial(&self, denial: Denial) -> NodeFuture<()>;
 
     /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;

@@ -225,6 +225,7 @@ impl IntegrationArgs {
         Ok(BoundHttp {
             token,
             read_token,
+            is_consul_plain: self.consul.is_plain(),
             tls: tls.transpose().map_err(Failure::usage)?,
             api: self.http.map(|at| bind("--http", at)).transpose()?,
             monitor: self.http_monitor.map(|at| bind("--http-monitor", at)).transpose()?,

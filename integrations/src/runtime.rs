@@ -9,7 +9,6 @@ use coterie_common::Role;
 use coterie_common::net::platform::lower_thread_priority;
 use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{Authenticator, Failure};
-use rustls::ServerConfig;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
@@ -20,6 +19,7 @@ use crate::hooks::death_command::DeathCommand;
 use crate::hooks::health::HookHealth;
 use crate::hooks::view_hooks::ViewHooks;
 use crate::http::access::Port;
+use crate::http::certificate::{Certificate, warn_of_expiry};
 use crate::http::connections::Server;
 use crate::http::phase::{Dispatcher, Phase};
 use crate::http::reload::Reloading;
@@ -50,7 +50,9 @@ pub(crate) struct BoundHttp {
     pub(crate) consul: Option<(Bound, ConsulSettings)>,
     pub(crate) token: Option<Reloading<String, 1>>,
     pub(crate) read_token: Option<Reloading<String, 1>>,
-    pub(crate) tls: Option<Reloading<Arc<ServerConfig>, 2>>,
+    pub(crate) tls: Option<Reloading<Certificate, 2>>,
+    /// Whether `--consul` serves plain HTTP despite `tls`.
+    pub(crate) is_consul_plain: bool,
     /// The file with the address at which `coterie up` accepts commands.
     pub(crate) orders: Option<PathBuf>,
 }
@@ -69,6 +71,7 @@ struct RunningHttp {
     phase: watch::Sender<Phase>,
     token: Option<watch::Receiver<String>>,
     read_token: Option<watch::Receiver<String>>,
+    certificate: Option<watch::Receiver<Certificate>>,
     orders: Option<PathBuf>,
 }
 
@@ -107,7 +110,7 @@ impl BoundHttp {
             consul = Some((listener.local_addr()?, runtime.clone()));
             let api = settings.start(phase.subscribe(), Arc::clone(&consul_counters));
             let dispatcher = Dispatcher::for_foreign_api(phase.subscribe(), api);
-            let tls = self.tls.as_ref().map(Reloading::subscribe);
+            let tls = self.tls.as_ref().filter(|_| !self.is_consul_plain).map(Reloading::subscribe);
             let port = if tls.is_some() { Port::Https } else { Port::Http };
             runtime.spawn(Server { port, tls, dispatcher }.run(tcp::adopt(listener)?));
         }
@@ -116,6 +119,7 @@ impl BoundHttp {
         for token in [self.token, self.read_token].into_iter().flatten() {
             runtime.spawn(token.follow());
         }
+        let certificate = self.tls.as_ref().map(Reloading::subscribe);
         if let Some(tls) = self.tls {
             runtime.spawn(tls.follow());
         }
@@ -128,6 +132,7 @@ impl BoundHttp {
             phase,
             token,
             read_token,
+            certificate,
             orders: self.orders,
         }))
     }
@@ -216,10 +221,21 @@ impl Integrations {
         let dns_runtime = self.dns.as_ref().map(|dns| dns.serve(&node, known.subscribe()));
         let runtime = match self.http {
             Some(RunningHttp {
-                runtime, phase, token, read_token, orders, consul_counters: consul, ..
+                runtime,
+                phase,
+                token,
+                read_token,
+                certificate,
+                orders,
+                consul_counters: consul,
+                ..
             }) => {
+                if let Some(certificate) = certificate.clone() {
+                    runtime.spawn(warn_of_expiry(certificate, Arc::clone(&node)));
+                }
                 let dns = self.dns.as_ref().map(DnsServer::counters).unwrap_or_default();
-                let metrics = Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul });
+                let metrics =
+                    Box::new(IntegrationMetrics { hooks: Arc::clone(&hooks), dns, consul, certificate });
                 let dns = self.dns.as_ref().map(DnsServer::address);
                 let options = HttpOptions { role, local, dns, token, read_token, orders, auth, metrics };
                 phase.send_replace(Phase::Running(HttpState::new(

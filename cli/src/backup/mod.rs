@@ -82,7 +82,9 @@ async fn save(seed: &AnySeed, file: &Path, is_stale: bool) -> Result<(), Failure
             "stdout is a terminal; redirect it to a file, and omit -t from `kubectl exec` or `docker exec`",
         ));
     }
-    let (origin, snapshot) = seed.query(async |session| fetch(session, is_stale).await).await?;
+    let (origin, snapshot) = seed
+        .query_in_order(seed.addresses_for_change()?, async |session| fetch(session, is_stale).await)
+        .await?;
     if is_standard_stream(file) {
         let backup = Backup::write_to_stdout(origin, snapshot)?;
         describe(&backup, file, "was saved").lines().for_each(diagnostics::print_line);

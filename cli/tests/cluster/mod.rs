@@ -1,6 +1,7 @@
 //! Tests of whole clusters of real processes.
 
 mod access;
+mod audit;
 pub(crate) mod failures;
 mod history;
 mod leases;

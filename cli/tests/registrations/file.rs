@@ -97,7 +97,6 @@ fn only_a_persistent_drain_outlasts_a_restart_until_any_request_ends_it() {
     let file = directory.path().join("registrations.json");
     let mut fixture = Fixture::start(&[], &["--registrations-file", file.to_str().unwrap()]);
     register(fixture.http(), "a", &json!({"service": "web"}));
-    expect(fixture.http(), "PUT /v1/drain?persist=true&resign=true", "", 409, "excludes resign");
     for (query, after) in [("", "a healthy"), ("?persist=true", "a healthy draining")] {
         expect(fixture.http(), &format!("PUT /v1/drain{query}"), "", 204, "");
         assert_eq!(fixture.cluster.stop(PEER), Some(0));
@@ -110,6 +109,32 @@ fn only_a_persistent_drain_outlasts_a_restart_until_any_request_ends_it() {
     wait_until("the first format", || {
         fs::read_to_string(&file).unwrap().contains(r#""coterie_registrations": 1"#)
     });
+}
+
+#[test]
+fn persistent_drain_that_resigns_wins_no_election_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registrations.json");
+    let mut fixture =
+        Fixture::start(&[], &["--registrations-file", file.to_str().unwrap(), "--campaign", "cron"]);
+    let has_format =
+        |it| fs::read_to_string(&file).unwrap().contains(&format!(r#""coterie_registrations": {it}"#));
+    fixture.cluster.wait_for_all("LEADING", &[PEER]);
+    for (query, format) in [("", 2), ("&resign=true", 3), ("", 3)] {
+        expect(fixture.http(), &format!("PUT /v1/drain?persist=true{query}"), "", 204, "");
+        assert!(has_format(format));
+    }
+    fixture.cluster.wait_for_all("LEADERSHIP_ENDED", &[PEER]);
+    assert_eq!(fixture.cluster.stop(PEER), Some(0));
+    let mark = fixture.cluster.mark();
+    fixture.start_peer();
+    register(fixture.http(), "a", &json!({"service": "web"}));
+    fixture.wait_for(&["a healthy draining"]);
+    expect(fixture.http(), "DELETE /v1/drain", "", 204, "");
+    fixture.cluster.wait_for("the leadership", mark, &[PEER], |_, event| event.event == "LEADING");
+    let mut events = fixture.cluster.seen[mark..].iter().map(|(_, event)| event.event.as_str());
+    assert_eq!(events.find(|it| ["CHANGE_REQUEST", "LEADING"].contains(it)), Some("CHANGE_REQUEST"));
+    assert!(has_format(1));
 }
 
 #[test]

@@ -79,7 +79,9 @@ fn replay(cluster: &TestCluster, file: &str) {
     let mut is_after_capitals = false;
     for step in text.lines().collect::<Vec<_>>().chunks(2) {
         let [mode, recipients, request] = three_parts(step[0]);
-        let [status, kind, pattern] = three_parts(step[1]);
+        // A corrected result: 0.3.0 rejected this drain, which a reboot needs.
+        let is_now_allowed = request.ends_with("/v1/drain?persist=true&resign=true");
+        let [status, kind, pattern] = three_parts(if is_now_allowed { r#"204 - """# } else { step[1] });
         // A corrected result: 0.2.0 returned this registration in lower case, and Consul returns it as written.
         let pattern =
             if is_after_capitals { pattern.replace(r#""web""#, r#""WEB""#) } else { pattern.to_owned() };

@@ -103,6 +103,7 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
         expiries,
         [format!("coterie_token_expiry_timestamp_seconds{{{labels},rights=\"scoped\"}} {expiry}")]
     );
+    assert!(metrics.contains(&format!("coterie_token_signer_valid{{{labels},rights=\"scoped\"}} 1\n")));
     for kind in ["used", "limit"] {
         assert!(metrics.contains(&format!("coterie_token_quota_{kind}{{{labels},quota=\"members\"}} 1\n")));
     }
@@ -152,6 +153,9 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
         new.id()
     );
     assert_eq!(warnings(&cluster)[1], orphaned);
+    let series =
+        format!("coterie_token_signer_valid{{id=\"{}\",name=\"team-a\",rights=\"scoped\"}} 0\n", new.id());
+    wait_until(&series, || get(http_address(&cluster, 0), "/metrics").2.contains(&series));
 }
 
 #[test]

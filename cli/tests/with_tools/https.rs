@@ -164,6 +164,59 @@ fn consul_port_serves_https_without_the_http_port() {
     assert_eq!(get(at, "/v1/catalog/services").0, 400);
 }
 
+#[cfg(feature = "consul")]
+#[test]
+fn peer_serves_plain_http_to_local_consul_clients_beside_https() {
+    let secret = Secret::new();
+    let [cert, key, token] = ["tls.crt", "tls.key", "token"].map(|name| secret.path(name));
+    let mut cluster = TestCluster::form_secure(1, 0);
+    let options = format!(
+        "--http 0 --consul http://127.0.0.1:0 --http-cert {cert} --http-key {key} --http-token {token}"
+    );
+    cluster.cluster.layout.peer_args.extend(options.split(' ').map(str::to_owned));
+    let peer = cluster.add_peer();
+    cluster.wait_for_all("JOINED", &[peer]);
+    let [https, consul] = ["http", "consul"].map(|port| cluster.server_address(peer, port));
+    wait_until("an answer over HTTPS", || secret.status(https, "first", "first", &[]) == "200");
+    wait_until("a plain answer", || get(consul, "/v1/catalog/services").0 == 200);
+    assert_eq!(get(https, "/v1/members").0, 400);
+    for (token, status) in [("wrong", 403), ("first", 200)] {
+        let head = format!("PUT /v1/agent/service/register?token={token} HTTP/1.1");
+        assert_eq!(crate::common::http::http_request(consul, &head, r#"{"Name": "web"}"#).0, status);
+    }
+    cluster.wait_for("the denial", 0, &[peer], |_, event| {
+        event.event == "ACCESS_DENIED" && event.get("action") == "PUT /v1/agent/service/register"
+    });
+}
+
+#[test]
+fn expired_certificate_raises_a_warning_until_its_renewal() {
+    let secret = Secret::new();
+    // A date after 2049 has another encoding.
+    for (version, days) in [("expired", 0), ("renewed", 20_000)] {
+        secret.write(version, KEY_COMMANDS[1]);
+        let directory = secret.0.path().join(version);
+        std::fs::rename(directory.join("tls.crt"), directory.join("old.crt")).unwrap();
+        openssl(&directory, &format!("x509 -in old.crt -signkey tls.key -days {days} -out tls.crt"));
+    }
+    secret.mount("expired");
+    let (cluster, at) = secret.serve();
+    let days_left = || {
+        let url = format!("https://{at}/metrics");
+        let output = tool("curl").args(["-sk", "--noproxy", "*", "-m", "30", &url]).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let expiry =
+            text.lines().find_map(|it| it.strip_prefix("coterie_certificate_expiry_timestamp_seconds "));
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        (expiry.expect(&text).parse::<u64>().unwrap() + 3_600 - now) / 86_400
+    };
+    wait_until("the warning", || cluster.stderr().contains("a certificate in --http-cert expired at"));
+    assert_eq!(days_left(), 0);
+    secret.mount("renewed");
+    wait_until("its end", || cluster.stderr().contains("the HTTPS certificate needs renewal: cleared"));
+    assert_eq!(days_left(), 20_000);
+}
+
 #[test]
 fn invalid_https_files_are_reported_at_startup() {
     let secret = Secret::new();

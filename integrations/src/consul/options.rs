@@ -17,10 +17,11 @@ pub(crate) struct ConsulArgs {
     ///
     /// A bare port, such as 8500, binds to 127.0.0.1. Port 0 picks a free port, which the LISTENING log event reports.
     /// The port does not need --http, but has its access rules and uses --http-token, --http-read-token, --http-cert and
-    /// --http-key. In a secure cluster, any other than a loopback address needs --http-cert.
-    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_CONSUL", value_parser = parse_listen_address)]
+    /// --http-key. In a secure cluster, any other than a loopback address needs --http-cert. With a scheme, as in
+    /// `http://127.0.0.1:8500`, a loopback address serves plain HTTP despite --http-cert.
+    #[arg(long, value_name = "[IP:]PORT", env = "COTERIE_CONSUL", value_parser = parse_listener)]
     #[arg(help_heading = "Consul")]
-    consul: Option<SocketAddr>,
+    consul: Option<Listener>,
 
     /// Name under which Consul's clients know this cluster
     #[arg(long, value_name = "NAME", env = "COTERIE_CONSUL_DATACENTER", default_value = "dc1")]
@@ -28,7 +29,31 @@ pub(crate) struct ConsulArgs {
     consul_datacenter: String,
 }
 
+/// The value of `--consul`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Listener {
+    at: SocketAddr,
+    /// Whether the port ignores `--http-cert`.
+    is_plain: bool,
+}
+
+fn parse_listener(text: &str) -> Result<Listener, String> {
+    let plain = text.strip_prefix("http://").map(|rest| rest.trim_end_matches('/'));
+    let at = parse_listen_address(plain.unwrap_or(text))?;
+    if plain.is_some() && !at.ip().is_loopback() {
+        return Err(
+            "http:// needs a loopback address, as in http://127.0.0.1:8500; otherwise omit it".to_owned()
+        );
+    }
+    Ok(Listener { at, is_plain: plain.is_some() })
+}
+
 impl ConsulArgs {
+    /// Returns whether the port serves plain HTTP even if the node has a certificate.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.consul.is_some_and(|listener| listener.is_plain)
+    }
+
     /// Returns the name of the datacenter, which is one lower-case DNS label.
     pub(crate) fn datacenter(&self) -> &str {
         &self.consul_datacenter
@@ -36,7 +61,7 @@ impl ConsulArgs {
 
     /// Returns the address and the settings of the port, if `--consul` is set.
     pub(crate) fn settings(&self) -> Result<Option<(SocketAddr, ConsulSettings)>, Failure> {
-        let Some(at) = self.consul else { return Ok(None) };
+        let Some(Listener { at, .. }) = self.consul else { return Ok(None) };
         let settings = ConsulSettings::new(self.datacenter())
             .map_err(|reason| Failure::usage(format!("--consul {at}: {reason}")))?;
         Ok(Some((at, settings)))
@@ -90,6 +115,16 @@ fn parse_datacenter(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_loopback_address_can_ignore_the_certificate() {
+        for (text, is_plain) in
+            [("8500", false), ("http://127.0.0.1:8500/", true), ("http://[::1]:8500", true)]
+        {
+            assert_eq!(parse_listener(text).map(|it| (it.at.port(), it.is_plain)), Ok((8500, is_plain)));
+        }
+        assert!(parse_listener("http://0.0.0.0:8500").unwrap_err().contains("loopback"));
+    }
 
     #[test]
     fn datacenter_is_one_label_in_lower_case() {

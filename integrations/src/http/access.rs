@@ -26,6 +26,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use coterie_common::denials::Denial;
 use subtle::ConstantTimeEq;
 
 use crate::http::problem::Problem;
@@ -252,9 +253,25 @@ pub(crate) async fn authorize(
 ) -> Result<Response, Problem> {
     let (request, body) = request.into_parts();
     let check = if request.method.is_safe() { check_read } else { check_write };
-    run_check(check, &request, &shared)
-        .map_err(|reason| Problem(StatusCode::FORBIDDEN, reason.to_owned()))?;
+    if let Err(reason) = run_check(check, &request, &shared) {
+        shared.node.record_denial(denial_of(&request, reason)).await;
+        return Err(Problem(StatusCode::FORBIDDEN, reason.to_owned()));
+    }
     Ok(next.run(Request::from_parts(request, body)).await)
+}
+
+/// Describes a refused request by the start of its path. The rest or the query may hold a candidate's ID or a token.
+fn denial_of(request: &Parts, reason: &str) -> Denial {
+    let path = request.uri.path();
+    let segments = if path.starts_with("/v1/agent/") { 4 } else { 2 };
+    let end = path.match_indices('/').nth(segments).map_or(path.len(), |(index, _)| index);
+    let client = request.extensions.get::<Endpoints>().map(|ends| ends.remote.to_canonical().to_string());
+    Denial {
+        from: client.unwrap_or_default(),
+        action: format!("{} {}", request.method, &path[..end]),
+        reason: reason.to_owned(),
+        token: None,
+    }
 }
 
 /// Whether the request comes from a web page that this server did not serve.

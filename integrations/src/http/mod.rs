@@ -16,6 +16,7 @@ pub(crate) mod access;
 pub(crate) mod agreement;
 pub(crate) mod body;
 pub(crate) mod candidates;
+pub(crate) mod certificate;
 pub(crate) mod cluster_version;
 pub(crate) mod connections;
 pub(crate) mod deaths;

@@ -44,7 +44,7 @@ pub(crate) struct DrainQuery {
     put,
     path = "/v1/drain",
     params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
-        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`, and excludes `resign`")),
+        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
 pub(crate) async fn drain(
@@ -54,8 +54,8 @@ pub(crate) async fn drain(
 ) -> Result<StatusCode, Problem> {
     let DrainQuery { resign, persist } = query?.0;
     let store = shared.node.registrations().filter(|_| persist);
-    if store.as_ref().is_some_and(|store| resign || !store.has_file()) {
-        let detail = "persist=true needs a peer with --registrations-file, and excludes resign=true";
+    if store.as_ref().is_some_and(|store| !store.has_file()) {
+        let detail = "persist=true needs a peer with --registrations-file";
         return Err(Problem(StatusCode::CONFLICT, detail.to_owned()));
     }
     // The drain continues if the client disconnects, so it must be saved then too.
@@ -63,7 +63,7 @@ pub(crate) async fn drain(
         let committed = commit(&shared, MemberChange::Drain { resigns: resign }, requester).await;
         // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
         if let Some(store) = store {
-            store.set_node_drain(Some(String::new())).await?;
+            store.set_node_drain(Some(String::new()), resign).await?;
         }
         committed
     });
@@ -80,7 +80,7 @@ pub(crate) async fn end_drain(
 ) -> Result<StatusCode, Problem> {
     let status = commit(&shared, MemberChange::Draining(false), requester).await?;
     if let Some(store) = shared.node.registrations() {
-        store.set_node_drain(None).await?;
+        store.set_node_drain(None, false).await?;
     }
     Ok(status)
 }

@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::http::certificate::{Certificate, Validity};
 use crate::http::reload::OptionFile;
 
 /// The first byte of a TLS handshake record.
@@ -26,7 +27,7 @@ fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
 }
 
 /// Builds the configuration for TLS 1.2 and 1.3 from a PEM certificate chain and a PEM private key.
-pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<Arc<ServerConfig>, String> {
+pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<Certificate, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_file.content.as_bytes()).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| {
         chain_file.error("no complete PEM certificate found; give the server's certificate, then its issuers")
@@ -34,6 +35,7 @@ pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<A
     let key = PrivateKeyDer::from_pem_slice(key_file.content.as_bytes()).map_err(|_| {
         key_file.error("no unencrypted PEM private key found; convert the key with `openssl pkey`")
     })?;
+    let validity = chain.iter().filter_map(|it| Validity::of(it)).min_by_key(|it| it.not_after);
     let builder = ServerConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| match error {
@@ -44,7 +46,7 @@ pub(crate) fn parse_config([chain_file, key_file]: &[OptionFile; 2]) -> Result<A
             .error(format_args!("invalid certificate ({reason}); use an X.509 version 3 certificate")),
         _ => key_file.error("unsupported key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"),
     })?;
-    Ok(Arc::new(config))
+    Ok(Certificate { config: Arc::new(config), validity })
 }
 
 /// Performs the server's side of the handshake. A client that sends plain HTTP gets status 400.

@@ -17,7 +17,7 @@ use super::InstanceHost;
 use super::capacity::stale_warning;
 use super::directory::ServicesDirectory;
 use super::file::{RegistrationsFile, SaveProgress};
-use super::id::RegistrationId::{self, Node};
+use super::id::RegistrationId;
 use super::probing::keep_probing;
 use super::store::Registrations;
 use super::table::Table;
@@ -92,7 +92,7 @@ async fn follow_node_drain(store: Registrations) {
     while changes.wait_for(|()| store.table().has_node_drain()).await.is_ok() {
         host.drain_ended().await;
         let forget = |table: &mut Table, _| {
-            host.advertisement().is_draining || table.set_drain(&Node, None, None).is_ok()
+            host.advertisement().is_draining || table.set_node_drain(None, false).is_ok()
         };
         // The table rejects the change only while the peer stops.
         if !store.edit(forget) {

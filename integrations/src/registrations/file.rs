@@ -16,9 +16,10 @@ use serde_json::Value;
 use super::definition::{CheckDefinition, Definition};
 use super::id::RegistrationId::{self, Node};
 
-/// The versions of the format. The second is written only if the file has something that release 0.2.0 would refuse.
+/// The versions of the format. The peer writes the lowest one that holds the content, so that it can be rolled back.
 const FIRST_FORMAT: u64 = 1;
-const LATEST_FORMAT: u64 = 2;
+const SECOND_FORMAT: u64 = 2;
+const LATEST_FORMAT: u64 = 3;
 
 /// The maximum number of edited files that the peer keeps.
 const EDITED_COPIES_MAX: u32 = 100;
@@ -42,6 +43,7 @@ impl Content {
         let node = node.map(|it| SavedNode {
             checks: it.registration.checks,
             drain_reason: it.drain_reason,
+            drain_resigns: it.drain_resigns,
             reports: it.reports,
         });
         let node =
@@ -52,20 +54,27 @@ impl Content {
                 || it.registration.checks.iter().any(|it| it.grpc.is_some())
                 || it.registration.to_instance(it.id.as_str(), Health::Healthy).version() > Version::FIFTH
         };
-        let format =
-            if node.is_some() || instances.iter().any(is_new) { LATEST_FORMAT } else { FIRST_FORMAT };
+        let format = if node.as_ref().is_some_and(|it| it.drain_resigns) {
+            LATEST_FORMAT
+        } else if node.is_some() || instances.iter().any(is_new) {
+            SECOND_FORMAT
+        } else {
+            FIRST_FORMAT
+        };
         Content { coterie_registrations: format, instances, node }
     }
 
     /// Returns the registrations. That of the node comes first, so that no instance is published without its checks.
     fn into_registrations(self) -> Vec<SavedInstance> {
-        let node = self.node.map(|SavedNode { checks, drain_reason, reports }| SavedInstance {
-            id: Node,
-            registration: Definition { checks, ..Definition::default() },
-            drain_reason,
-            reports,
-            ..SavedInstance::default()
-        });
+        let node =
+            self.node.map(|SavedNode { checks, drain_reason, drain_resigns, reports }| SavedInstance {
+                id: Node,
+                registration: Definition { checks, ..Definition::default() },
+                drain_reason,
+                drain_resigns,
+                reports,
+                ..SavedInstance::default()
+            });
         node.into_iter().chain(self.instances).collect()
     }
 }
@@ -77,6 +86,8 @@ struct SavedNode {
     checks: Vec<CheckDefinition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     drain_reason: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    drain_resigns: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     reports: BTreeMap<String, SavedReport>,
 }
@@ -105,6 +116,9 @@ pub(super) struct SavedInstance {
     /// Present while the instance is in maintenance mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) drain_reason: Option<String>,
+    /// Whether the drain also pauses the campaigns. Only the node's can.
+    #[serde(skip)]
+    pub(super) drain_resigns: bool,
     /// The reports that came through Consul's port, by the ID of their check.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) reports: BTreeMap<String, SavedReport>,
@@ -244,7 +258,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<SavedInstance>, String> {
                     .into(),
             );
         }
-        Some(format) if format.is_u64() && *format != FIRST_FORMAT && *format != LATEST_FORMAT => {
+        Some(format) if format.as_u64().is_some_and(|it| !(FIRST_FORMAT..=LATEST_FORMAT).contains(&it)) => {
             return Err(format!(
                 "the file has format {format}, and this release reads formats up to {LATEST_FORMAT}"
             ));
@@ -340,7 +354,7 @@ mod tests {
         for (text, cause) in [
             (SAVED[..100].to_owned(), "not valid JSON: EOF while parsing"),
             (r#"{"services": []}"#.to_owned(), "not a file of registrations"),
-            (SAVED.replace(": 1,", ": 3,"), "has format 3"),
+            (SAVED.replace(": 1,", ": 4,"), "has format 4"),
             (SAVED.replace("web/é", ""), "an empty ID"),
             (SAVED.replace("\"port\"", "\"prot\""), "unknown field `prot`"),
             (SAVED.replace("1m 30s", "90"), "a duration with a unit, such as 250ms, 5s or 2m at line 1"),

@@ -55,8 +55,8 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
     /// Returns whether the catalog has no available instance of `service`.
     fn is_service_down(&self, service: &str) -> bool;
 
-    /// Starts the peer's maintenance mode without waiting.
-    fn start_draining(&self) -> Result<(), ServiceError>;
+    /// Starts the peer's maintenance mode without waiting. If it `resigns`, the peer wins no election meanwhile.
+    fn start_draining(&self, resigns: bool) -> Result<(), ServiceError>;
 
     /// Waits until the peer is not draining.
     fn drain_ended(&self) -> NodeFuture<()>;

@@ -61,7 +61,7 @@ impl Registrations {
                 restore(&mut table, clock.now(), wall(), saved).map_err(failure)?;
                 is_outdated = declarations.is_some();
                 if id.is_node() && table.has_node_drain() {
-                    host.start_draining().map_err(|error| failure(error.into()))?;
+                    host.start_draining(table.drain_resigns).map_err(|error| failure(error.into()))?;
                 }
             }
         }
@@ -198,11 +198,15 @@ impl Registrations {
     }
 
     /// Makes the peer's drain outlast a restart, or not if `reason` is `None`. Every end of the drain ends that too.
-    pub(crate) async fn set_node_drain(&self, reason: Option<String>) -> Result<(), RegistrationError> {
+    pub(crate) async fn set_node_drain(
+        &self,
+        reason: Option<String>,
+        resigns: bool,
+    ) -> Result<(), RegistrationError> {
         if reason.is_none() && !self.table().registrations.contains_key(&Node) {
             return Ok(());
         }
-        self.edit(|table, _| table.set_drain(&Node, reason, None))?;
+        self.edit(|table, _| table.set_node_drain(reason, resigns))?;
         self.complete(async { Ok(()) }).await
     }
 

@@ -136,6 +136,8 @@ pub(super) struct Table {
     pub(super) deferred: BTreeMap<RegistrationId, (SavedInstance, String)>,
     /// The maintenance modes of the instances that the files no longer define.
     former_drains: FormerDrains,
+    /// Whether the node's persistent drain also pauses the campaigns.
+    pub(super) drain_resigns: bool,
     /// The number of changes that concern the file.
     pub(super) revision: u64,
     /// When the reports that the file lacks must be written.
@@ -160,6 +162,7 @@ impl Table {
             undecided: BTreeMap::new(),
             deferred: BTreeMap::new(),
             former_drains: FormerDrains::default(),
+            drain_resigns: false,
             revision: 0,
             save_reports_at: Instant::NEVER,
             events: UnloggedEvents::default(),
@@ -242,6 +245,20 @@ impl Table {
         let old = self.get(id)?;
         reason.as_deref().map(check_drain_reason).transpose()?;
         self.put_with_claim(id, Some(Registration { drain_reason: reason, ..old }), claim)
+    }
+
+    /// Starts or ends the node's persistent drain. A drain that `resigns` does so until it ends.
+    pub(super) fn set_node_drain(
+        &mut self,
+        reason: Option<String>,
+        resigns: bool,
+    ) -> Result<(), RegistrationError> {
+        let resigns = reason.is_some() && (resigns || self.drain_resigns);
+        self.set_drain(&Node, reason, None)?;
+        if std::mem::replace(&mut self.drain_resigns, resigns) != resigns {
+            self.revision += 1;
+        }
+        Ok(())
     }
 
     /// Records a report. Returns whether it has changed the health of the instance or the node.

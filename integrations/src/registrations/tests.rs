@@ -47,7 +47,7 @@ impl InstanceHost for Host {
         false
     }
 
-    fn start_draining(&self) -> Result<(), ServiceError> {
+    fn start_draining(&self, _: bool) -> Result<(), ServiceError> {
         unreachable!("the table never drains the peer")
     }
 

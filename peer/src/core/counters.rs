@@ -1,6 +1,7 @@
 //! The peer's counters.
 
 coterie_common::counters! {
+    AccessDenied "access_denied" "Requests that were refused because of their credential or their source";
     ConnectionsBrokenOff "connections_broken_off" "Connections that ended with a transport or protocol error";
     ConnectionsOverLimit "connections_over_limit" "Connections that arrived at the peer's connection limit";
     ConnectionsWithAHostOverLimit "connections_with_a_host_over_limit"

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use coterie_common::denials::Denial;
 use coterie_common::message::MemberChange;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
@@ -171,6 +172,11 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         Some(&self.candidates)
+    }
+
+    fn record_denial(&self, denial: Denial) -> NodeFuture<()> {
+        let handle = self.peer.clone();
+        Box::pin(async move { handle.record_denial(denial).await })
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {

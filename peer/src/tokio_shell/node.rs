@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::clock::{Clock, entropy, wall};
+use coterie_common::denials::DenialLog;
 use coterie_common::limits::{INBOX_FRAMES_MAX, INBOX_GOSSIP_BYTES_MAX};
 use coterie_common::message::{ClusterId, Credentials};
 use coterie_common::net::Failure;
@@ -242,6 +243,7 @@ struct Node {
     /// Counts connections per host, and chooses which to evict at the limit.
     limiter: ConnectionLimiter,
     connection_warnings: ConnectionWarnings,
+    denials: DenialLog,
     sessions: BTreeMap<SeedSlot, SeedConnection>,
     last_number: u64,
     /// The accept task. Dropping the set aborts it.
@@ -319,6 +321,7 @@ impl Node {
             },
             limiter: ConnectionLimiter::default(),
             connection_warnings: ConnectionWarnings::default(),
+            denials: DenialLog::default(),
             sessions: BTreeMap::new(),
             last_number: 0,
             _accepting: accepting,
@@ -370,6 +373,7 @@ impl Node {
             }
         }
         self.flush_and_close().await;
+        self.denials.end_period().inspect(|line| self.event_log.log(line));
         self.event_log.log(&EventLine::new("SHUTTING_DOWN").with("message", "Shutting down."));
         self.event_log.close();
         self.exit_result.unwrap_or(Ok(())).map_err(Failure::running)
@@ -437,6 +441,7 @@ impl Node {
         for (subject, reason) in resource_warnings(self.clock.now(), &self.event_log) {
             self.core.set_warning(&subject, reason);
         }
+        self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
         self.step(Input::Wake);
     }
 

@@ -95,11 +95,15 @@ impl InstanceHost for PeerHost {
         self.0.services().is_down(service)
     }
 
-    fn start_draining(&self) -> Result<(), ServiceError> {
+    fn start_draining(&self, resigns: bool) -> Result<(), ServiceError> {
         self.0.services().update_with_notes(|own, notes| {
             own.is_draining = true;
             notes.claims.set(Claims::MEMBER, "the registrations file has kept the drain over a restart");
-        })
+        })?;
+        if resigns {
+            self.0.drain_campaigns_at_start();
+        }
+        Ok(())
     }
 
     fn drain_ended(&self) -> NodeFuture<()> {

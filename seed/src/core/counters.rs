@@ -1,6 +1,7 @@
 //! The seed's counters.
 
 coterie_common::counters! {
+    AccessDenied "access_denied" "Requests that were refused because of their credential or their source";
     AdmissionsRetried "admissions_held_again"
         "Join ballots that were retried because the member that the joiner replaces changed";
     AnswersUnknownHere "answers_unknown_here"

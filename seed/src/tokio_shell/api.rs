@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::denials::Denial;
 use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
@@ -64,6 +65,7 @@ impl coterie_integrations::NodeApi for SeedApi {
         let leaders = Arc::clone(&self.leaders.borrow().announced);
         let local_metrics = [build, election_leader_gauge(&leaders)];
         let catalog = self.catalog.borrow().clone();
+        let handle = self.handle.clone();
         let queried = async move {
             let mut session = Observer::open(&auth, &local).await?;
             let status = session.status().await?;
@@ -85,8 +87,9 @@ impl coterie_integrations::NodeApi for SeedApi {
             if auth.is_secure()
                 && session.supports(Version::FIFTH)
                 && let Ok(tokens) = request_tokens(&mut session).await
+                && let Some(keys) = handle.seed_keys().await
             {
-                metrics.extend(token_gauges(&tokens, status.metrics.clock));
+                metrics.extend(token_gauges(&tokens, &keys, status.metrics.clock));
             }
             Ok::<_, Failure>(metrics)
         };
@@ -104,6 +107,11 @@ impl coterie_integrations::NodeApi for SeedApi {
         Box::pin(
             async move { broadcast(&auth, &local, content).await.map_err(|failure| failure.to_string())? },
         )
+    }
+
+    fn record_denial(&self, denial: Denial) -> NodeFuture<()> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.record_denial(denial).await })
     }
 
     fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {

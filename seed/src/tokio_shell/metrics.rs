@@ -199,7 +199,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
         core.serves_view().then(|| service_gauges(&catalog, &outages.lost_services)).into_iter().flatten();
     let groups =
         core.serves_view().then(|| shard_group_gauges(&core.shard_groups(), &failures)).into_iter().flatten();
-    let tokens = token_gauges(&core.tokens(), status.metrics.clock);
+    let tokens = token_gauges(&core.tokens(), &core.registry().seed_keys(), status.metrics.clock);
     metrics(&status, core.registry().version())
         .into_iter()
         .chain(others)
@@ -236,7 +236,7 @@ pub fn metric_catalog() -> Vec<Metric> {
         .chain(capacity_gauges(&Capacity::default()))
         .chain(service_gauges(&Catalog::default(), &[]))
         .chain(shard_group_gauges(&[], &failures))
-        .chain(token_gauges(&[], Timestamp::default()))
+        .chain(token_gauges(&[], &[], Timestamp::default()))
         .collect()
 }
 

@@ -9,6 +9,7 @@
 //! The other modules are its parts. Each owns its state and does not depend on `Node`.
 
 mod access;
+mod audit;
 mod callers;
 mod connections;
 mod data_directory;
@@ -31,6 +32,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use coterie_common::clock::{Clock, entropy};
+use coterie_common::denials::DenialLog;
 use coterie_common::limits::INBOX_FRAMES_MAX;
 use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::net::icmp::Pinger;
@@ -157,6 +159,7 @@ struct Node {
     task_events: Queue<TaskEvent>,
     health: Health,
     warnings: WarningLimiter,
+    denials: DenialLog,
     /// When `poll_tokens` runs next.
     next_token_check: Instant,
 }
@@ -219,6 +222,7 @@ impl Node {
             task_events,
             health: Health::new(clock, options.patience),
             warnings: WarningLimiter::default(),
+            denials: DenialLog::default(),
             next_token_check: Instant::START,
             options,
         })
@@ -263,6 +267,7 @@ impl Node {
             Err(failure) => Err(failure),
         };
         self.directories.save(&self.handshakes.hellos);
+        self.denials.end_period().inspect(|line| self.event_log.log(line));
         let line = EventLine::new("SHUTTING_DOWN").with("message", "Shutting down.");
         self.event_log.log(&match &result {
             Ok(reason) => match reason.text() {
@@ -303,6 +308,7 @@ impl Node {
             self.log.submit_proposals();
             self.poll_directories();
             self.poll_tokens();
+            self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             if let Shutdown::Stopped(reason) = self.shutdown {
                 return Ok(reason);

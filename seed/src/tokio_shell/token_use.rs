@@ -8,12 +8,12 @@ use coterie_common::message::{RenewalMessage, SessionMessage};
 use coterie_common::metric::Metric;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
-use coterie_common::{Quota, Restriction, Rights, Scope, Timestamp, TokenSummary};
+use coterie_common::{PublicKey, Quota, Restriction, Rights, Scope, Timestamp, TokenSummary};
 
 /// How long a token counts as in use after a read. It covers a command that runs once a day.
 const IN_USE_AFTER_READ: Duration = Duration::from_secs(25 * 3_600);
 
-/// The maximum number of tokens that have a series for their expiry.
+/// The maximum number of tokens that have a series for their expiry, or for their signer.
 const EXPIRY_SERIES_MAX: usize = 256;
 
 /// The maximum number of tokens that have series for their quotas.
@@ -72,15 +72,22 @@ pub fn is_in_use(token: &TokenSummary, now: Timestamp) -> bool {
 }
 
 /// Returns the gauges of `tokens`. Above the limits, the tokens nearest to their expiry or to a quota have series.
-pub(super) fn token_gauges(tokens: &[TokenSummary], now: Timestamp) -> [Metric; 3] {
+pub(super) fn token_gauges(tokens: &[TokenSummary], seed_keys: &[PublicKey], now: Timestamp) -> [Metric; 4] {
     let mut in_use: Vec<_> = tokens.iter().filter(|token| is_in_use(token, now)).collect();
     in_use.sort_by_key(|token| token.id.until().as_micros().abs_diff(now.as_micros()));
-    let expiries = in_use.iter().take(EXPIRY_SERIES_MAX);
-    let expiries = expiries.map(|token| {
+    let with_rights = |token: &TokenSummary| {
         let mut labels = labels(token);
         labels.push(("rights", rights_name(token.restriction.as_deref()).to_owned()));
-        (labels, token.id.until().since(Timestamp::default()).as_secs())
-    });
+        labels
+    };
+    let expiries = in_use.iter().take(EXPIRY_SERIES_MAX);
+    let expiries =
+        expiries.map(|token| (with_rights(token), token.id.until().since(Timestamp::default()).as_secs()));
+    let unexpired = in_use.iter().filter(|token| now <= token.id.until());
+    let mut signers: Vec<_> =
+        unexpired.filter_map(|token| Some((*token, seed_keys.contains(&token.signer?)))).collect();
+    signers.sort_by_key(|(_, is_valid)| *is_valid);
+    signers.truncate(EXPIRY_SERIES_MAX);
 
     let with_members = tokens.iter().filter(|token| !token.members.is_empty());
     let mut scoped: Vec<(&TokenSummary, &Scope)> =
@@ -106,6 +113,12 @@ pub(super) fn token_gauges(tokens: &[TokenSummary], now: Timestamp) -> [Metric; 
             "Unix time at which the token with the labels `id`, `name` and `rights` expires, if it has members and uses \
              left or a client has read with it from this seed within 25 hours; `name` is the ID if the token has no name",
             expiries,
+        ),
+        Metric::gauge_family(
+            "token_signer_valid",
+            "1 if a seed has the key that signed the token with the labels `id`, `name` and `rights`, otherwise 0; \
+             only for unexpired tokens that are in use",
+            signers.into_iter().map(|(token, is_valid)| (with_rights(token), u64::from(is_valid))),
         ),
         quota_family(
             "token_quota_used",
@@ -177,7 +190,7 @@ mod tests {
     #[test]
     fn long_expired_tokens_do_not_displace_the_next_expiry() {
         let tokens: Vec<_> = (0..300).chain([1_001]).map(|hours| token(at(hours))).collect();
-        let text = Metrics::from_iter(token_gauges(&tokens, at(1_000))).to_string();
+        let text = Metrics::from_iter(token_gauges(&tokens, &[], at(1_000))).to_string();
         assert_eq!(text.matches("{id=").count(), EXPIRY_SERIES_MAX);
         assert!(text.contains("} 3603600\n"), "{text}");
     }

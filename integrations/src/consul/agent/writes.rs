@@ -214,7 +214,7 @@ async fn drain_node(state: &ConsulState, reason: Option<String>, claim: String) 
         match committed.await {
             Err(rejection) if rejection.reason != RejectReason::NoQuorum => Err(failed(rejection.message())),
             // The mode is in effect even if the file cannot be written. A health warning reports that.
-            Ok(()) | Err(_) => match store.set_node_drain(reason).await {
+            Ok(()) | Err(_) => match store.set_node_drain(reason, false).await {
                 Err(RegistrationError::NotSaved(_)) => Ok(()),
                 result => answer(result),
             },

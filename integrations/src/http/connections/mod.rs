@@ -27,7 +27,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
@@ -36,6 +35,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::http::access::{Endpoints, Port};
 use crate::http::candidates::{is_candidate_path, renewed_candidate};
+use crate::http::certificate::Certificate;
 use crate::http::phase::{Dispatcher, ForeignApi};
 use crate::http::problem::Problem;
 use crate::http::registrations::is_report_path;
@@ -80,7 +80,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Server {
     pub(crate) port: Port,
     /// The current TLS configuration, if the listener serves HTTPS.
-    pub(crate) tls: Option<watch::Receiver<Arc<ServerConfig>>>,
+    pub(crate) tls: Option<watch::Receiver<Certificate>>,
     pub(crate) dispatcher: Dispatcher,
 }
 
@@ -169,7 +169,7 @@ impl RunningServer {
         stream.set_timeout(Some(WRITE_TIMEOUT));
         let stream = Box::pin(stream);
         let served = async {
-            let Some(config) = self.server.tls.as_ref().map(|config| Arc::clone(&config.borrow())) else {
+            let Some(config) = self.server.tls.as_ref().map(|it| Arc::clone(&it.borrow().config)) else {
                 return self.serve_requests(stream, ends, &activity, &leave_requested).await;
             };
             let stream = timeout(HANDSHAKE_TIMEOUT, tls::handshake(config, stream)).await??;

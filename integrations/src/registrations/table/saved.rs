@@ -18,7 +18,8 @@ impl Table {
         wall: Timestamp,
         saved: SavedInstance,
     ) -> Result<(), RegistrationError> {
-        let SavedInstance { id, mut registration, consul, is_declared, drain_reason, reports } = saved;
+        let SavedInstance { id, mut registration, consul, is_declared, drain_reason, drain_resigns, reports } =
+            saved;
         registration.checks.iter_mut().for_each(|check| check.initial_health = None);
         drain_reason.as_deref().map(check_drain_reason).transpose()?;
         let mut new = if id.is_node() || self.registrations.contains_key(&id) {
@@ -38,6 +39,7 @@ impl Table {
         for check in &mut new.checks {
             check.restore(now, wall, reports.get(check.id()));
         }
+        self.drain_resigns |= drain_resigns && drain_reason.is_some();
         self.put(&id, Some(Registration { drain_reason, ..new }))
     }
 
@@ -90,6 +92,7 @@ impl Table {
                 registration,
                 is_declared: it.is_declared,
                 drain_reason: it.drain_reason.clone(),
+                drain_resigns: it.id.is_node() && self.drain_resigns,
                 reports: it.checks.iter().filter_map(report).collect(),
             }
         };

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use coterie_common::denials::Denial;
 use coterie_common::message::{LinkMessage, MemberChange};
 use coterie_common::net::Stream;
 use coterie_common::net::resolve::resolve_all;
@@ -13,6 +14,7 @@ use coterie_common::{Address, Message, PublicKey, RejectReason, Rejection, Wire}
 use tokio::task::JoinSet;
 
 use super::change_policy::{ChangePolicy, ChangeSource};
+use super::own_state::name_of;
 use super::{Handle, Node, OpenConnection};
 use crate::core::{ConnectionId, Input};
 
@@ -72,7 +74,12 @@ impl Node {
             let _ = outbox.send_message(&Message::Link(LinkMessage::ChangeResult(result)), Wire::Native, me);
             outbox.close();
         };
-        if checked.is_err() {
+        let (from, action) = (requester.clone(), name_of(&change).to_owned());
+        let denial = move |reason: String| Denial { from, action, reason, token: None };
+        if let Err(rejection) = &checked {
+            if rejection.reason == RejectReason::NotAllowed {
+                self.record_denial(denial(rejection.detail.clone()));
+            }
             return answer(checked);
         }
         let handle = self.operators.handle.clone();
@@ -82,6 +89,7 @@ impl Node {
                     "this member does not accept changes from {requester}; run coterie on its host or a seed's \
                      host, or restart the peer with another --accept-changes-from"
                 );
+                handle.record_denial(denial(detail.clone())).await;
                 return answer(Err(Rejection::new(RejectReason::NotAllowed, detail)));
             }
             let key = origin.key.map(|key| format!(" with the key {key}")).unwrap_or_default();

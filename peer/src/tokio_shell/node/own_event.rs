@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coterie_common::denials::Denial;
 use coterie_common::message::TagEdits;
 use coterie_common::{EventLine, Rejection, Scope, Tags};
 use tokio::sync::oneshot;
@@ -20,6 +21,7 @@ pub(super) enum OwnEvent {
     /// Withdraws the campaigns that wait, and asks those that lead to resign.
     DrainCampaigns(oneshot::Sender<()>),
     Log(EventLine),
+    Denied(Denial),
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
     SetPolicy(ChangePolicy),
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::denials::Denial;
 use coterie_common::history::Claims;
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::message::{MemberChange, TagEdits};
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 use super::change_policy::ChangePolicy;
 use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
-use crate::core::Input;
+use crate::core::{Counter, Input};
 
 /// How long a change may take to commit. It matches the seeds' own limit for a request.
 const COMMIT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -45,6 +46,10 @@ impl Node {
                 let _ = reply.send(self.core.scope().cloned());
             }
             OwnEvent::DrainCampaigns(reply) => {
+                // The core pauses the campaigns only if it knows of the drain.
+                while let Some(input) = self.services.try_next() {
+                    self.step(input);
+                }
                 self.step(Input::PauseCampaigns);
                 if self.core.has_paused_campaigns() {
                     self.campaigns.drain_leaders(DRAINED_LEADER_TIME_MAX);
@@ -52,8 +57,14 @@ impl Node {
                 let _ = reply.send(());
             }
             OwnEvent::Log(line) => self.event_log.log(&line),
+            OwnEvent::Denied(denial) => self.record_denial(denial),
             OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
         }
+    }
+
+    pub(super) fn record_denial(&mut self, denial: Denial) {
+        self.core.count(Counter::AccessDenied);
+        self.denials.record(self.clock.now(), denial).iter().for_each(|line| self.event_log.log(line));
     }
 
     /// Returns the tags that the application has set, and those that the token fixes.
@@ -108,6 +119,15 @@ impl Handle {
         self.request_own(OwnEvent::Read).await.ok().map(|state| state.address)
     }
 
+    /// Pauses the campaigns of a draining peer before it starts any.
+    pub(crate) fn drain_campaigns_at_start(&self) {
+        let event = NodeEvent::Own(OwnEvent::DrainCampaigns(oneshot::channel().0));
+        if let Err(error) = self.node_events.try_send(event) {
+            let events = self.node_events.clone();
+            tokio::spawn(async move { drop(events.send(error.into_inner()).await) });
+        }
+    }
+
     /// Sets which changes the peer accepts on its cluster port.
     pub(crate) async fn set_change_policy(&self, policy: ChangePolicy) {
         let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetPolicy(policy))).await;
@@ -135,6 +155,11 @@ impl Handle {
         let _ = self.node_events.send(NodeEvent::Own(OwnEvent::Log(line))).await;
     }
 
+    /// Logs and counts a refused request.
+    pub(crate) async fn record_denial(&self, denial: Denial) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::Denied(denial))).await;
+    }
+
     /// Applies a change that `requester` was allowed to request, and waits for the commit.
     ///
     /// `claim` names the requester in the history. A rejected change is undone. After the reason `NoQuorum`, the peer keeps trying.
@@ -144,13 +169,8 @@ impl Handle {
         requester: &str,
         claim: String,
     ) -> Result<(), Rejection> {
-        let name = match change {
-            MemberChange::Draining(true) | MemberChange::Drain { resigns: false } => "drain",
-            MemberChange::Drain { resigns: true } => "drain_and_resign",
-            MemberChange::Draining(false) => "undo_drain",
-            MemberChange::Tags(_) => "tags",
-        };
-        self.log(EventLine::new("CHANGE_REQUEST").with("change", name).with("from", requester)).await;
+        let line = EventLine::new("CHANGE_REQUEST").with("change", name_of(&change)).with("from", requester);
+        self.log(line.with("claim", claim.as_str())).await;
         let committed = async {
             match change {
                 MemberChange::Draining(is_draining) => self.commit_draining(is_draining, &claim).await,
@@ -230,6 +250,16 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         self.node_events.send(NodeEvent::Own(event(reply))).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())
+    }
+}
+
+/// Returns the name of `change` in the event log.
+pub(super) fn name_of(change: &MemberChange) -> &'static str {
+    match change {
+        MemberChange::Draining(true) | MemberChange::Drain { resigns: false } => "drain",
+        MemberChange::Drain { resigns: true } => "drain_and_resign",
+        MemberChange::Draining(false) => "undo_drain",
+        MemberChange::Tags(_) => "tags",
     }
 }
 

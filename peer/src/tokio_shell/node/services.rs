@@ -284,7 +284,16 @@ impl ServiceChannels {
     /// Waits for the next change of the desired services. The caller must pass it to the core at once.
     pub(super) async fn next(&mut self) -> Option<Input> {
         let is_new = |it: &Desired| it.revisions != self.revisions || it.reads_catalog != self.reads_catalog;
-        let desired = self.desired.wait_for(is_new).await.ok()?;
+        drop(self.desired.wait_for(is_new).await.ok()?);
+        self.try_next()
+    }
+
+    /// Like [`next`](Self::next), but returns `None` in place of waiting.
+    pub(super) fn try_next(&mut self) -> Option<Input> {
+        let desired = self.desired.borrow();
+        if desired.revisions == self.revisions && desired.reads_catalog == self.reads_catalog {
+            return None;
+        }
         if desired.reads_catalog != self.reads_catalog {
             self.reads_catalog = desired.reads_catalog;
             return Some(Input::ReadsServices(self.reads_catalog));

@@ -8,7 +8,7 @@
 
 use coterie_common::clock::wall;
 use coterie_common::history::Actor;
-use coterie_common::message::{CloseReason, Credentials, Joiner, SessionMessage};
+use coterie_common::message::{Credentials, Joiner, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
@@ -50,10 +50,10 @@ pub(super) enum Verdict {
     Allow,
     /// Drop the message and keep the connection open.
     Discard,
-    /// Drop the message and send this answer.
-    Answer(Box<Message>),
-    /// Close the connection.
-    Close(CloseReason),
+    /// Drop the broadcast, and answer with this reason.
+    RejectBroadcast(&'static str),
+    /// Close the connection with this reason.
+    Close(String),
 }
 
 /// The access checks for sessions, with the options and the registry that they read.
@@ -132,11 +132,10 @@ impl Access<'_> {
             SessionMessage::Open { member, .. } if self.registry.member(*member).is_some() => Verdict::Allow,
             // The core would accept reports and links from the session, in case this seed's log lags.
             SessionMessage::Open { .. } if self.is_read_only(connection) => {
-                Verdict::Close(CloseReason::Rejected(CANNOT_OPEN.to_owned()))
+                Verdict::Close(CANNOT_OPEN.to_owned())
             }
             SessionMessage::Broadcast { .. } if self.is_read_only(connection) => {
-                let answer = SessionMessage::BroadcastResult(Err(CANNOT_BROADCAST.to_owned()));
-                Verdict::Answer(Box::new(Message::Session(answer)))
+                Verdict::RejectBroadcast(CANNOT_BROADCAST)
             }
             // `Open` is here because this seed's log may lag and lack the member.
             SessionMessage::Open { .. }
@@ -164,7 +163,7 @@ impl Access<'_> {
                     Verdict::Allow
                 }
                 Err(rejection) => {
-                    Verdict::Close(CloseReason::Rejected(format!("{NEEDS_CREDENTIAL} ({rejection})")))
+                    Verdict::Close(format!("{NEEDS_CREDENTIAL} ({rejection})"))
                 }
             },
             // `change_rejection` has checked that the client is an operator.
@@ -237,12 +236,12 @@ impl Access<'_> {
         }
     }
 
-    /// Returns the reply to a seed change, revocation, upgrade or backup that this connection may not request.
+    /// Returns the reply and the reason if this connection may not request the change, revocation, upgrade or backup.
     pub(super) fn change_rejection(
         &self,
         connection: &OpenConnection,
         message: &Message,
-    ) -> Option<SessionMessage> {
+    ) -> Option<(SessionMessage, &'static str)> {
         let answer = match message {
             Message::Session(SessionMessage::ChangeSeeds(_)) => {
                 |rejection| SessionMessage::SeedsChanged(Err(rejection))
@@ -270,6 +269,6 @@ impl Access<'_> {
         } else {
             return None;
         };
-        Some(answer(Rejection::new(RejectReason::NotAllowed, reason)))
+        Some((answer(Rejection::new(RejectReason::NotAllowed, reason)), reason))
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::denials::Denial;
 use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
 use coterie_common::net::Stream;
-use coterie_common::{Finding, HostEvidence, ProbeOrder};
+use coterie_common::{Finding, HostEvidence, ProbeOrder, PublicKey};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::Registry;
@@ -33,6 +34,9 @@ pub(super) enum TaskEvent {
     TakeSnapshot,
     WriteFailed(std::io::Error),
     Warning(String, Option<String>),
+    /// The HTTP server has refused a request.
+    Denied(Denial),
+    SeedKeys(oneshot::Sender<Vec<PublicKey>>),
     Stop,
     Stopped,
 }

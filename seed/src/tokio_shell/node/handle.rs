@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::PublicKey;
+use coterie_common::denials::Denial;
 use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
 use tokio::sync::{mpsc, oneshot};
@@ -49,6 +51,18 @@ impl Handle {
     /// Sets or clears the health warning about `subject`.
     pub async fn set_warning(&self, subject: String, reason: Option<String>) {
         let _ = self.task_events.send(TaskEvent::Warning(subject, reason)).await;
+    }
+
+    /// Logs and counts a request that one of the seed's HTTP ports has refused.
+    pub async fn record_denial(&self, denial: Denial) {
+        let _ = self.task_events.send(TaskEvent::Denied(denial)).await;
+    }
+
+    /// Returns the keys of the current seeds, or `None` if the seed has stopped.
+    pub async fn seed_keys(&self) -> Option<Vec<PublicKey>> {
+        let (reply, answer) = oneshot::channel();
+        self.task_events.send(TaskEvent::SeedKeys(reply)).await.ok()?;
+        answer.await.ok()
     }
 
     /// Requests a graceful shutdown.

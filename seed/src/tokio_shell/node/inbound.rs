@@ -1,7 +1,7 @@
 //! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
 use coterie_common::clock::wall;
-use coterie_common::message::{CloseReason, MeshMessage};
+use coterie_common::message::{CloseReason, MeshMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::{Message, Wire};
@@ -125,6 +125,10 @@ impl Node {
             // Fail now. Raft would notice only at its next write, which may be much later.
             TaskEvent::WriteFailed(error) => return Err(log_stopped(&self.options.data, &error)),
             TaskEvent::Warning(subject, cause) => self.core.set_warning(&subject, cause),
+            TaskEvent::Denied(denial) => self.record_denial(denial),
+            TaskEvent::SeedKeys(reply) => {
+                let _ = reply.send(self.core.registry().seed_keys());
+            }
             TaskEvent::Stop => self.stop(Reason::Requested),
             TaskEvent::Stopped => self.shutdown.complete(),
         }
@@ -264,7 +268,8 @@ impl Node {
         }
         let Some(connection) = self.connections.get_mut(id) else { return };
         let access = Access { options: &self.options, registry: self.core.registry() };
-        if let Some(rejection) = access.change_rejection(connection, &message) {
+        if let Some((rejection, reason)) = access.change_rejection(connection, &message) {
+            self.record_denied_message(id, &message, reason);
             return self.send(id, &Message::Session(rejection));
         }
         let actor = actor_of(connection, &message);
@@ -276,14 +281,21 @@ impl Node {
         }
         match verdict {
             Verdict::Allow => {
+                self.log_if_privileged(id, &message);
                 if let Some(actor) = actor {
                     self.step(Input::Operator { session: SessionId(id), wire, actor });
                 }
                 self.step(Input::Session { session: SessionId(id), wire, message });
             }
             Verdict::Discard => {}
-            Verdict::Answer(answer) => self.send(id, &answer),
-            Verdict::Close(reason) => self.close_with_reason(id, reason),
+            Verdict::RejectBroadcast(reason) => {
+                self.record_denied_message(id, &message, reason);
+                self.send(id, &Message::Session(SessionMessage::BroadcastResult(Err(reason.to_owned()))));
+            }
+            Verdict::Close(reason) => {
+                self.record_denied_message(id, &message, &reason);
+                self.close_with_reason(id, CloseReason::Rejected(reason));
+            }
         }
     }
 
@@ -294,7 +306,7 @@ impl Node {
             if let Some(connection) = self.connections.get(id)
                 && let Err(rejection) = access.check_credentials(connection)
             {
-                self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
+                self.end_access(id, &rejection);
             }
         }
     }

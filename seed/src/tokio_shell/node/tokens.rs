@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use coterie_common::Token;
 use coterie_common::clock::wall;
-use coterie_common::message::CloseReason;
 
 use super::Node;
 use super::access::Access;
@@ -66,7 +65,7 @@ impl Node {
         let now = wall();
         let has_expired = token.restriction.is_some() && token.until < now;
         if has_expired && let Err(rejection) = access.check_credentials(connection) {
-            self.close_with_reason(id, CloseReason::Rejected(rejection.to_string()));
+            self.end_access(id, &rejection);
         } else if let Some(token) = connection.token_used_for_reads() {
             self.core.note_token_read(token, now);
         }
