@@ -33,7 +33,9 @@ def record(instances: Mapping[str, ServiceInstance]) -> Record:
     # Python orders strings by code point, which is also the order of their UTF-8 bytes.
     ordered = [instances[key] for key in sorted(instances)]
     items, reasons = [to_json(instance) for instance in ordered], _reasons(instances)
-    return Record(KIND, items, signing.instances(ordered), reasons, signing.instances(ordered, True) if reasons else b"")
+    return Record(
+        KIND, items, signing.instances(ordered), reasons, signing.instances(ordered, True) if reasons else b""
+    )
 
 
 def _reasons(instances: Mapping[str, ServiceInstance]) -> dict[str, str]:
