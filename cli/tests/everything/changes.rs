@@ -52,6 +52,8 @@ pub(super) fn messages(fixture: &mut Fixture, name: &str) {
 /// Unlike ca2e877, the older member can decode the request. The rolling upgrade test covers that release.
 fn assert_json_members_refuse(fixture: &Fixture, change: &str, reason: &str) {
     for member in fixture.members.iter().filter(|member| member.protocol == Protocol::Json) {
+        // The member without a name runs the client of ca2e877.
+        let reason = if member.name.is_some() { reason } else { "uses the JSON protocol" };
         fixture.assert_fails(&change.replace("{}", &member.address.to_string()), reason);
     }
 }
