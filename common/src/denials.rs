@@ -1,6 +1,6 @@
 //! The log of requests that a node refuses because of their credential or their source.
 //!
-//! Anyone who reaches a port can cause a denial, so the number and the size of the lines are limited.
+//! Any client can cause a denial, so the number and the size of the lines are limited.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

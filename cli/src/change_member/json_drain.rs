@@ -1,7 +1,7 @@
 //! Drains a member that uses the JSON protocol. `clients/python/coterie/drains.py` is the other side.
 //!
 //! Python's TLS cannot authenticate a client's raw key, so the request is signed. It names the member's run, and TLS
-//! lets only that run read it, so nobody can replay it.
+//! lets only that run read it, which prevents a replay.
 
 use std::io;
 

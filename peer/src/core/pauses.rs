@@ -20,7 +20,7 @@ const STEADY_TIME: Duration = Duration::from_secs(5);
 /// The first and the longest pause. Each further end doubles the pause.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The delay that replaces a pause while nobody else does the work. It prevents a busy loop.
+/// The delay that replaces a pause while no other member does the work. It prevents a busy loop.
 const VACANT_WORK_PACE: Knob<Duration> = Knob::new("VACANT_WORK_PACE", Duration::from_millis(250));
 
 /// How long a count outlasts its pause if the work does not start again.

@@ -44,7 +44,7 @@ impl ToleranceSender {
             *self = ToleranceSender { sent_as: Some(member), ..ToleranceSender::default() };
         }
         let record = Record::PauseTolerance(u32::try_from(tolerance.as_millis()).unwrap_or(u32::MAX));
-        // An answer names no member. The incarnation tells it from the answer to an earlier one.
+        // An answer names no member. The incarnation distinguishes it from the answer to an earlier one.
         (self.resend.record_attempt(now), RecordUpdate { member, sequence: member.incarnation.0, record })
     }
 

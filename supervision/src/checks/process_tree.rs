@@ -11,7 +11,7 @@ pub(super) struct Process {
     id: u32,
     parent: u32,
     group: u32,
-    /// Tells it from a later process with its ID.
+    /// Distinguishes the process from a later one with the same ID.
     started_at: u64,
 }
 

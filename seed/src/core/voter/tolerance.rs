@@ -1,6 +1,6 @@
 //! Decides when a silent member's pause tolerance has passed.
 //!
-//! Each seed counts on its own clock, from the member's mark or from its last sign of life. A restarted seed starts
+//! Each seed counts on its own clock, from the member's mark or from its last contact. A restarted seed starts
 //! again, so a failure of seeds can only lengthen the wait.
 
 use std::collections::BTreeMap;
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn tolerance_counts_from_the_mark_or_the_last_sign_of_life() {
+    fn tolerance_counts_from_the_mark_or_the_last_contact() {
         assert!(tolerates(&SilentMembers::default(), Cause::PingsMissed, silent(90_000)));
         let mut members = marked();
         assert!(tolerates(&members, Cause::PingsMissed, silent(6_999)));

@@ -183,7 +183,7 @@ pub enum InjectedBug {
     MarksIgnored,
     /// The registry ignores the shards that a candidate declines.
     DeclinesIgnored,
-    /// A failing worker waits for its whole pause, although nobody else can take the shards.
+    /// A failing worker waits for its whole pause, although no other worker can take the shards.
     PausesIgnoreVacancy,
     /// The registry treats a failed candidacy or campaign as one that has ended on purpose.
     FailuresIgnored,
