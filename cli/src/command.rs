@@ -254,7 +254,7 @@ pub enum Command {
         #[arg(required = true)]
         words: Vec<String>,
     },
-    /// Put a member into maintenance mode, or end it
+    /// Put a member or a whole host into maintenance mode, or end it
     ///
     /// A draining member stays in the cluster, but clients no longer choose its services. The mode ends with --undo or
     /// when the member's process restarts. The command returns when the change is committed. It lists the member's
@@ -265,7 +265,7 @@ pub enum Command {
     ///
     /// The command connects to the member's cluster port. By default a member accepts the request only from its own
     /// host or a seed's host (see the peer's --accept-changes-from option). In a secure cluster the command also needs
-    /// the key file of any seed.
+    /// a token from `coterie token --drain`, or the key file of any seed.
     #[command(after_help = "Example:\n  coterie drain 10.0.0.7:6001")]
     Drain(DrainArgs),
     /// Set or remove tags of a running peer
@@ -381,6 +381,8 @@ pub enum Command {
     ///
     /// A token without a scope lets its members do everything. With any option under Scope, it allows only what those
     /// options name. A scoped token needs cluster version 5, and a read-only token needs seeds that support it.
+    ///
+    /// The options under Operator create a token for a person or a job, which needs nodes of release 0.4.0.
     #[command(
         after_help = "Example:\n  coterie token --key-file seed_10.0.0.1_5011.key --uses 6 --to join.token"
     )]

@@ -31,9 +31,13 @@ impl OwnedShards {
         Ok(OwnedShards::new(member, &groups))
     }
 
-    fn new(member: MemberId, groups: &[GroupSummary]) -> Self {
+    pub(crate) fn new(member: MemberId, groups: &[GroupSummary]) -> Self {
         let counts = groups.iter().map(|group| (group.name.clone(), group.owned_by(member)));
         OwnedShards { member, groups: counts.filter(|(_, count)| *count > 0).collect() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
     }
 
     /// Waits until the member owns no shard, and prints what has become of these. Fails when `clock` reaches `time_max`.

@@ -5,7 +5,7 @@ use coterie_common::log_event::{Value, quoted};
 use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Member, MemberId, Tags, format_tags};
-use coterie_integrations::{BuildJson, MemberJson, NodeBuild};
+use coterie_integrations::{BuildJson, DrainJson, MemberJson, NodeBuild};
 use coterie_peer::tokio_shell::parse_tag;
 use serde::Serialize;
 
@@ -41,7 +41,7 @@ pub struct MembersArgs {
 enum MembersFormat {
     /// A summary line, then one line per member
     Table,
-    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree` and any `pause_tolerance_ms`
+    /// The epoch and the members, with the keys of `/v1/view` in the HTTP API plus `degree` and any `pause_tolerance_ms` or `drain`
     Json,
     /// A header row, then one row per member; tags are space-separated key=value pairs
     Csv,
@@ -54,6 +54,8 @@ struct MemberWithDegree<'a> {
     degree: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pause_tolerance_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drain: Option<DrainJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     build: Option<BuildJson>,
 }
@@ -95,10 +97,17 @@ pub(crate) fn tags_cell(tags: &Tags) -> String {
 pub async fn members(args: MembersArgs) -> Result<(), Failure> {
     let MembersArgs { seed, linearizable, tags, versions, format } = args;
     let read = seed.query(async |mut session| {
-        Ok((observe(&mut session, linearizable).await?, session.pause_tolerances(None).await?))
+        Ok((
+            observe(&mut session, linearizable).await?,
+            session.pause_tolerances(None).await?,
+            session.drains().await?,
+        ))
     });
-    let (Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. }, tolerances) =
-        read.await?;
+    let (
+        Snapshot { roster: Roster { epoch, mut members }, catalog, failures, status, .. },
+        tolerances,
+        drains,
+    ) = read.await?;
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
@@ -116,14 +125,20 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
             let lines = members.iter().map(|(member, degree)| {
                 let MemberId { address, incarnation } = member.id;
                 let build = build_of(member).map(|build| format!(" {}", describe(build))).unwrap_or_default();
-                let tags = format_tags(&member.tags); let tolerance = tolerances.get(&member.id).map(|time| format!(" pause_tolerance={time:?}")).unwrap_or_default();
+                let tags = format_tags(&member.tags);
+                let tolerance = tolerances
+                    .get(&member.id)
+                    .map(|time| format!(" pause_tolerance={time:?}"))
+                    .unwrap_or_default();
                 // Every tag has an equals sign, so none can imitate these words.
                 let is_draining = catalog.of(member.id).is_some_and(|own| own.is_draining);
                 let draining = mark(is_draining, "draining");
                 let unreachable = mark(failures.unreachable.contains(&member.id), "unreachable");
-                format!(
-                    "{address} incarnation={incarnation} degree={degree}{build}{tolerance}{draining}{unreachable}{tags}"
-                )
+                let reason = drains
+                    .get(&member.id)
+                    .and_then(|cause| Some(format!(" drain_reason={}", Value::from(cause.reason()?))));
+                let state = format!("{tolerance}{}{draining}{unreachable}", reason.unwrap_or_default());
+                format!("{address} incarnation={incarnation} degree={degree}{build}{state}{tags}")
             });
             let head = format!("epoch {epoch}, {} members", members.len());
             [head].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
@@ -133,6 +148,7 @@ pub async fn members(args: MembersArgs) -> Result<(), Failure> {
                 member: MemberJson::new(member, &catalog),
                 degree: *degree,
                 pause_tolerance_ms: tolerances.get(&member.id).map(|time| time.as_millis() as u64),
+                drain: drains.get(&member.id).map(DrainJson::from),
                 build: build_of(member).map(BuildJson::from),
             });
             let members: Vec<MemberWithDegree<'_>> = linked.collect();

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::io::{self, Write};
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -18,7 +19,7 @@ use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::seed_list::SeedList;
-use coterie_common::{Address, Member, Rejection, SeedKey};
+use coterie_common::{Address, Member, Rejection, SeedKey, Token};
 use tokio::time::timeout;
 
 use crate::seed_key::find_seed_key;
@@ -46,7 +47,7 @@ pub struct AnySeed {
     )]
     #[arg(help_heading = "Connection")]
     seeds: Vec<String>,
-    /// File with a read-only token or a join token, which allows reads in a secure cluster
+    /// File with a token. In a secure cluster each kind allows reads, and an operator's token also backups or drains
     #[arg(long, value_name = "FILE", env = "COTERIE_TOKEN_FILE", help_heading = "Security")]
     token_file: Option<PathBuf>,
     #[arg(skip)]
@@ -71,13 +72,16 @@ impl AnySeed {
         Ok(self.read_seed_list()?.seeds.iter().map(ToString::to_string).collect())
     }
 
-    /// Like [`addresses`](Self::addresses), but starts with the seeds whose key this host has. The others would refuse a
-    /// change or a backup, and log that.
+    /// Like [`addresses`](Self::addresses), but starts with the seeds whose key this host has, and then those on this host.
+    /// The others may refuse a change or a backup, and log that.
     pub(crate) fn addresses_for_change(&self) -> Result<Vec<String>, Failure> {
         let (mut names, auth) = (self.addresses()?, self.auth()?);
         names.sort_by_cached_key(|name| {
             let key = self.seed_key(&auth, name).ok().flatten();
-            !key.is_some_and(|key| auth.is_seed_key(key.secret.public(), std::slice::from_ref(name)))
+            let has_key =
+                key.is_some_and(|key| auth.is_seed_key(key.secret.public(), std::slice::from_ref(name)));
+            let is_local = name.parse().is_ok_and(|seed: Address| UdpSocket::bind((seed.ip(), 0)).is_ok());
+            (!has_key, !is_local)
         });
         Ok(names)
     }
@@ -105,6 +109,12 @@ impl AnySeed {
             auth.set_credentials(Credentials { member: None, token: Some(self.last_token.read(file)?) });
         }
         Ok(auth)
+    }
+
+    /// Returns the token of `--token-file`, if it is an operator's and the cluster is secure.
+    pub(crate) fn operator_token(&self) -> Result<Option<Token>, Failure> {
+        let token = self.token_file.as_ref().map(|file| self.last_token.read(file)).transpose()?;
+        Ok(token.filter(|token| token.operator().is_some() && self.secure_list().is_some()))
     }
 
     /// Builds the authenticator for a session with the seed `name`. It presents a seed's key if this host has one.

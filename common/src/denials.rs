@@ -20,6 +20,12 @@ const HOST_LINES_MAX: usize = 10;
 /// The maximum length of a logged action, which an HTTP client chooses.
 const ACTION_BYTES_MAX: usize = 64;
 
+/// The maximum length of a logged reason, which may quote the client.
+const REASON_BYTES_MAX: usize = 512;
+
+/// The error of a connection whose remote end poses as another node.
+pub const WRONG_KEY: &str = "claimed an identity that does not match its TLS key";
+
 /// A refused request. No field may hold a secret.
 #[derive(Clone, Debug)]
 pub struct Denial {
@@ -29,11 +35,16 @@ pub struct Denial {
     pub action: String,
     /// The explanation that the client has received.
     pub reason: String,
-    /// The join token or read-only token that the client has presented.
+    /// The token that the client has presented.
     pub token: Option<TokenId>,
 }
 
 impl Denial {
+    /// Describes a connection that has failed before its first request.
+    pub fn of_connection(from: String, reason: String) -> Self {
+        Denial { from, action: "connect".to_owned(), reason, token: None }
+    }
+
     fn host(&self) -> Option<IpAddr> {
         let host = self.from.parse::<SocketAddr>().map(|it| it.ip()).or_else(|_| self.from.parse());
         host.ok().map(|host| host.to_canonical())
@@ -46,7 +57,7 @@ impl Denial {
         if let Some(token) = self.token {
             line = line.show("token", token);
         }
-        line.with("reason", self.reason)
+        line.with("reason", short_line(&self.reason, REASON_BYTES_MAX))
     }
 }
 

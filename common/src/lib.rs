@@ -109,7 +109,7 @@ pub use service::{
     find_instance, health_reason,
 };
 pub use timeouts::{ProbeConditions, Timeouts};
-pub use token::{Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};
+pub use token::{OperatorRights, Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};
 pub use version::{Build, Version, VersionRange};
 pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
 pub use warnings::Warnings;

@@ -545,6 +545,12 @@ const _: () = assert!(
 /// The maximum length of one claim that a member attaches to an update, in bytes.
 pub const CLAIM_BYTES_MAX: usize = 200;
 
+/// The maximum length of the reason of `coterie drain`, in bytes. It shares a claim with the requester.
+pub const OPERATOR_REASON_BYTES_MAX: usize = 80;
+
+/// How long a member accepts a permit after it has sent the challenge. A seed may take 10 s to find a quorum.
+pub const CHALLENGE_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// The maximum number of claims of one update.
 pub const CLAIMS_MAX: usize = 32;
 

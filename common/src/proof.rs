@@ -23,7 +23,12 @@ impl Proof {
 
     /// Returns the signer's run ID at `address`, or `None` if the signature of `text` is invalid.
     pub fn signer(&self, address: Address, text: &[u8]) -> Option<RunId> {
-        self.key.has_signed(text, &self.signature).then(|| self.key.run_id(address))
+        self.verified_key(text).map(|key| key.run_id(address))
+    }
+
+    /// Returns the signer's key, or `None` if the signature of `text` is invalid.
+    pub fn verified_key(&self, text: &[u8]) -> Option<PublicKey> {
+        self.key.has_signed(text, &self.signature).then_some(self.key)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Join tokens, which admit peers to a secure cluster.
+//! The tokens of a secure cluster. They admit peers, readers and operators.
 
 mod encoding;
 
@@ -40,7 +40,7 @@ pub struct Token {
 /// The name and the rights of a token that does not allow everything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restriction {
-    /// A name for operators. It follows the rule for the name of an election, and grants nothing.
+    /// A name for operators. It follows the rule for the name of an election. A scoped token's name is its team.
     pub name: Option<String>,
     /// The holder's rights.
     pub rights: Rights,
@@ -53,14 +53,43 @@ pub enum Rights {
     ReadOnly,
     /// Read, broadcast, and join within a scope.
     Scoped(Arc<Scope>),
+
+    // ---- version 7 ----
+    /// Read, and do an operator's daily work. An older node cannot decode this variant, so it rejects the token.
+    Operator(OperatorRights),
+}
+
+/// What an operator's token allows beside reads. It has no optional fields, because a node must not ignore a limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperatorRights {
+    /// Whether the holder may save backups.
+    pub may_back_up: bool,
+    /// Whether the holder may drain members and change their tags.
+    pub may_drain: bool,
+    /// Limits `may_drain` to the members that have joined with a scoped token of this name.
+    pub team: Option<String>,
 }
 
 impl Restriction {
-    /// Returns the scope, unless the token is read-only.
+    /// Returns the scope, unless the token cannot join.
     pub fn scope(&self) -> Option<&Arc<Scope>> {
         match &self.rights {
-            Rights::ReadOnly => None,
+            Rights::ReadOnly | Rights::Operator(_) => None,
             Rights::Scoped(scope) => Some(scope),
+        }
+    }
+
+    /// Returns the rights of an operator's token.
+    pub fn operator(&self) -> Option<&OperatorRights> {
+        if let Rights::Operator(rights) = &self.rights { Some(rights) } else { None }
+    }
+
+    /// Returns the first version whose nodes can decode the restriction.
+    pub fn version(&self) -> Version {
+        match &self.rights {
+            Rights::ReadOnly => Version::FIFTH,
+            Rights::Scoped(scope) => scope.version(),
+            Rights::Operator(_) => Version::SEVENTH,
         }
     }
 
@@ -77,7 +106,11 @@ impl Restriction {
                 "the scope takes {size} bytes; the limit is {SCOPE_BYTES_MAX}, so use prefixes"
             ));
         }
-        if let Some(name) = self.name.as_deref().filter(|name| check_name(name).is_err()) {
+        if self.operator().is_some() && self.name.is_none() {
+            return Err("an operator's token needs --name, which the logs and the history show".to_owned());
+        }
+        let team = self.operator().and_then(|rights| rights.team.as_ref());
+        if let Some(name) = self.name.iter().chain(team).find(|name| check_name(name).is_err()) {
             return Err(format!(
                 "invalid token name {name:?}: use 1 to 63 ASCII letters, digits, '-', '_' and '.', and start with a \
                  letter or a digit"
@@ -164,6 +197,26 @@ impl Token {
         self.restriction.as_ref()?.scope()
     }
 
+    /// Returns the token's name.
+    pub fn name(&self) -> Option<&str> {
+        self.restriction.as_ref()?.name.as_deref()
+    }
+
+    /// Returns the rights of an operator's token.
+    pub fn operator(&self) -> Option<&OperatorRights> {
+        self.restriction.as_ref()?.operator()
+    }
+
+    /// Returns whether this is a join token. The other kinds can neither join nor broadcast.
+    pub fn can_join(&self) -> bool {
+        self.restriction.is_none() || self.scope().is_some()
+    }
+
+    /// Returns the name of the person or job that holds the token. A join token's name is that of a team instead.
+    pub fn holder(&self) -> Option<&str> {
+        self.name().filter(|_| !self.can_join())
+    }
+
     /// Returns whether the token allows only reads.
     pub fn is_read_only(&self) -> bool {
         self.restriction.as_ref().is_some_and(|restriction| restriction.rights == Rights::ReadOnly)
@@ -171,8 +224,7 @@ impl Token {
 
     /// Returns the first version whose nodes can decode the token.
     pub fn version(&self) -> Version {
-        let Some(restriction) = &self.restriction else { return Version::FIRST };
-        restriction.scope().map_or(Version::FIFTH, |scope| scope.version())
+        self.restriction.as_deref().map_or(Version::FIRST, Restriction::version)
     }
 
     /// Returns whether the key in `seed` signed the token.

@@ -46,8 +46,8 @@ impl Version {
     /// broadcasts, changes of single instances, unreachable members, failing candidates, renewed join tokens, Consul's
     /// names and fields, and the history.
     pub const SIXTH: Version = Version(6);
-    /// Adds admissions that a peer fetches once, the comparison of the seeds' state, and pause tolerances. It is not
-    /// frozen yet.
+    /// Adds admissions that a peer fetches once, the comparison of the seeds' state, pause tolerances, operators' tokens,
+    /// and the seeds' notes in the log. It is not frozen yet.
     pub const SEVENTH: Version = Version(7);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::SEVENTH;

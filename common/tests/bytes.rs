@@ -894,6 +894,35 @@ fn silence_messages_keep_their_bytes() {
     assert_eq!(hex(&codec::to_bytes(&Record::PauseTolerance(6_000))), "04fb7017");
 }
 
+fn operator_messages() -> [Message; 4] {
+    use coterie_common::message::{ChangeMessage, DrainCause, Note, OperatorMessage};
+    let member = MemberId { address: at(1), incarnation: Incarnation(3) };
+    let note = Box::new(Note::Backup(Actor::default()));
+    [
+        Message::Link(LinkMessage::Change(ChangeMessage::Challenge(9))),
+        Message::Link(LinkMessage::Change(ChangeMessage::Request(Box::new(
+            MemberChange::Draining(true).into(),
+        )))),
+        Message::Session(SessionMessage::Operator(OperatorMessage::Drains(
+            [(member, DrainCause::default())].into(),
+        ))),
+        Message::Mesh(MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Note(note) }),
+    ]
+}
+
+#[test]
+fn operator_messages_keep_their_bytes() {
+    let encoded = operator_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
+    assert_eq!(
+        encoded,
+        ["05030d0109", "05030d02000100000000", "0504510301007f0000010103000000", "05050103070000000000"]
+    );
+    assert!(operator_messages().iter().all(|message| message.version() == Version::SEVENTH));
+    let rights =
+        coterie_common::OperatorRights { may_back_up: false, may_drain: true, team: Some("a".to_owned()) };
+    assert_eq!(hex(&codec::to_bytes(&Rights::Operator(rights))), "020001010161");
+}
+
 #[test]
 fn state_messages_keep_their_bytes() {
     let encoded = state_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
@@ -944,6 +973,7 @@ fn every_message_kind_is_covered() {
             .chain(sixth_version())
             .chain(state_messages())
             .chain(silence_messages())
+            .chain(operator_messages())
             .chain(transfer_messages().map(|(message, _)| message));
         let kinds: BTreeSet<String> =
             messages().into_iter().chain(later).map(|message| kind(&message)).collect();

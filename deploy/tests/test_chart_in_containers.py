@@ -159,6 +159,8 @@ def test_secure_cluster_follows_the_manual(image, tmp_path):
         change_the_seeds(manual, pods, peers)
         rotate_a_key(manual, pods)
         revoke_a_member(manual, pods, peers)
+        manual.follow("Back up every night")
+        assert "token nightly" in manual.run("kubectl -n coterie exec coterie-0 -- /coterie explain --since 1h").stdout
         restore_the_backup(manual, pods, peers)
         add_two_teams(manual, pods)
         assert not any(manual.unused.values()), manual.unused

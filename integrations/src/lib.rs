@@ -52,6 +52,7 @@ pub use hooks::command::RunningHooks;
 pub use http::deaths::EvidenceJson;
 pub use http::elections::{ElectionJson, ElectionsJson, elections_unsupported};
 pub use http::members::MemberJson;
+pub use http::seeds::DrainJson;
 pub use http::services::ServicesJson;
 pub use http::shard_groups::{ShardGroupJson, ShardGroupsJson, shard_groups_unsupported};
 pub use http::shard_owners::{ShardOwnersJson, ShardSelection};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use coterie_common::denials::Denial;
 use coterie_common::message::MemberChange;
 use coterie_common::record::{Topic, TopicState};
-use coterie_common::{Address, Catalog, KnownLeaders, Rejection};
+use coterie_common::{Address, Catalog, EventLine, KnownLeaders, Rejection, Token};
 use tokio::sync::watch;
 
 use crate::Metric;
@@ -79,6 +79,14 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         None
     }
+
+    /// Checks that a signed token allows reads. Returns `None` for a peer, which does not know the revocations.
+    fn check_token(&self, _token: Token) -> Option<NodeFuture<Result<(), Rejection>>> {
+        None
+    }
+
+    /// Writes `line` to the event log.
+    fn log(&self, line: EventLine) -> NodeFuture<()>;
 
     /// Logs and counts a request that the access rules have refused.
     fn record_denial(&self, denial: Denial) -> NodeFuture<()>;

@@ -31,7 +31,7 @@ pub enum BackupCommand {
     /// command reads the new file back and verifies it before it replaces FILE. Only the owner may read the file.
     ///
     /// By default a seed accepts this request only from its own host (see the seed's --changes-from option). In a
-    /// secure cluster the command also needs that seed's key file.
+    /// secure cluster the command also needs a token from `coterie token --backup`, or that seed's key file.
     #[command(after_help = "Example:\n  coterie backup save cluster.backup")]
     Save {
         /// The file to write, or - for stdout

@@ -21,7 +21,7 @@ pub(super) fn inspect(file: &Path, format: TokenFormat) -> Result<(), Failure> {
     let token = read(file)?;
     let (now, is_signed) = (wall(), token.has_valid_signature());
     let restriction = token.restriction.as_deref();
-    let uses = (!token.is_reusable() && !token.is_read_only()).then_some(token.uses);
+    let uses = (!token.is_reusable() && token.can_join()).then_some(token.uses);
     print(&match format {
         TokenFormat::Text => {
             let mut fields = Fields::default();
@@ -29,7 +29,7 @@ pub(super) fn inspect(file: &Path, format: TokenFormat) -> Result<(), Failure> {
             fields.add("signer", token.seed);
             fields.add("signature", if is_signed { "valid" } else { "INVALID" });
             fields.add("expiry", expiry(token.until, now));
-            if !token.is_read_only() {
+            if token.can_join() {
                 fields
                     .add("uses", uses.map_or("any number of addresses".to_owned(), |uses| uses.to_string()));
             }

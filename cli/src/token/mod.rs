@@ -20,8 +20,17 @@ use crate::tokens::TokenFormat;
 use restriction::RestrictionArgs;
 
 /// The options that `--inspect` excludes.
-const CREATION_OPTIONS: [&str; 8] =
-    ["key_file", "lasts", "uses", "reusable", "to", "name", "read_only", restriction::SCOPE_OPTIONS];
+const CREATION_OPTIONS: [&str; 9] = [
+    "key_file",
+    "lasts",
+    "uses",
+    "reusable",
+    "to",
+    "name",
+    "read_only",
+    restriction::SCOPE_OPTIONS,
+    restriction::OPERATOR_OPTIONS,
+];
 
 /// Command-line options of `coterie token`.
 #[derive(Args, Debug)]
@@ -30,7 +39,7 @@ pub struct TokenArgs {
     #[arg(long, value_name = "FILE", env = "COTERIE_KEY_FILE", required_unless_present = "inspect")]
     #[arg(help_heading = "Security")]
     key_file: Option<PathBuf>,
-    /// How long the token admits new addresses or allows reads, such as 30m or 1h
+    /// How long the token admits new addresses or allows requests, such as 30m or 1h
     #[arg(
         long = "for",
         value_name = "TIME",
@@ -79,9 +88,9 @@ impl TokenArgs {
         match (&self.inspect, &self.key_file) {
             (Some(file), _) => inspect::inspect(file, self.format.or_json(self.json)),
             (None, Some(key_file)) => {
-                let uses =
-                    if self.reusable || self.restriction.read_only { Token::REUSABLE } else { self.uses };
                 let restriction = self.restriction.into_restriction().map_err(Failure::usage)?;
+                let can_join = restriction.as_ref().is_none_or(|it| it.scope().is_some());
+                let uses = if self.reusable || !can_join { Token::REUSABLE } else { self.uses };
                 create(key_file, self.lasts, uses, restriction, self.to.as_deref())
             }
             (None, None) => {

@@ -4,15 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
-use coterie_common::{Amounts, Pattern, Quota, Restriction, Rights, Scope};
+use coterie_common::{Amounts, OperatorRights, Pattern, Quota, Restriction, Rights, Scope};
 use coterie_peer::tokio_shell::parse_tag;
 
 /// The name of the group of options that give a token a scope.
 pub(super) const SCOPE_OPTIONS: &str = "scope";
 
-/// The options that make a token scoped or read-only.
+/// The name of the group of options that give a token an operator's rights.
+pub(super) const OPERATOR_OPTIONS: &str = "operator";
+
+/// The options that make a token scoped, read-only or an operator's.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new(SCOPE_OPTIONS).multiple(true))]
+#[command(group = ArgGroup::new(OPERATOR_OPTIONS).multiple(true).conflicts_with_all([SCOPE_OPTIONS, "read_only", "uses", "reusable"]))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct RestrictionArgs {
     /// Allow members to advertise and register this service; a final * matches any ending; repeatable
     #[arg(long, value_name = "PATTERN", group = SCOPE_OPTIONS, help_heading = "Scope")]
@@ -46,10 +51,19 @@ pub(super) struct RestrictionArgs {
     scoped: bool,
     /// Allow only reads: the holder cannot join, broadcast or change anything
     #[arg(long, conflicts_with = SCOPE_OPTIONS, help_heading = "Scope")]
-    pub(super) read_only: bool,
-    /// Name of a scoped or read-only token in lists and metrics; give a token's replacement the same name
+    read_only: bool,
+    /// Name of the team, person or job in lists, logs and metrics; give a token's replacement the same name
     #[arg(long, value_name = "NAME", help_heading = "Scope")]
     name: Option<String>,
+    /// Allow reads and `coterie backup save`, but no join; needs --name
+    #[arg(long, group = OPERATOR_OPTIONS, help_heading = "Operator")]
+    backup: bool,
+    /// Allow reads, `coterie drain` and `coterie tag`, but no join; needs --name
+    #[arg(long, group = OPERATOR_OPTIONS, help_heading = "Operator")]
+    drain: bool,
+    /// Limit --drain to the members that have joined with a scoped token of this name
+    #[arg(long, value_name = "NAME", requires = "drain", group = OPERATOR_OPTIONS, help_heading = "Operator")]
+    team: Option<String>,
 }
 
 impl RestrictionArgs {
@@ -77,10 +91,16 @@ impl RestrictionArgs {
         }
         let rights = if self.read_only {
             Rights::ReadOnly
+        } else if self.backup || self.drain {
+            Rights::Operator(OperatorRights {
+                may_back_up: self.backup,
+                may_drain: self.drain,
+                team: self.team,
+            })
         } else if is_scoped || scope != Scope::default() {
             Rights::Scoped(Arc::new(scope))
         } else if self.name.is_some() {
-            return Err("--name needs a restricted token; add --read-only, --scoped or another scope option"
+            return Err("--name needs a restricted token; add --read-only, --backup, --drain, --scoped or another scope option"
                 .to_owned());
         } else {
             return Ok(None);

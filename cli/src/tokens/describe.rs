@@ -2,7 +2,9 @@
 
 use std::fmt::{self, Display};
 
-use coterie_common::{Amounts, Pattern, Quota, Restriction, Rights, Scope, Timestamp, Value, format_tags};
+use coterie_common::{
+    Amounts, OperatorRights, Pattern, Quota, Restriction, Rights, Scope, Timestamp, Value, format_tags,
+};
 use coterie_seed::tokio_shell::token_use::rights_name;
 use serde_json::{Map, json};
 
@@ -80,6 +82,17 @@ pub(super) fn scope_lists(scope: &Scope) -> [(&'static str, Vec<String>); 6] {
     ]
 }
 
+/// Lists the commands that an operator's token allows.
+pub(super) fn operator_actions(rights: &OperatorRights) -> String {
+    let members =
+        rights.team.as_ref().map_or("all members".to_owned(), |team| format!("the members of {team}"));
+    let actions = [
+        rights.may_back_up.then(|| "backup save".to_owned()),
+        rights.may_drain.then(|| format!("drain and tag for {members}")),
+    ];
+    actions.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
 /// Adds the name, the rights, the scope and the quotas. With `usage`, each quota shows how much of it is taken.
 pub(crate) fn restriction_fields(
     fields: &mut Fields,
@@ -93,8 +106,12 @@ pub(crate) fn restriction_fields(
         None => "may read, broadcast, and join with any service, election, shard group and tag",
         Some(Rights::ReadOnly) => "may read, but cannot join, broadcast or change anything",
         Some(Rights::Scoped(_)) => "may read, broadcast, and join with only what is listed below",
+        Some(Rights::Operator(_)) => "may read and run the commands below, but cannot join or broadcast",
     };
     fields.add("rights", format_args!("{}: {meaning}", rights_name(restriction)));
+    if let Some(rights) = restriction.and_then(Restriction::operator) {
+        fields.add("allows", operator_actions(rights));
+    }
     let Some(scope) = restriction.and_then(Restriction::scope) else { return };
     for (label, mut items) in scope_lists(scope) {
         if label == "addresses" {
@@ -137,5 +154,11 @@ pub(crate) fn restriction_json(
         }))
     });
     let name = restriction.and_then(|restriction| restriction.name.as_deref());
-    json!({ "name": name, "rights": rights_name(restriction), "scope": lists, "quotas": quotas })
+    let mut json =
+        json!({ "name": name, "rights": rights_name(restriction), "scope": lists, "quotas": quotas });
+    if let Some(rights) = restriction.and_then(Restriction::operator) {
+        json["operator"] =
+            json!({ "backup": rights.may_back_up, "drain": rights.may_drain, "team": rights.team });
+    }
+    json
 }

@@ -60,8 +60,8 @@ impl ListedToken {
         Some(self.restriction()?.scope()?)
     }
 
-    pub(super) fn is_read_only(&self) -> bool {
-        self.restriction().is_some() && self.scope().is_none()
+    pub(super) fn can_join(&self) -> bool {
+        self.restriction().is_none() || self.scope().is_some()
     }
 
     /// Returns whether the rights are known. The seeds always record those of a scoped token with members.
@@ -80,7 +80,7 @@ impl ListedToken {
             State::Expired
         } else if self.signer == Signer::Former {
             State::NoSigner
-        } else if !self.is_read_only() && !has_uses_left(&self.summary) {
+        } else if self.can_join() && !has_uses_left(&self.summary) {
             State::UsedUp
         } else {
             State::Valid

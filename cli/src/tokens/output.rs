@@ -4,7 +4,8 @@ use coterie_common::{Address, Timestamp, Token, TokenRenewals, Value};
 use serde_json::json;
 
 use super::describe::{
-    Fields, LINE_WIDTH, expiry, relative, restriction_fields, restriction_json, rfc3339, scope_lists,
+    Fields, LINE_WIDTH, expiry, operator_actions, relative, restriction_fields, restriction_json, rfc3339,
+    scope_lists,
 };
 use super::listed::{ListedToken, Signer, State};
 
@@ -41,7 +42,7 @@ fn cells(token: &ListedToken) -> [String; HEADINGS.len()] {
         token.state().name().to_owned(),
         relative(token.summary.id.until(), token.now),
         match token.summary.uses {
-            _ if token.is_read_only() => "-".to_owned(),
+            _ if !token.can_join() => "-".to_owned(),
             Some(Token::REUSABLE) => "any".to_owned(),
             Some(uses) => format!("{}/{uses}", token.summary.used),
             None if token.summary.used == 0 => "?".to_owned(),
@@ -67,7 +68,9 @@ fn notes(token: &ListedToken) -> Vec<String> {
     let incoming =
         (!incoming.is_empty()).then(|| format!("members that have renewed to it: {}", incoming.len()));
     let outgoing = (*outgoing > 0).then(|| format!("members that have renewed to another token: {outgoing}"));
-    [scope, usage, incoming, outgoing, last_read].into_iter().flatten().collect()
+    let actions =
+        token.restriction().and_then(|it| Some(format!("allows: {}", operator_actions(it.operator()?))));
+    [scope, actions, usage, incoming, outgoing, last_read].into_iter().flatten().collect()
 }
 
 /// Formats the age of a read. The seed's clock may be ahead of this host's.
@@ -97,7 +100,7 @@ pub(super) fn details(token: &ListedToken) -> String {
     fields.add("ID", summary.id);
     let effect = match token.state() {
         State::Valid => "",
-        _ if token.is_read_only() => ": allows no reads",
+        _ if !token.can_join() => ": allows no reads",
         State::Revoked => ": admits no new address and allows no reads; its members stay",
         State::Expired | State::NoSigner | State::UsedUp => {
             ": admits no new address, but addresses that it has admitted may rejoin"
@@ -110,7 +113,7 @@ pub(super) fn details(token: &ListedToken) -> String {
     }
     fields.add("expiry", expiry(summary.id.until(), token.now));
     match summary.uses {
-        _ if token.is_read_only() => {}
+        _ if !token.can_join() => {}
         Some(Token::REUSABLE) => fields.add("uses", "any number of addresses"),
         Some(uses) => fields.add("uses", format_args!("{} of {uses} taken", summary.used)),
         None => fields.add("uses", format_args!("{} recorded; the limit is unknown", summary.used)),
@@ -120,7 +123,7 @@ pub(super) fn details(token: &ListedToken) -> String {
     } else {
         fields.add("rights", "unknown: the seeds have recorded only the ID");
     }
-    if !token.is_read_only() {
+    if token.can_join() {
         fields.add_list("members", &texts(&summary.members));
     }
     if !summary.renewals.incoming.is_empty() {

@@ -8,7 +8,7 @@ use coterie_common::net::token_file::read_token;
 use super::secure::key_of;
 use super::tokens::{expect, token_file};
 use crate::common::http::{get, http_address, http_request};
-use crate::common::{ClusterLogs, TestCluster, command, wait_until};
+use crate::common::{ClusterLogs, TestCluster, command, run, wait_until};
 
 #[test]
 fn allowed_and_refused_commands_are_logged() {
@@ -76,5 +76,23 @@ fn backup_on_the_last_seed_causes_no_denial_at_the_others() {
     expect(&cluster, &["backup", "save", "file", "--key-file", key_of(&cluster, 2).to_str().unwrap()], 0, "");
     for seed in cluster.seeds() {
         assert!(get(http_address(&cluster, seed), "/metrics").2.contains("coterie_access_denied_total 0\n"));
+    }
+}
+
+#[test]
+fn refused_handshakes_and_http_shutdowns_are_logged() {
+    let mut cluster = TestCluster::form_secure(1, 1);
+    for node in [0, 1] {
+        assert!(!run(&["status", "--seed", &cluster.address(node).to_string()]).status.success());
+        cluster.wait_for("the denial", 0, &[node], |_, it| {
+            it.event == "ACCESS_DENIED" && it.get("action") == "connect"
+        });
+    }
+    let mut cluster = crate::common::http::cluster(1, 1);
+    for node in [1, 0] {
+        assert_eq!(http_request(http_address(&cluster, node), "POST /v1/leave HTTP/1.1", "").0, 202);
+        cluster.wait_for("the request", 0, &[node], |_, it| {
+            it.event == "OPERATOR_REQUEST" && it.get("action") == "leave"
+        });
     }
 }

@@ -14,6 +14,7 @@ mod seeds;
 mod shards;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use clap::{Command, CommandFactory};
 use coterie_cli::command::Cli;
@@ -136,7 +137,7 @@ const EXEMPT: [(&str, &str); 6] = [
 ];
 
 /// Returns the names of the cases that the subcommands of `parent` need: one for each output format.
-fn commands_below(parent: &Command) -> Vec<String> {
+pub(crate) fn commands_below(parent: &Command) -> Vec<String> {
     let cases = |command: &Command| {
         let name = command.get_name();
         let mut variants = commands_below(command);
@@ -152,8 +153,8 @@ fn commands_below(parent: &Command) -> Vec<String> {
 }
 
 /// Returns the routes of the OpenAPI document, such as `GET /v1/view`.
-fn documented_routes(fixture: &Fixture) -> Vec<String> {
-    let document = json(fixture.http(0), "/openapi.json");
+pub(crate) fn documented_routes(at: SocketAddr) -> Vec<String> {
+    let document = json(at, "/openapi.json");
     let mut routes = Vec::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().keys();
@@ -165,7 +166,7 @@ fn documented_routes(fixture: &Fixture) -> Vec<String> {
 /// Runs every case. After each one, all members must still have their incarnations, services and leaderships.
 pub(crate) fn run_cases(mut fixture: Fixture) {
     let required: BTreeSet<String> =
-        commands_below(&Cli::command()).into_iter().chain(documented_routes(&fixture)).collect();
+        commands_below(&Cli::command()).into_iter().chain(documented_routes(fixture.http(0))).collect();
     let names = [UPGRADE]
         .iter()
         .chain(REPORTS)

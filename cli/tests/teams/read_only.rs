@@ -26,7 +26,7 @@ const CANNOT_BROADCAST: &str =
     "the token is read-only, so it cannot broadcast; use a join token or a seed's key";
 
 /// Runs `coterie` with the words of `line` and only `token`. Returns whether it succeeded, and its output.
-fn run_with(cluster: &TestCluster, token: &Path, line: &str) -> (bool, String) {
+pub(super) fn run_with(cluster: &TestCluster, token: &Path, line: &str) -> (bool, String) {
     // A command would find the keys beside the seed list.
     let directory = tempfile::tempdir().unwrap();
     fs::copy(cluster.path().join("config.csv"), directory.path().join("config.csv")).unwrap();
@@ -41,7 +41,7 @@ fn client_key() -> SecretKey {
 }
 
 /// Returns an authenticator for the cluster, with the client's key.
-fn authenticator(cluster: &TestCluster) -> Authenticator {
+pub(super) fn authenticator(cluster: &TestCluster) -> Authenticator {
     let list = cluster.path().join("config.csv");
     let seeds = SeedList::parse(&list, &fs::read_to_string(&list).unwrap()).unwrap().seeds;
     let auth = Authenticator::for_seeds(&seeds).unwrap();
@@ -50,7 +50,7 @@ fn authenticator(cluster: &TestCluster) -> Authenticator {
 }
 
 /// Opens a session with the first seed, and reads the view.
-async fn observe(cluster: &TestCluster, credentials: Credentials) -> Observer {
+pub(super) async fn observe(cluster: &TestCluster, credentials: Credentials) -> Observer {
     let auth = authenticator(cluster);
     auth.set_credentials(credentials);
     let mut session = Observer::open(&auth, &cluster.address(0).to_string()).await.unwrap();
@@ -59,12 +59,12 @@ async fn observe(cluster: &TestCluster, credentials: Credentials) -> Observer {
     session
 }
 
-fn presenting(token: &Token) -> Credentials {
+pub(super) fn presenting(token: &Token) -> Credentials {
     Credentials { member: None, token: Some(token.clone()) }
 }
 
 /// Waits until the seed closes the session, and returns the error.
-async fn close_reason(mut session: Observer) -> String {
+pub(super) async fn close_reason(mut session: Observer) -> String {
     session.wait_for(DEADLINE, |_| None::<()>).await.unwrap_err().to_string()
 }
 

@@ -731,7 +731,7 @@ class Member(Features):
             try:
                 if message.get("type") in gossip.KINDS:
                     await self._gossip.receive(connection, message)
-                elif message.get("type") == "COTERIE_DRAIN" and neighbour is None:
+                elif message.get("type") in self._drains.KINDS and neighbour is None:
                     self._keepalive.forget(connection)
                     await self._drains.serve(connection, message, self._life)
                 else:

@@ -115,7 +115,7 @@ class Elections:
                 self._change_set()
                 campaign.omitted_from = self._sequence
 
-    def drain(self, lease: Lease) -> None:
+    def drain(self, lease: Lease, claim: str) -> None:
         """Withdraws the campaigns that wait. A leader learns of its loss, and keeps its place until it resigns."""
         self.is_drained = True
         for campaign in self._submitted():
@@ -123,7 +123,7 @@ class Elections:
                 campaign.number = None
                 self._change_set()
             elif campaign.is_leading(lease):
-                campaign.loss, campaign.claim = "drained", "an operator has drained it"
+                campaign.loss, campaign.claim = "drained", claim
                 campaign.resign_at = time.monotonic() + lease.remaining() + DRAINED_LEADER_TIME_MAX
 
     def poll_timers(self) -> float:

@@ -513,7 +513,7 @@ class Extension:
         if not self.services.is_draining:
             self.resigns = self.elections.is_drained = False
         elif self.resigns and self.own is not None and records_of(self.sync.catalog, self.own).advertised.is_draining:
-            self.elections.drain(self.lease)
+            self.elections.drain(self.lease, self.services.with_drain_cause("an operator has drained it"))
 
     def _poll_token(self, own: MemberId) -> float:
         """Presents a new join token if that is due, and returns when to repeat."""
@@ -574,7 +574,8 @@ class Extension:
         due_at, for_failures = math.inf, self._sessions_for_failures()
         sessions = for_failures or [session for session in trusted if session.version >= SHARD_GROUPS.version]
         if self.own is not None and sessions:
-            cause = "it is draining" if self.hand_over_until is None else "it is stopping"
+            is_stopping = self.hand_over_until is not None
+            cause = "it is stopping" if is_stopping else self.services.with_drain_cause("it is draining")
             claims = {"": cause} if hands_over else {}
             due_at = candidacies.poll_update(
                 self.own,

@@ -102,7 +102,7 @@ class OwnServices:
         self.services: Mapping[str, Service] = {}
         self.is_draining = False
         self.claims: Mapping[str, str] = {}
-        """The cause of the last change of `is_draining`, until it is committed."""
+        """The cause of the last change of `is_draining`. A drain keeps it after the commit, for a rejoin."""
         self.sequence = 0
         self.confirmed = 0
         self.error: Exception | None = None
@@ -126,6 +126,10 @@ class OwnServices:
             self._change()
         self._calls.add(call := ServiceCall(name, self.sequence))
         return call
+
+    def with_drain_cause(self, effect: str) -> str:
+        """Appends the cause of the drain to the claim about one of its effects."""
+        return "; ".join([effect, *self.claims.values()])
 
     def is_committed(self, call: ServiceCall) -> bool:
         """Returns whether the catalog has the call's update, and its service unless a later call has withdrawn it."""
@@ -151,7 +155,7 @@ class OwnServices:
         self._logged = {name for name in self._logged if name not in shown.services}
         is_explained = all(name in shown.services or name in self._refused for name in self.services)
         if shown.sequence == self.sequence and is_explained:
-            self.error, self.claims = None, {}
+            self.error, self.claims = None, self.claims if self.is_draining else {}
             self.resend.stop()
         elif self.resend.due_at == math.inf:
             self.resend.start()

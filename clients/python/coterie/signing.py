@@ -101,6 +101,12 @@ def drain(member: MemberId, run_id: int, is_draining: bool, resigns: bool) -> by
     return _text("coterie: an operator's drain") + _member(member) + _number(run_id) + bytes([is_draining, resigns])
 
 
+def permit(member: MemberId, run_id: int, nonce: int, action: str, operator: str) -> bytes:
+    """Returns the bytes that a seed signs to allow one change by the holder of an operator's token."""
+    subject = _member(member) + _number(run_id) + _number(nonce) + _text(action)
+    return _text("coterie: a permit") + subject + _text(operator)
+
+
 def candidacies(items: Sequence[wire.Json]) -> bytes:
     """Returns the signed bytes of a record of candidacies in shard groups."""
 

@@ -95,6 +95,39 @@ class SecureDrainTest(DrainTest):
     is_secure = True
     seed_options = ("--lease", "5s")
 
+    async def test_operator_drains_the_host_by_name_and_with_a_reason(self):
+        member = await self.member(accept_changes_from="host")
+        (key,) = pathlib.Path(self.cluster.directory.name).glob("*.key")
+        await self.command(f"token --key-file {key} --drain --name alice --to alice.token")
+        for reason in ("kernel", "disk"):
+            printed = await self.command(f"drain --host 127.0.0.1 --reason {reason} --token-file alice.token")
+            self.assertIn(f"{member.address} returns to service when it restarts", printed)
+            self.assertIn(f"drain_reason={reason} draining", await self.command("members"))
+        self.assertIn("requested by alice", await self.command(f"explain --member {member.address}"))
+        await self.command("revoke --token alice.token")
+        self.assertIn("revoked", await self.command(f"drain {member.address} --undo --token-file alice.token", 1))
+
+    async def test_permit_is_valid_only_for_its_challenge(self):
+        member, other = await self.member(accept_changes_from="host"), await self.member()
+        (key,) = pathlib.Path(self.cluster.directory.name).glob("*.key")
+        await self.command(f"token --key-file {key} --drain --name alice --to alice.token")
+        with mock.patch.object(member._drains, "_identify", wraps=member._drains._identify) as identify:
+            await self.command(f"drain {member.address} --token-file alice.token")
+        request = {key: value for key, value in identify.call_args.args[0].items() if key != "type"}
+        self.assertNotIn(key.with_name("alice.token").read_text().strip(), str(request))
+        self.set("denials.HOST_LINES_MAX", 1)
+        with self.assertLogs("coterie", "WARNING") as logs:
+            for _ in range(3):
+                connection = await other._connect(member.address)
+                connection.say("COTERIE_CHALLENGE_REQUEST")
+                await connection.hear()
+                connection.say("COTERIE_DRAIN", request)
+                self.assertIn("signed the permit", (await connection.hear())["error"])
+                connection.close()
+                await connection.end()
+            member._drains._denials._end_period()
+        self.assertRegex("".join(logs.output), "ACCESS_DENIED from=127.0.0.1 action=drain .*DENIALS_OMITTED lines=2")
+
     async def test_drain_needs_the_signature_of_a_seed(self):
         member, other = await self.member(accept_changes_from="anywhere"), await self.member()
         foreign = RunKey().prove(signing.drain(member.id(), member._life, True, False))

@@ -81,6 +81,7 @@ fn encode_link(message: &LinkMessage, me: Address) -> Option<Json> {
         | LinkMessage::RoundTrip(_)
         | LinkMessage::Campaigns(_)
         | LinkMessage::ChangeRequest(_)
+        | LinkMessage::Change(_)
         | LinkMessage::ChangeResult(_) => None,
     }
 }
@@ -165,6 +166,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::History(_)
         | SessionMessage::State(_)
         | SessionMessage::Silence(_)
+        | SessionMessage::Operator(_)
         | SessionMessage::SeedsRequest
         | SessionMessage::Transfer(_)
         | SessionMessage::RecordUpdated(_)

@@ -35,6 +35,17 @@ pub struct HistoryEvent {
     pub actor: Option<Box<Actor>>,
 }
 
+impl HistoryEvent {
+    /// Returns the first version whose clients can decode the event.
+    pub fn version(&self) -> Version {
+        match self.kind {
+            EventKind::Cluster(ClusterEvent::BackedUp | ClusterEvent::UpgradeRequested(_))
+            | EventKind::Member(_, MemberEvent::Retagged) => Version::SEVENTH,
+            _ => Version::SIXTH,
+        }
+    }
+}
+
 /// What an event has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
@@ -96,6 +107,12 @@ pub enum ClusterEvent {
     Recovered,
     /// An operator has restored it from a backup.
     Restored,
+
+    // ---- version 7 ----
+    /// A seed has sent a backup to an operator.
+    BackedUp,
+    /// An operator has requested this version. It names the actor of an upgrade from below version 6.
+    UpgradeRequested(Version),
 }
 
 /// A change of one member's state.
@@ -121,6 +138,10 @@ pub enum MemberEvent {
     Undrained,
     /// The seeds have ended its campaigns and candidacies, because it had no lease.
     NoLease,
+
+    // ---- version 7 ----
+    /// It has changed its tags on request.
+    Retagged,
 }
 
 /// The state of an instance after a change, or its last state if it was removed.
@@ -217,7 +238,7 @@ pub struct Actor {
     pub key: Option<PublicKey>,
     /// The seed that has received the request.
     pub seed: Option<String>,
-    /// The name of the token with which a member has joined.
+    /// The name of the operator's token, or of the token with which a member has joined.
     pub token: Option<String>,
 }
 

@@ -89,6 +89,10 @@ pub enum LinkMessage {
     // ---- version 6 ----
     /// The comparison and repair of numbered broadcasts. On a link that has it, `Recent` lists only unnumbered ones.
     Sync(SyncMessage),
+
+    // ---- version 7 ----
+    /// An operator's request with a permit or with options. Like `ChangeRequest`, it is never sent on a link.
+    Change(super::ChangeMessage),
 }
 
 impl LinkMessage {
@@ -110,6 +114,7 @@ impl LinkMessage {
                 Version::FIFTH
             }
             LinkMessage::Sync(_) => Version::SIXTH,
+            LinkMessage::Change(_) => Version::SEVENTH,
         }
     }
 }

@@ -259,12 +259,14 @@ pub enum ForwardedRequest {
     Upgrade(Version),
     /// An operator's request to enable large views.
     LargeViews,
+    /// The forwarding seed's own note for the log.
+    Note(Box<super::Note>),
 }
 
 impl ForwardedRequest {
     /// Returns whether only an operator can make this request.
     pub fn is_of_operator(&self) -> bool {
-        !matches!(self, Self::Register(_) | Self::Own(_) | Self::Report { .. })
+        !matches!(self, Self::Register(_) | Self::Own(_) | Self::Report { .. } | Self::Note(_))
     }
 
     /// Returns the first version that has this request.
@@ -272,6 +274,7 @@ impl ForwardedRequest {
         match self {
             ForwardedRequest::Upgrade(_) => Version::SECOND,
             ForwardedRequest::LargeViews => Version::FIFTH,
+            ForwardedRequest::Note(_) => Version::SEVENTH,
             ForwardedRequest::Own(request) => request.version(),
             ForwardedRequest::Revoke(revocation) => revocation.revoked.version(),
             ForwardedRequest::Register(joiner) => joiner.version(),

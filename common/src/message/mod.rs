@@ -28,6 +28,7 @@ mod log;
 mod member_change;
 mod member_report;
 mod mesh;
+mod note;
 mod own_request;
 mod relay;
 mod renewal;
@@ -59,9 +60,12 @@ pub use joiner::Joiner;
 pub use lease::Lease;
 pub use link::{Cause, LinkMessage};
 pub use log::{LogHello, LogMessage};
-pub use member_change::{MemberChange, TagEdits};
+pub use member_change::{
+    ChangeMessage, ChangeRequest, DrainCause, MemberChange, OperatorMessage, Permit, PermitSubject, TagEdits,
+};
 pub use member_report::{MemberReport, ViewDigest};
 pub use mesh::{Answer, DirectoryState, ForwardedRequest, History, MeshMessage, SeedHello, SeedRecord};
+pub use note::Note;
 pub use own_request::{OwnAction, OwnRequest, TagUpdate};
 pub use relay::Relay;
 pub use renewal::{Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes};

@@ -332,6 +332,8 @@ pub enum SessionMessage {
     State(super::StateMessage),
     /// Both ends: requests or returns pause tolerances, or counts marked members.
     Silence(super::SilenceMessage),
+    /// Both ends: requests or returns a permit to change a member, or the causes of drains.
+    Operator(super::OperatorMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -438,9 +440,10 @@ impl SessionMessage {
             SessionMessage::Renewal(_) | SessionMessage::History(_) | SessionMessage::SeedsRequest => {
                 Version::SIXTH
             }
-            SessionMessage::Transfer(_) | SessionMessage::State(_) | SessionMessage::Silence(_) => {
-                Version::SEVENTH
-            }
+            SessionMessage::Transfer(_)
+            | SessionMessage::State(_)
+            | SessionMessage::Silence(_)
+            | SessionMessage::Operator(_) => Version::SEVENTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

@@ -59,7 +59,7 @@ struct ActorJson {
     /// The seed that has received the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     seed: Option<String>,
-    /// The name of the token of the member that has sent the update.
+    /// The name of the operator's token, or of the join token of the member that has sent the update.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
 }
@@ -210,6 +210,7 @@ fn describe_member(member: MemberId, event: MemberEvent) -> (&'static str, Strin
         MemberEvent::Reachable => ("reachable", "became reachable again"),
         MemberEvent::Drained => ("drained", "started its drain"),
         MemberEvent::Undrained => ("undrained", "ended its drain"),
+        MemberEvent::Retagged => ("retagged", "changed its tags"),
         MemberEvent::NoLease => {
             ("without_lease", "lost its campaigns and candidacies, because it had no lease")
         }
@@ -230,6 +231,10 @@ fn describe_cluster(event: ClusterEvent) -> HistoryEventJson {
             of_cluster("cluster_upgraded", &format!("the cluster version rose to {version}"))
         }
         ClusterEvent::LargeViewsEnabled => of_cluster("large_views_enabled", "large views were enabled"),
+        ClusterEvent::BackedUp => of_cluster("backup_saved", "a seed sent a backup"),
+        ClusterEvent::UpgradeRequested(version) => {
+            of_cluster("upgrade_requested", &format!("an operator requested cluster version {version}"))
+        }
         ClusterEvent::Secured => of_cluster("cluster_secured", "the cluster became secure"),
         ClusterEvent::Recovered => of_cluster(
             "cluster_recovered",

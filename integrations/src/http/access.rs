@@ -4,7 +4,7 @@
 //! |---|---|
 //! | write, with `--http-token` | with that token |
 //! | write, without it | insecure cluster: if local. Secure cluster: never |
-//! | read under `/v1/`, secure cluster | if local, or with the token of `--http-token` or `--http-read-token` |
+//! | read under `/v1/`, secure cluster | if local, or with the token of `--http-token` or `--http-read-token`. On a seed, also with a named token |
 //! | any other read | always, but with members' addresses only if a read under `/v1/` is allowed |
 //!
 //! A request is a write unless its method is safe, so no `GET` route may change or hold anything. The token of
@@ -27,8 +27,10 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use coterie_common::denials::Denial;
+use coterie_common::{Role, Token};
 use subtle::ConstantTimeEq;
 
+use crate::http::named_reader::NamedReader;
 use crate::http::problem::Problem;
 use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
@@ -123,15 +125,24 @@ pub(crate) fn share_a_secret(one: &str, other: &str) -> bool {
     one.lines().any(|secret| other.lines().any(|it| it == secret))
 }
 
-/// Whether the request carries a secret of `token`, as a bearer token or in `Coterie-Token`. Each comparison takes
-/// constant time.
-pub(super) fn has_token(request: &Parts, token: &str) -> bool {
+/// Returns the request's bearer token and the value of its `Coterie-Token`.
+fn sent_tokens(request: &Parts) -> impl Iterator<Item = &str> {
     let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
     let credentials = header(AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
     let bearer =
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, sent)| sent);
+    [bearer, header(TOKEN_HEADER)].into_iter().flatten()
+}
+
+/// Returns the request's token from `coterie token`, without verifying it.
+fn signed_token(request: &Parts) -> Option<Token> {
+    sent_tokens(request).find_map(|sent| sent.parse().ok())
+}
+
+/// Whether the request carries a secret of `token`. Each comparison takes constant time.
+pub(super) fn has_token(request: &Parts, token: &str) -> bool {
     let is_secret = |sent: &str| token.lines().any(|secret| sent.as_bytes().ct_eq(secret.as_bytes()).into());
-    [bearer, header(TOKEN_HEADER)].into_iter().flatten().any(is_secret)
+    sent_tokens(request).any(is_secret)
 }
 
 /// Checks a write. The error says what the client must supply.
@@ -217,8 +228,11 @@ fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), &'
         .map(|token| token.as_ref().map(|token| token.borrow().clone()));
     let tokens = Tokens { write: write.as_deref(), read: read.as_deref() };
     // The monitoring port is not encrypted, so it gives clients no reason to send the token.
-    let is_monitor = request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Monitor);
-    check(request, if is_monitor { Tokens::default() } else { tokens }, security)
+    check(request, if is_monitor(request) { Tokens::default() } else { tokens }, security)
+}
+
+fn is_monitor(request: &Parts) -> bool {
+    request.extensions.get::<Endpoints>().is_some_and(|ends| ends.port == Port::Monitor)
 }
 
 /// Whether a response outside `/v1/` may contain members' addresses.
@@ -228,7 +242,14 @@ impl FromRequestParts<HttpState> for MaySeeMembers {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, shared: &HttpState) -> Result<Self, Infallible> {
-        Ok(MaySeeMembers(run_check(check_members_read, request, shared).is_ok()))
+        if run_check(check_members_read, request, shared).is_ok() {
+            return Ok(MaySeeMembers(true));
+        }
+        let token = signed_token(request).filter(|_| !is_monitor(request));
+        let Some(check) = token.and_then(|token| shared.node.check_token(token)) else {
+            return Ok(MaySeeMembers(false));
+        };
+        Ok(MaySeeMembers(check.await.is_ok()))
     }
 }
 
@@ -253,11 +274,21 @@ pub(crate) async fn authorize(
 ) -> Result<Response, Problem> {
     let (request, body) = request.into_parts();
     let check = if request.method.is_safe() { check_read } else { check_write };
-    if let Err(reason) = run_check(check, &request, &shared) {
-        shared.node.record_denial(denial_of(&request, reason)).await;
-        return Err(Problem(StatusCode::FORBIDDEN, reason.to_owned()));
+    let Err(reason) = run_check(check, &request, &shared) else {
+        return Ok(next.run(Request::from_parts(request, body)).await);
+    };
+    let mut denial = denial_of(&request, reason);
+    if request.method.is_safe() && !is_monitor(&request) {
+        if let Some(token) = signed_token(&request) {
+            let reader = NamedReader { node: shared.node, token, denial };
+            return Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await;
+        }
+        if shared.options.role == Role::Seed {
+            denial.reason += "; this seed also accepts a named read-only token";
+        }
     }
-    Ok(next.run(Request::from_parts(request, body)).await)
+    shared.node.record_denial(denial.clone()).await;
+    Err(Problem(StatusCode::FORBIDDEN, denial.reason))
 }
 
 /// Describes a refused request by the start of its path. The rest or the query may hold a candidate's ID or a token.
@@ -270,7 +301,7 @@ fn denial_of(request: &Parts, reason: &str) -> Denial {
         from: client.unwrap_or_default(),
         action: format!("{} {}", request.method, &path[..end]),
         reason: reason.to_owned(),
-        token: None,
+        token: signed_token(request).as_ref().map(Token::id),
     }
 }
 

@@ -30,6 +30,7 @@ pub(crate) mod long_poll;
 pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod metrics;
+mod named_reader;
 pub(crate) mod orders;
 pub(crate) mod overlay;
 pub(crate) mod own_state;

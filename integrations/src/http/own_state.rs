@@ -4,7 +4,8 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coterie_common::RejectReason;
-use coterie_common::message::MemberChange;
+use coterie_common::limits::OPERATOR_REASON_BYTES_MAX;
+use coterie_common::message::{DrainCause, MemberChange};
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
@@ -35,6 +36,8 @@ pub(crate) struct DrainQuery {
     resign: bool,
     #[serde(default)]
     persist: bool,
+    #[serde(default)]
+    reason: String,
 }
 
 /// Start maintenance mode
@@ -44,7 +47,8 @@ pub(crate) struct DrainQuery {
     put,
     path = "/v1/drain",
     params(("resign" = Option<bool>, Query, description = "If `true`, the peer also gives up its leaderships, and wins no others until the mode ends"),
-        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`")),
+        ("persist" = Option<bool>, Query, description = "If `true`, the mode outlasts a restart. It needs `--registrations-file`"),
+        ("reason" = Option<String>, Query, description = "The reason that the commands and the page show. The first 80 bytes count")),
     responses((status = 204, description = "The peer is draining"), Problem)
 )]
 pub(crate) async fn drain(
@@ -52,7 +56,9 @@ pub(crate) async fn drain(
     requester: Requester,
     query: Result<Query<DrainQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    let DrainQuery { resign, persist } = query?.0;
+    let DrainQuery { resign, persist, mut reason } = query?.0;
+    reason.truncate(reason.floor_char_boundary(OPERATOR_REASON_BYTES_MAX));
+    let requester = Requester(DrainCause::claim(&requester.0, &reason));
     let store = shared.node.registrations().filter(|_| persist);
     if store.as_ref().is_some_and(|store| !store.has_file()) {
         let detail = "persist=true needs a peer with --registrations-file";
@@ -63,7 +69,7 @@ pub(crate) async fn drain(
         let committed = commit(&shared, MemberChange::Drain { resigns: resign }, requester).await;
         // Without a quorum, the peer keeps trying. If the seeds have refused the drain, the store forgets it again.
         if let Some(store) = store {
-            store.set_node_drain(Some(String::new()), resign).await?;
+            store.set_node_drain(Some(reason), resign).await?;
         }
         committed
     });

@@ -1,11 +1,11 @@
 //! The `/v1/seeds` route: the status that each seed reports about itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use coterie_common::message::SeedStatus;
+use coterie_common::message::{DrainCause, SeedStatus};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use futures_util::future::join_all;
@@ -35,11 +35,34 @@ pub(crate) struct SeedsJson {
     unreachable: Vec<String>,
     /// The elections whose last candidate has failed within the last hour.
     stopped_elections: Vec<String>,
+    /// The cause of each drain that an operator has requested, by the member's address.
+    drains: BTreeMap<String, DrainJson>,
     /// All seeds, including those without a vote.
     seeds: Vec<SeedJson>,
     /// The queried seed, if it is waiting to bootstrap a cluster or to be added to one. `seeds` is then empty, and the
     /// health warnings of this seed state what it is waiting for.
     waiting: Option<SeedJson>,
+}
+
+/// The cause of a member's drain, as the member has stated it.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DrainJson {
+    /// When the drain began, in RFC 3339 format.
+    since: String,
+    /// The operator's reason.
+    reason: Option<String>,
+    /// The requester and the reason, for people.
+    text: String,
+}
+
+impl From<&DrainCause> for DrainJson {
+    fn from(cause: &DrainCause) -> Self {
+        DrainJson {
+            since: cause.since.to_string(),
+            reason: cause.reason().map(str::to_owned),
+            text: cause.claim.clone(),
+        }
+    }
 }
 
 /// One seed.
@@ -142,7 +165,7 @@ async fn fetch_status(auth: &Authenticator, seed: &str) -> Result<(SeedStatus, O
 /// List the seeds and their status
 #[utoipa::path(get, path = "/v1/seeds", responses((status = 200, description = "The seeds and the status of each", body = SeedsJson), Problem))]
 pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJson>, Problem> {
-    let (first, session) = shared.seeds().any_status_with_session().await?;
+    let (first, mut session) = shared.seeds().any_status_with_session().await?;
     let cluster = first.cluster;
     let leader = first.leader.clone();
     let seeds = first.seeds.clone();
@@ -152,6 +175,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         SeedJson { seed, votes: false, status: Some(SeedStatusJson::new(first, &session)), error: None }
     });
     let mut newest = (first_applied, session.failures().clone());
+    let drains = session.drains().await.unwrap_or_default();
     drop(session);
     let auth = &shared.options.auth;
     let queries = seeds.into_iter().map(|(seed, votes)| async move {
@@ -183,6 +207,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         doubted: suspected,
         unreachable: failures.unreachable.iter().map(|member| member.address.to_string()).collect(),
         stopped_elections: failures.stopped_elections,
+        drains: drains.iter().map(|(member, cause)| (member.address.to_string(), cause.into())).collect(),
         seeds,
         waiting,
     }))

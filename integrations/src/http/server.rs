@@ -9,13 +9,14 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
+use coterie_common::EventLine;
 use coterie_common::limits::CONTENT_BYTES_MAX;
 use utoipa::ToSchema;
 use utoipa::openapi::{Info, OpenApi, PathItem, Server};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::http::access::{MaySeeMembers, authorize};
+use crate::http::access::{Endpoints, MaySeeMembers, authorize};
 use crate::http::body::RequestBody;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
@@ -191,8 +192,18 @@ async fn broadcast(
 /// A peer leaves the cluster and exits. A seed exits but stays in the set of seeds.
 #[utoipa::path(post, path = "/v1/leave", responses((status = 202, description = "The node shuts down after this response"), Problem))]
 async fn leave(
+    State(shared): State<HttpState>,
+    Extension(ends): Extension<Endpoints>,
     Extension(leave_requested): Extension<LeaveRequested>,
 ) -> (StatusCode, [(HeaderName, &'static str); 1]) {
+    shared
+        .node
+        .log(
+            EventLine::new("OPERATOR_REQUEST")
+                .with("action", "leave")
+                .show("from", ends.remote.to_canonical()),
+        )
+        .await;
     leave_requested.0.store(true, Ordering::Relaxed);
     (StatusCode::ACCEPTED, [(CONNECTION, "close")])
 }

@@ -89,7 +89,7 @@ async fn warn_of_stale_registrations(store: Registrations) {
 /// Forgets the node's persistent drain when the peer stops draining, whichever request has caused that.
 async fn follow_node_drain(store: Registrations) {
     let (mut changes, host) = (store.changes(), &store.0.host);
-    while changes.wait_for(|()| store.table().has_node_drain()).await.is_ok() {
+    while changes.wait_for(|()| store.table().node_drain().is_some()).await.is_ok() {
         host.drain_ended().await;
         let forget = |table: &mut Table, _| {
             host.advertisement().is_draining || table.set_node_drain(None, false).is_ok()

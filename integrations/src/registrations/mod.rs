@@ -56,7 +56,7 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
     fn is_service_down(&self, service: &str) -> bool;
 
     /// Starts the peer's maintenance mode without waiting. If it `resigns`, the peer wins no election meanwhile.
-    fn start_draining(&self, resigns: bool) -> Result<(), ServiceError>;
+    fn start_draining(&self, reason: &str, resigns: bool) -> Result<(), ServiceError>;
 
     /// Waits until the peer is not draining.
     fn drain_ended(&self) -> NodeFuture<()>;

@@ -60,8 +60,9 @@ impl Registrations {
                 let restore = if declarations.is_some() { Table::restore_or_defer } else { Table::restore };
                 restore(&mut table, clock.now(), wall(), saved).map_err(failure)?;
                 is_outdated = declarations.is_some();
-                if id.is_node() && table.has_node_drain() {
-                    host.start_draining(table.drain_resigns).map_err(|error| failure(error.into()))?;
+                if let Some(reason) = table.node_drain().filter(|_| id.is_node()) {
+                    host.start_draining(reason, table.drain_resigns)
+                        .map_err(|error| failure(error.into()))?;
                 }
             }
         }
@@ -208,6 +209,14 @@ impl Registrations {
         }
         self.edit(|table, _| table.set_node_drain(reason, resigns))?;
         self.complete(async { Ok(()) }).await
+    }
+
+    /// Saves an operator's drain in the file, or its end if `reason` is `None`. The error says why it is not saved.
+    pub async fn save_drain(&self, reason: Option<String>, resigns: bool) -> Result<(), String> {
+        if reason.is_some() && !self.has_file() {
+            return Err("the peer runs without --registrations-file".to_owned());
+        }
+        self.set_node_drain(reason, resigns).await.map_err(|error| error.to_string())
     }
 
     /// Returns whether the peer has a registrations file.

@@ -410,9 +410,9 @@ impl Table {
         self.registrations.values().filter(|it| !it.id.is_node())
     }
 
-    /// Returns whether the node has a drain that outlasts a restart.
-    pub(super) fn has_node_drain(&self) -> bool {
-        self.registrations.get(&Node).is_some_and(|node| node.drain_reason.is_some())
+    /// Returns the reason of the node's drain, if it has one that outlasts a restart.
+    pub(super) fn node_drain(&self) -> Option<&str> {
+        self.registrations.get(&Node)?.drain_reason.as_deref()
     }
 
     // ---- helpers ----

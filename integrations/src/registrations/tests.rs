@@ -47,7 +47,7 @@ impl InstanceHost for Host {
         false
     }
 
-    fn start_draining(&self, _: bool) -> Result<(), ServiceError> {
+    fn start_draining(&self, _: &str, _: bool) -> Result<(), ServiceError> {
         unreachable!("the table never drains the peer")
     }
 
@@ -566,7 +566,7 @@ fn empty_id_does_not_name_the_node() {
     let mut peer = Peer::new();
     let drained = peer.table.set_drain(&id(""), Some(String::new()), None);
     assert_eq!(drained, Err(RegistrationError::UnknownInstance(String::new())));
-    assert!(!peer.table.has_node_drain());
+    assert!(peer.table.node_drain().is_none());
 }
 
 #[test]

@@ -308,6 +308,8 @@ pub enum Input {
     },
     /// The application replaces this peer's tags. The peer adds those that its token fixes.
     SetTags(Tags),
+    /// Like `SetTags`, with the claim that names an operator in the history.
+    SetTagsOnRequest(Tags, Claims),
     /// The application replaces this peer's services. The advertisement must pass [`Advertisement::check`].
     SetServices(Advertisement, ServiceNotes),
     /// States whether the application reads the catalog, which the peer assumes until then.

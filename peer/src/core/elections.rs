@@ -59,8 +59,8 @@ pub(crate) struct Elections {
     leaders: Arc<Leaders>,
     /// Whether a leader must hold a lease.
     needs_lease: bool,
-    /// Whether an operator keeps this peer from winning elections.
-    is_paused: bool,
+    /// The claim that names the operator, while one keeps this peer from winning elections.
+    paused_by: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -207,8 +207,7 @@ impl Elections {
         self.lost.handle_stopped(&id);
         let campaign = self.campaigns.remove(&id)?;
         log_loss(cx, &campaign, LossReason::Resigned);
-        if let Some(claim) =
-            campaign.claim.as_deref().or(self.is_paused.then_some("an operator has drained it"))
+        if let Some(claim) = self.paused_by.as_ref().or(campaign.claim.as_ref())
             && campaign.token.is_some()
         {
             self.claims.set(&campaign.election, claim);
@@ -223,8 +222,8 @@ impl Elections {
     }
 
     /// Withdraws the campaigns that wait, and submits none until [`resume`](Self::resume).
-    pub(crate) fn pause(&mut self) {
-        self.is_paused = true;
+    pub(crate) fn pause(&mut self, claim: String) {
+        self.paused_by = Some(claim);
         let waiting = self.campaigns.values_mut().filter(|campaign| campaign.token.is_none());
         if waiting.filter_map(|campaign| campaign.number.take()).count() > 0 {
             self.change_set();
@@ -233,11 +232,11 @@ impl Elections {
 
     /// Lets the campaigns start again, at the end of their queues.
     pub(crate) fn resume(&mut self) {
-        self.is_paused = false;
+        self.paused_by = None;
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.is_paused
+        self.paused_by.is_some()
     }
 
     /// Interrupts the campaigns if `id` leads, because the application has found its lease expired.
@@ -436,7 +435,7 @@ impl Elections {
 
     /// Adds the campaigns that are not submitted to the current set.
     pub(crate) fn submit(&mut self, now: Instant) {
-        while let Some(id) = self.next_to_submit(now).filter(|_| !self.is_paused) {
+        while let Some(id) = self.next_to_submit(now).filter(|_| !self.is_paused()) {
             self.change_set();
             self.campaigns
                 .entry(id)

@@ -60,6 +60,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coterie_common::history::Claims;
 use coterie_common::message::{ClusterId, LinkMessage};
 use coterie_common::record::{Topic, TopicState};
 use coterie_common::{
@@ -114,6 +115,8 @@ pub struct Peer {
     own_pause: tolerance::OwnPause,
     /// Whether the application reads the catalog.
     reads_services: bool,
+    /// The requester of the last change of the tags, unless that was the application.
+    tag_claims: Claims,
     demo: Demo,
     token: token::JoinToken,
     scope: OwnScope,
@@ -147,6 +150,7 @@ impl Peer {
             tolerance: tolerance::ToleranceSender::default(),
             own_pause: tolerance::OwnPause::default(),
             reads_services: true,
+            tag_claims: Claims::default(),
             demo: Demo::new(cx.config.messages),
             token: token::JoinToken::new(cx.config.token.clone()),
             scope: OwnScope::default(),

@@ -143,8 +143,10 @@ impl Services {
 
     /// Replaces the desired advertisement. The shell has checked it.
     pub(crate) fn set(&mut self, advertisement: Advertisement, notes: ServiceNotes) {
-        if advertisement != self.desired || notes.reasons != self.notes.reasons {
-            if advertisement.is_draining != self.desired.is_draining {
+        let has_new_cause =
+            advertisement.is_draining && !notes.claims.is_empty() && notes.claims != self.notes.claims;
+        if advertisement != self.desired || notes.reasons != self.notes.reasons || has_new_cause {
+            if advertisement.is_draining != self.desired.is_draining || has_new_cause {
                 self.notes.claims = notes.claims;
             }
             (self.desired, self.notes.reasons) = (advertisement, notes.reasons);
@@ -157,6 +159,14 @@ impl Services {
     /// Returns the cause of the last change of the maintenance mode.
     pub(crate) fn claims(&self) -> Claims {
         self.notes.claims.clone()
+    }
+
+    /// Appends the cause of the drain to the claim about one of its effects.
+    pub(crate) fn with_drain_cause(&self, effect: &str) -> String {
+        self.notes
+            .claims
+            .get(Claims::MEMBER)
+            .map_or_else(|| effect.to_owned(), |cause| format!("{effect}; {cause}"))
     }
 
     pub(crate) fn has_omitted_reasons(&self) -> bool {

@@ -9,7 +9,7 @@ use coterie_common::denials::Denial;
 use coterie_common::message::MemberChange;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
-use coterie_common::{Address, Catalog, Epoch, KnownLeaders, RejectReason, Rejection, Role};
+use coterie_common::{Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,
     RunningHooks,
@@ -172,6 +172,11 @@ impl coterie_integrations::NodeApi for PeerApi {
 
     fn candidates(&self) -> Option<&dyn CandidateApi> {
         Some(&self.candidates)
+    }
+
+    fn log(&self, line: EventLine) -> NodeFuture<()> {
+        let handle = self.peer.clone();
+        Box::pin(async move { handle.log(line).await })
     }
 
     fn record_denial(&self, denial: Denial) -> NodeFuture<()> {

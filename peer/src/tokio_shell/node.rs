@@ -50,7 +50,7 @@ use crate::core::{Config, ConnectionId, Effect, Input, Peer, SeedSlot};
 pub use campaigns::{CampaignHandle, Elections};
 pub use candidacies::{Candidacies, CandidacyHandle, CandidacyState};
 #[cfg(feature = "cli")]
-pub(crate) use change_policy::{ChangePolicy, ChangeSource};
+pub(crate) use change_policy::{ChangePolicy, ChangeSource, DrainStore, Saving};
 pub use handle::{Handle, PeerEvent, PeerStatus};
 pub use services::Services;
 pub use shard_handle::{ShardHandle, ShardState};
@@ -531,11 +531,12 @@ impl Node {
 /// Starts the task that accepts the connections of `socket`. Dropping the result closes the socket.
 fn accept_on(socket: Bound, auth: &Authenticator, to: &mpsc::Sender<NodeEvent>) -> io::Result<JoinSet<()>> {
     let mut accepting = JoinSet::new();
-    accepting.spawn(listener::accept_loop(
+    accepting.spawn(listener::accept_and_report(
         tcp::adopt(socket)?,
         auth.clone(),
         to.clone(),
         NodeEvent::Accepted,
+        Some(|denial| NodeEvent::Own(own_event::OwnEvent::Denied(denial))),
     ));
     Ok(accepting)
 }

@@ -235,6 +235,7 @@ impl PeerArgs {
         handle.set_stop_timeout(self.wrap.stop_timeout);
         let mut checks = plan.start(&handle)?;
         let registrations = start_registrations(&handle, registrations_file, services_directory)?;
+        handle.set_drain_store(std::sync::Arc::new(registrations.clone())).await;
         let hooks = start_with_registrations(integrations, &handle, auth, Some(registrations.clone()))?;
         for election in elections {
             tokio::spawn(keep_campaigning(handle.elections().clone(), election));

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use clap::Args;
 use coterie_common::history::Claims;
+use coterie_common::message::DrainCause;
 use coterie_common::net::Failure;
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 use coterie_integrations::{
     InstanceHost, NodeFuture, Registrations, RegistrationsFile, ServicesDirectory, open_services_directory,
 };
 
-use super::node::Handle;
+use super::node::{DrainStore, Handle, Saving};
 
 /// Command-line options for the instances that programs register over HTTP or that files define.
 #[derive(Args, Clone, Debug)]
@@ -62,6 +63,12 @@ pub(super) fn start_registrations(
     Registrations::start(Arc::new(PeerHost(peer.clone())), file, directory)
 }
 
+impl DrainStore for Registrations {
+    fn save(&self, reason: Option<String>, resigns: bool) -> Saving<'_> {
+        Box::pin(self.save_drain(reason, resigns))
+    }
+}
+
 #[derive(Debug)]
 struct PeerHost(Handle);
 
@@ -95,10 +102,11 @@ impl InstanceHost for PeerHost {
         self.0.services().is_down(service)
     }
 
-    fn start_draining(&self, resigns: bool) -> Result<(), ServiceError> {
+    fn start_draining(&self, reason: &str, resigns: bool) -> Result<(), ServiceError> {
         self.0.services().update_with_notes(|own, notes| {
             own.is_draining = true;
-            notes.claims.set(Claims::MEMBER, "the registrations file has kept the drain over a restart");
+            let claim = DrainCause::claim("the registrations file has kept the drain over a restart", reason);
+            notes.claims.set(Claims::MEMBER, &claim);
         })?;
         if resigns {
             self.0.drain_campaigns_at_start();

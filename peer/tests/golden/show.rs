@@ -140,7 +140,10 @@ impl Player {
                 format!("suspects {suspect} {cause} {requester}")
             }
             LinkMessage::RoundTrip(took) => format!("round-trip {took:?}"),
-            LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_) | LinkMessage::Campaigns(_) => {
+            LinkMessage::ChangeRequest(_)
+            | LinkMessage::Change(_)
+            | LinkMessage::ChangeResult(_)
+            | LinkMessage::Campaigns(_) => {
                 panic!("a core must not send the messages of an operator's change")
             }
             LinkMessage::RoundTripRequest(_) => panic!("a peer must not send a round-trip request"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coterie_common::history::Actor;
 use coterie_common::message::{
-    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
+    BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, Note, OwnAction, OwnRequest, Reachability, Renewal,
     RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote,
 };
 use coterie_common::{
@@ -121,6 +121,10 @@ pub enum Body {
     },
     /// Names the origin of the next entry, which is an operator's request. Only the history uses it.
     Actor(Box<Actor>),
+
+    // ---- version 7 ----
+    /// Records what one seed has seen. Only the history and the list of tokens use it.
+    Note(Box<Note>),
 }
 
 impl Body {
@@ -137,6 +141,7 @@ impl Body {
             | Body::Lease(_) => Version::FIRST,
             Body::Lapse { .. } | Body::LargeViews => Version::FIFTH,
             Body::Reachability(_) | Body::Renewal { .. } | Body::Actor(_) => Version::SIXTH,
+            Body::Note(_) => Version::SEVENTH,
             Body::Join { joiner, .. } => joiner.version(),
             Body::Upgrade(version) => *version,
             Body::Own(request) => request.version(),
@@ -212,7 +217,7 @@ pub enum Applied {
     AlreadyMember(Incarnation),
     /// The member left.
     Left,
-    /// The member has the tags or campaigns that it requested, now or from an earlier entry. Also the result of naming an actor.
+    /// The member has the tags or campaigns that it requested, now or from an earlier entry. Also the result of an actor or a note.
     Updated,
     /// The campaigns of a member without a lease were ended.
     CampaignsEnded,
@@ -276,6 +281,7 @@ impl fmt::Display for Entry {
                 write!(f, "Renewal of {} at {}", renewal.member, renewal.sequence)
             }
             Body::Actor(actor) => write!(f, "{actor:?}"),
+            Body::Note(note) => write!(f, "{note:?}"),
             Body::LargeViews => write!(f, "LargeViews"),
             Body::Lapse { lapse, .. } => write!(f, "Lapse of {} at {}", lapse.member, lapse.sequence),
         }

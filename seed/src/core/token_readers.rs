@@ -1,13 +1,15 @@
 //! The tokens with which non-members have read from this seed.
 //!
-//! A read is not an entry, so the registry does not know a token that is used only for reads. This record is in memory, and
-//! differs between the seeds.
+//! A read is not an entry, so this record is in memory and differs between the seeds. Only a token that names its holder
+//! also reaches the registry, through a note.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::message::Note;
 use coterie_common::{
-    Amounts, PublicKey, Restriction, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
+    Amounts, Instant, PublicKey, Restriction, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
 };
 
 /// The number of tokens in the record. Beyond it, the seed forgets the token with the oldest read.
@@ -20,6 +22,8 @@ struct TokenReader {
     uses: u32,
     restriction: Option<Arc<Restriction>>,
     last_read: Timestamp,
+    /// When to submit a note if the registry lacks the token. It is `Instant::NEVER` if the token names no holder.
+    note_at: Instant,
 }
 
 /// The verified tokens that non-members have presented.
@@ -30,13 +34,25 @@ impl TokenReaders {
     /// Records a read with `token` at time `now`.
     pub(super) fn record(&mut self, token: &Token, now: Timestamp) {
         let restriction = token.restriction.clone();
-        let reader = TokenReader { signer: token.seed, uses: token.uses, restriction, last_read: now };
-        self.0.insert(token.id(), reader);
+        let note_at = if token.holder().is_some() { Instant::START } else { Instant::NEVER };
+        let reader =
+            TokenReader { signer: token.seed, uses: token.uses, restriction, last_read: now, note_at };
+        self.0.entry(token.id()).or_insert(reader).last_read = now;
         if self.0.len() > TOKENS_KEPT
             && let Some(oldest) = self.0.iter().min_by_key(|(_, reader)| reader.last_read).map(|(id, _)| *id)
         {
             self.0.remove(&oldest);
         }
+    }
+
+    /// Returns the notes that are due. A note is repeated after its timeout while its token `is_missing`.
+    pub(super) fn poll_notes(&mut self, now: Instant, is_missing: impl Fn(TokenId) -> bool) -> Vec<Note> {
+        let due = self.0.iter_mut().filter(|(_, reader)| now >= reader.note_at);
+        due.filter_map(|(id, reader)| {
+            reader.note_at = now + REGISTRATION_TIME_MAX.get();
+            Some(Note::Token(*id, reader.signer, reader.restriction.clone().filter(|_| is_missing(*id))?))
+        })
+        .collect()
     }
 
     /// Adds the record to the registry's `summaries`, and returns them ordered by expiry.

@@ -9,7 +9,7 @@ use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::record::Topic;
-use coterie_common::{Build, Catalog, KnownLeaders, Version};
+use coterie_common::{Build, Catalog, EventLine, KnownLeaders, Rejection, Token, Version};
 use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTopics, follow_seed};
 use tokio::sync::watch;
 
@@ -107,6 +107,16 @@ impl coterie_integrations::NodeApi for SeedApi {
         Box::pin(
             async move { broadcast(&auth, &local, content).await.map_err(|failure| failure.to_string())? },
         )
+    }
+
+    fn check_token(&self, token: Token) -> Option<NodeFuture<Result<(), Rejection>>> {
+        let handle = self.handle.clone();
+        Some(Box::pin(async move { handle.check_token(token).await }))
+    }
+
+    fn log(&self, line: EventLine) -> NodeFuture<()> {
+        let handle = self.handle.clone();
+        Box::pin(async move { handle.log(line).await })
     }
 
     fn record_denial(&self, denial: Denial) -> NodeFuture<()> {

@@ -199,11 +199,12 @@ impl Node {
         }
         let mut accepting = JoinSet::new();
         for socket in listeners {
-            accepting.spawn(listener::accept_loop(
+            accepting.spawn(listener::accept_and_report(
                 tcp::adopt(socket)?,
                 options.auth.clone(),
                 task_events.0.clone(),
                 TaskEvent::Accepted,
+                Some(TaskEvent::Denied),
             ));
         }
         Ok(Node {

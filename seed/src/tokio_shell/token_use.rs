@@ -47,6 +47,7 @@ pub fn rights_name(restriction: Option<&Restriction>) -> &'static str {
         None => "unscoped",
         Some(Rights::ReadOnly) => "read-only",
         Some(Rights::Scoped(_)) => "scoped",
+        Some(Rights::Operator(_)) => "operator",
     }
 }
 

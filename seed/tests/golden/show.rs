@@ -139,6 +139,7 @@ fn show_joiner(joiner: &Joiner) -> String {
 fn show_forwarded(forwarded: &ForwardedRequest) -> String {
     match forwarded {
         ForwardedRequest::Register(joiner) => format!("register {}", show_joiner(joiner)),
+        ForwardedRequest::Note(_) => "note".to_owned(),
         ForwardedRequest::LargeViews => "large-views".to_owned(),
         ForwardedRequest::Upgrade(version) => format!("upgrade {version}"),
         ForwardedRequest::Revoke(revocation) => format!("revoke {:?}", revocation.revoked),
@@ -296,6 +297,7 @@ pub(super) fn show_entry(entry: &Entry) -> String {
         | Body::Lease(_)
         | Body::Renewal { .. }
         | Body::Actor(_)
+        | Body::Note(_)
         | Body::LargeViews
         | Body::Upgrade(_) => entry.to_string(),
         Body::Deaths(verdicts) => {

@@ -180,10 +180,17 @@ fn read_stored(name: &str) -> String {
 
 #[test]
 fn entry_encoding_is_unchanged() {
-    let released =
-        ["entries.txt", "entries-2.txt", "entries-3.txt", "entries-4.txt", "entries-5.txt", "entries-6.txt"]
-            .map(read_stored)
-            .concat();
+    let released = [
+        "entries.txt",
+        "entries-2.txt",
+        "entries-3.txt",
+        "entries-4.txt",
+        "entries-5.txt",
+        "entries-6.txt",
+        "entries-7.txt",
+    ]
+    .map(read_stored)
+    .concat();
     let entries = [
         entries(),
         second_version_entries(),
@@ -191,6 +198,7 @@ fn entry_encoding_is_unchanged() {
         fourth_version_entries(),
         fifth_version_entries(),
         sixth_version_entries(),
+        vec![Entry::new(Body::Note(Box::new(coterie_common::message::Note::Backup(Actor::default()))))],
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());

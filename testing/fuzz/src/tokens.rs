@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::limits::SCOPE_BYTES_MAX;
 use coterie_common::log_event::{hex, unhex};
-use coterie_common::{Restriction, Rights, SecretKey, Timestamp, Token};
+use coterie_common::{OperatorRights, Restriction, Rights, SecretKey, Timestamp, Token};
 
 use crate::scopes;
 use crate::stream::Stream;
@@ -59,7 +59,14 @@ fn signed(stream: &mut Stream<'_>) -> Token {
 pub(crate) fn restriction(stream: &mut Stream<'_>) -> Option<Restriction> {
     let rights = match stream.below(8) {
         0 => return None,
-        1 => Rights::ReadOnly,
+        1 => match stream.below(8) {
+            0..4 => Rights::ReadOnly,
+            bits => Rights::Operator(OperatorRights {
+                may_back_up: bits & 1 != 0,
+                may_drain: bits & 2 != 0,
+                team: (stream.below(2) == 0).then(|| scopes::word(stream)),
+            }),
+        },
         _ => Rights::Scoped(Arc::new(scopes::scope(stream))),
     };
     Some(Restriction { name: (stream.below(2) == 0).then(|| scopes::word(stream)), rights })
@@ -81,6 +88,7 @@ fn check_binary(bytes: &[u8]) -> Option<Token> {
     // Only the text form checks the restriction. The seeds check that of a decoded token.
     let is_valid = token.restriction.as_ref().is_none_or(|restriction| restriction.check().is_ok());
     assert_eq!(parsed.as_ref(), is_valid.then_some(&token));
+    assert!(token.operator().is_none() || !token.can_join());
     assert!(!is_valid || canonical.len() <= HEAD_BYTES_MAX + SCOPE_BYTES_MAX);
     Some(token)
 }

@@ -10,7 +10,8 @@ use crate::clock::Clock;
 use crate::limits::TRANSFER_PAUSE_MAX;
 use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::message::{
-    Capacity, CloseReason, Credentials, Failures, Outages, SeedStatus, SessionMessage, SilenceMessage,
+    Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
+    SessionMessage, SilenceMessage,
 };
 use crate::net::Failure;
 use crate::net::connection;
@@ -202,8 +203,13 @@ impl Observer {
                 ConnectionEvent::Drained => continue,
                 ConnectionEvent::Ended(reason) => match self.token_version {
                     Some(version) => format!(
-                        "closed the connection, because a scoped or read-only token needs a seed that supports \
-                         cluster version {version}; install a newer release on the seed"
+                        "closed the connection, because {} needs a seed that supports cluster version {version}; \
+                         install a newer release on the seed",
+                        if version < Version::SEVENTH {
+                            "a scoped or read-only token"
+                        } else {
+                            "an operator's token"
+                        }
                     ),
                     None => reason.unwrap_or_else(|| "closed the connection".to_owned()),
                 },
@@ -306,6 +312,18 @@ impl Observer {
             _ => None,
         };
         self.request(SessionMessage::Silence(SilenceMessage::TolerancesRequest(member)), is_answer).await
+    }
+
+    /// Requests the causes of the current drains, as [`pause_tolerances`](Self::pause_tolerances) requests those.
+    pub async fn drains(&mut self) -> Result<BTreeMap<MemberId, DrainCause>, Failure> {
+        if !self.supports(Version::SEVENTH) {
+            return Ok(BTreeMap::new());
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Operator(OperatorMessage::Drains(all)) => Some(all),
+            _ => None,
+        };
+        self.request(SessionMessage::Operator(OperatorMessage::DrainsRequest), is_answer).await
     }
 
     /// Requests the seed's status and events of the history. There are none below cluster version 6.

@@ -244,11 +244,7 @@ impl Authenticator {
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => true,
         };
-        if is_authentic {
-            Ok(message)
-        } else {
-            Err("claimed an identity that does not match its TLS key".to_owned())
-        }
+        if is_authentic { Ok(message) } else { Err(crate::denials::WRONG_KEY.to_owned()) }
     }
 }
 

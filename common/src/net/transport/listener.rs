@@ -16,6 +16,7 @@ use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
 use crate::Address;
 use crate::clock::Clock;
+use crate::denials::Denial;
 use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
 use crate::net::lock;
 use crate::net::platform::{descriptor_limit, is_own_shortage};
@@ -76,6 +77,17 @@ pub async fn accept_loop<A>(
     arrivals: mpsc::Sender<A>,
     arrival: fn(Stream) -> A,
 ) {
+    accept_and_report(listener, auth, arrivals, arrival, None).await;
+}
+
+/// Like [`accept_loop`]. Also sends each refused handshake to `arrivals`, wrapped by `denied`.
+pub async fn accept_and_report<A>(
+    listener: TcpListener,
+    auth: Authenticator,
+    arrivals: mpsc::Sender<A>,
+    arrival: fn(Stream) -> A,
+    denied: Option<fn(Denial) -> A>,
+) {
     let mut handshakes = JoinSet::new();
     let mut pending = VecDeque::new();
     let clock = Clock::start();
@@ -84,13 +96,12 @@ pub async fn accept_loop<A>(
         let arrived = tokio::select! {
             biased;
             Some(done) = handshakes.join_next() => match done {
-                Ok((_, Ok(Ok(stream)))) => Some(stream),
-                Ok((Some(remote), Ok(Err(error)))) => {
-                    if let Some(cause) = handshake_mistake(&error) {
-                        warnings.report(clock.now(), &Address::to_string(&remote), &cause);
-                    }
-                    None
-                }
+                Ok((_, Ok(Ok(stream)))) => Some(arrival(stream)),
+                Ok((Some(remote), Ok(Err(error)))) => handshake_mistake(&error).and_then(|cause| {
+                    let remote = Address::to_string(&remote);
+                    warnings.report(clock.now(), &remote, &cause);
+                    Some(denied?(Denial::of_connection(remote, cause)))
+                }),
                 // The handshake timed out or was evicted, or the connection had already ended.
                 Ok(_) | Err(_) => None,
             },
@@ -103,11 +114,11 @@ pub async fn accept_loop<A>(
                 pending.push_back((remote.map(Address::ip), handshake));
                 None
             } else {
-                Some(stream.into())
+                Some(arrival(stream.into()))
             },
         };
-        if let Some(stream) = arrived {
-            let _ = arrivals.send(arrival(stream)).await;
+        if let Some(event) = arrived {
+            let _ = arrivals.send(event).await;
         }
         pending.retain(|(_, handshake)| !handshake.is_finished());
         if pending.len() > HANDSHAKES_MAX {

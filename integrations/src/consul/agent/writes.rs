@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use coterie_common::limits::DRAIN_REASON_BYTES_MAX;
-use coterie_common::message::MemberChange;
+use coterie_common::message::{DrainCause, MemberChange};
 use coterie_common::{Health, RejectReason};
 
 use super::definitions::{parse_report, parse_service, parse_single_check};
@@ -207,6 +207,7 @@ pub(super) async fn node_maintenance(
 }
 
 async fn drain_node(state: &ConsulState, reason: Option<String>, claim: String) -> Written {
+    let claim = DrainCause::claim(&claim, reason.as_deref().unwrap_or_default());
     let committed = state.http.node.change_member(MemberChange::Draining(reason.is_some()), claim);
     let (committed, store) = (committed.ok_or_else(not_a_peer)?, store(state)?);
     // The drain continues if the client disconnects, so it must be saved then too.

@@ -45,9 +45,12 @@ const explain = (detail) => {
       ? 'For this action, enter the token from the file that --http-token names.'
       : 'For this action, start the node with --http-token.'}`;
   }
-  if (!isAccepted) return 'This node accepts no token. Start it with --http-token.';
-  if (token) return 'The node rejected the token.';
-  return `Enter the token from the file that ${detail.includes('--http-read-token') ? '--http-read-token' : '--http-token'} names.`;
+  const acceptsNamed = detail.includes('accepts a named read-only token');
+  if (!isAccepted && !acceptsNamed) return 'This node accepts no token. Start it with --http-token.';
+  if (token) return detail.includes('--http-') ? 'The node rejected the token.' : `The node rejected the token: ${detail}.`;
+  if (!isAccepted) return 'Enter your named read-only token.';
+  const option = detail.includes('--http-read-token') ? '--http-read-token' : '--http-token';
+  return `Enter the token from the file that ${option} names.${acceptsNamed ? ' Your named read-only token works too.' : ''}`;
 };
 
 const promptForToken = (detail) => {

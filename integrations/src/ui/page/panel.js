@@ -173,7 +173,7 @@ export class Panel {
       const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
       const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
       const version = describeBuild(this.#cluster.builds.get(life.incarnation));
-      const services = past ? '' : showServices(life);
+      const services = past ? '' : showServices(life, this.#cluster.seeds?.drains?.[name]);
       return { key: name, cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
     };
     // Nodes with a different view come first, so that the row limit does not hide them.

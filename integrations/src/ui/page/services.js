@@ -28,7 +28,7 @@ const ownAddress = ({ host, port }, member) => {
 const showId = ({ service, id }) => (id === service ? [] : [' (', make('bdi', {}, id), ')']);
 
 /** Returns a list of a member's instances with their health, or an empty string if there is nothing to show. */
-export const showServices = (member) => {
+export const showServices = (member, drain) => {
   const { draining = false } = member;
   const item = (className, ...parts) => make('p', { className }, ...parts);
   const all = instancesOf(member);
@@ -41,7 +41,7 @@ export const showServices = (member) => {
     return item(state, linkTo('services', instance.service), place, ...showId(instance), ` ${state}`);
   });
   if (all.length > shown.length) items.push(item('quiet', `and ${all.length - shown.length} more`));
-  if (draining) items.unshift(item('draining', 'draining'));
+  if (draining) items.unshift(item('draining', drain?.reason ? `draining: ${drain.reason}` : 'draining'));
   return items.length === 0 ? '' : make('div', {}, ...items);
 };
 

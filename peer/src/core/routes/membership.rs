@@ -186,13 +186,13 @@ impl Peer {
             self.overlay.choose_neighbours(&mut self.cx, &self.membership, is_excluded);
         }
         if let Some((turn, update)) = self.membership.poll_tag_update(self.cx.now) {
-            self.send_to_open_seeds(turn, OwnAction::Update(update));
+            self.send_to_open_seeds(turn, OwnAction::Update(update), self.tag_claims.clone());
         }
         match self.membership.poll_leave(self.cx.now) {
             LeaveAction::Nothing => {}
             LeaveAction::Send { attempt: turn } => {
                 let Some(member) = self.membership.id() else { panic!("a leaving peer has no member ID") };
-                self.send_to_open_seeds(turn, OwnAction::Leave(member));
+                self.send_to_open_seeds(turn, OwnAction::Leave(member), Claims::default());
             }
             LeaveAction::GiveUp => self.finish(),
         }
@@ -302,9 +302,9 @@ impl Peer {
     }
 
     /// Sends a leave or tag request. If no session is open, this attempt is lost and the caller retries or times out.
-    fn send_to_open_seeds(&mut self, attempt: usize, action: OwnAction) {
+    fn send_to_open_seeds(&mut self, attempt: usize, action: OwnAction, claims: Claims) {
         let open: Vec<SeedSlot> = self.seeds.open().collect();
-        self.send_own_request(&open, attempt, action, Claims::default());
+        self.send_own_request(&open, attempt, action, claims);
     }
 
     /// Shuts down gracefully. Closes each link with a reason first, so that no neighbour suspects this peer.

@@ -22,6 +22,7 @@ mod token;
 mod tolerance;
 
 use bytes::Bytes;
+use coterie_common::history::Claims;
 use coterie_common::message::{Cause, CloseReason, SessionMessage};
 use coterie_common::{EventLine, MemberId};
 
@@ -112,7 +113,8 @@ impl Peer {
                     self.suspect(member, Cause::Complaint);
                 }
             }
-            Input::SetTags(tags) => self.set_tags(tags),
+            Input::SetTags(tags) => self.set_tags(tags, Claims::default()),
+            Input::SetTagsOnRequest(tags, claims) => self.set_tags(tags, claims),
             Input::SetServices(advertisement, notes) => {
                 if !advertisement.is_draining {
                     self.elections.resume();
@@ -125,7 +127,9 @@ impl Peer {
                 self.instances.set(instances);
             }
             Input::ExplainCampaign(id, text) => self.elections.explain(id, text),
-            Input::PauseCampaigns if self.services.is_draining() => self.elections.pause(),
+            Input::PauseCampaigns if self.services.is_draining() => {
+                self.elections.pause(self.services.with_drain_cause("an operator has drained it"));
+            }
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),
             Input::Resign(id) => self.elections.resign(&mut self.cx, id),

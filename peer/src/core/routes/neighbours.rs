@@ -224,7 +224,13 @@ impl Peer {
                 None => self.cx.count(Counter::FramesOutOfPlace),
             },
             // The shell serves an operator's requests, because it knows the connection's origin.
-            (LinkMessage::ChangeRequest(_) | LinkMessage::ChangeResult(_) | LinkMessage::Campaigns(_), _)
+            (
+                LinkMessage::ChangeRequest(_)
+                | LinkMessage::Change(_)
+                | LinkMessage::ChangeResult(_)
+                | LinkMessage::Campaigns(_),
+                _,
+            )
             | (LinkMessage::Recent(_) | LinkMessage::Want(_) | LinkMessage::Sync(_), None)
             | (LinkMessage::Hello { .. } | LinkMessage::RoundTrip(_), _) => {
                 self.cx.count(Counter::FramesOutOfPlace);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coterie_common::history::Claims;
 use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::{RejectReason, Rejection, Scope, Tags, tag_bytes};
 
@@ -39,9 +40,12 @@ impl Peer {
     }
 
     /// Replaces the desired tags, unless the scope forbids them. They would also make the next join fail.
-    pub(super) fn set_tags(&mut self, tags: Tags) {
+    pub(super) fn set_tags(&mut self, tags: Tags, claims: Claims) {
         match self.complete_tags(&tags) {
-            Ok(_) => self.membership.set_tags(self.cx.now, tags),
+            Ok(_) => {
+                self.tag_claims = claims;
+                self.membership.set_tags(self.cx.now, tags);
+            }
             Err(rejection) => self.cx.emit(Effect::TagsRejected { tags, reason: rejection.to_string() }),
         }
     }

@@ -239,6 +239,7 @@ impl Peer {
             | SessionMessage::ShardGroups(_)
             | SessionMessage::History(_)
             | SessionMessage::State(_)
+            | SessionMessage::Operator(_)
             | SessionMessage::Silence(SilenceMessage::TolerancesRequest(_) | SilenceMessage::Tolerances(_))
             | SessionMessage::SeedsRequest
             | SessionMessage::Transfer(

@@ -109,8 +109,12 @@ impl Peer {
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
         {
-            let cause = if self.stop_deadline.is_some() { "it is stopping" } else { "it is draining" };
-            let claims = if hands_over { Claims::single(Claims::MEMBER, cause) } else { Claims::default() };
+            let cause = if self.stop_deadline.is_some() {
+                "it is stopping".to_owned()
+            } else {
+                self.services.with_drain_cause("it is draining")
+            };
+            let claims = if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
             self.send_own_request(&seeds, attempt, OwnAction::Record(update), claims);
         }
     }

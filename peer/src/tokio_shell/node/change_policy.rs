@@ -1,4 +1,7 @@
-//! The settings that limit an operator's changes to this peer.
+//! The settings that limit an operator's changes to this peer, and the store that keeps a drain.
+
+use std::fmt::Debug;
+use std::pin::Pin;
 
 /// The hosts from which a peer accepts changes on its cluster port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,4 +22,13 @@ pub(crate) enum ChangeSource {
 pub(crate) struct ChangePolicy {
     pub(crate) source: ChangeSource,
     pub(crate) allows_tags: bool,
+}
+
+/// The end of a write. The error says why a restart would undo the change.
+pub(crate) type Saving<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+
+/// Keeps a drain over a restart. Only the `peer` program has one.
+pub(crate) trait DrainStore: Debug + Send + Sync {
+    /// Saves the drain with its reason, or its end if that is `None`.
+    fn save(&self, reason: Option<String>, resigns: bool) -> Saving<'_>;
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use coterie_common::denials::{Denial, WRONG_KEY};
 use coterie_common::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
@@ -186,7 +187,12 @@ impl Node {
             ConnectionEvent::Message {
                 message: Message::Link(LinkMessage::ChangeRequest(change)), ..
             } if !self.core.has_link_on(id) => {
-                self.handle_change_request(id, change);
+                self.handle_change_request(id, change.into());
+            }
+            ConnectionEvent::Message { message: Message::Link(LinkMessage::Change(message)), .. }
+                if !self.core.has_link_on(id) =>
+            {
+                self.handle_change_message(id, message);
             }
             ConnectionEvent::Message { wire, message } => {
                 connection.wire = wire;
@@ -212,6 +218,9 @@ impl Node {
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     self.connection_warnings.report(self.clock.now(), &remote, &error);
+                    if error == WRONG_KEY {
+                        self.record_denial(Denial::of_connection(remote, error));
+                    }
                 }
                 self.step(if has_timed_out {
                     Input::ConnectionTimedOut { connection: id }

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use coterie_common::denials::Denial;
+use coterie_common::history::Claims;
 use coterie_common::message::TagEdits;
 use coterie_common::{EventLine, Rejection, Scope, Tags};
 use tokio::sync::oneshot;
 
-use super::change_policy::ChangePolicy;
+use super::change_policy::{ChangePolicy, DrainStore};
 
 /// A request to the node's task about the peer's own state.
 #[derive(Debug)]
 pub(super) enum OwnEvent {
     Read(oneshot::Sender<OwnState>),
     /// Edits the desired tags. The reply has the edits that undo this.
-    EditTags(TagEdits, oneshot::Sender<Result<TagEdits, Rejection>>),
+    EditTags(TagEdits, Claims, oneshot::Sender<Result<TagEdits, Rejection>>),
     /// Replaces the desired tags. The reply also has those that the token fixes.
     ReplaceTags(Tags, oneshot::Sender<Result<Tags, Rejection>>),
     ReadScope(oneshot::Sender<Option<Arc<Scope>>>),
@@ -24,6 +25,8 @@ pub(super) enum OwnEvent {
     Denied(Denial),
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a choice"))]
     SetPolicy(ChangePolicy),
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the `peer` program has a file"))]
+    SetDrainStore(Arc<dyn DrainStore>),
 }
 
 /// A snapshot of the peer's own state.

@@ -6,14 +6,14 @@ use std::time::Duration;
 use coterie_common::denials::Denial;
 use coterie_common::history::Claims;
 use coterie_common::limits::TAG_BYTES_MAX;
-use coterie_common::message::{MemberChange, TagEdits};
+use coterie_common::message::{DrainCause, MemberChange, TagEdits};
 use coterie_common::{EventLine, RejectReason, Rejection, Scope, ServiceError, Tags, tag_bytes};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 #[cfg(feature = "cli")]
-use super::change_policy::ChangePolicy;
+use super::change_policy::{ChangePolicy, DrainStore};
 use super::own_event::{OwnEvent, OwnState};
 use super::{Handle, Node, NodeEvent, PeerEvent};
 use crate::core::{Counter, Input};
@@ -36,11 +36,11 @@ impl Node {
                     committed_tags: own.map(|own| own.tags.clone()),
                 });
             }
-            OwnEvent::EditTags(edits, reply) => {
-                let _ = reply.send(self.edit_tags(edits));
+            OwnEvent::EditTags(edits, claims, reply) => {
+                let _ = reply.send(self.edit_tags(edits, claims));
             }
             OwnEvent::ReplaceTags(tags, reply) => {
-                let _ = reply.send(self.replace_tags(tags));
+                let _ = reply.send(self.replace_tags(tags, Claims::default()));
             }
             OwnEvent::ReadScope(reply) => {
                 let _ = reply.send(self.core.scope().cloned());
@@ -59,6 +59,7 @@ impl Node {
             OwnEvent::Log(line) => self.event_log.log(&line),
             OwnEvent::Denied(denial) => self.record_denial(denial),
             OwnEvent::SetPolicy(policy) => self.operators.policy = policy,
+            OwnEvent::SetDrainStore(store) => self.operators.store = Some(store),
         }
     }
 
@@ -73,15 +74,15 @@ impl Node {
         self.core.scope_of_tags().map_or_else(|| requested.clone(), |scope| scope.with_fixed_tags(requested))
     }
 
-    fn replace_tags(&mut self, tags: Tags) -> Result<Tags, Rejection> {
+    fn replace_tags(&mut self, tags: Tags, claims: Claims) -> Result<Tags, Rejection> {
         let completed = self.core.complete_tags(&tags);
         // The core logs a refusal, and then keeps its tags.
-        self.step(Input::SetTags(tags));
+        self.step(Input::SetTagsOnRequest(tags, claims));
         completed
     }
 
     /// Edits the desired tags. Returns the edits that undo this.
-    fn edit_tags(&mut self, edits: TagEdits) -> Result<TagEdits, Rejection> {
+    fn edit_tags(&mut self, edits: TagEdits, claims: Claims) -> Result<TagEdits, Rejection> {
         if let Some(scope) = self.core.scope_of_tags() {
             // The core would add a removed fixed tag again without an error.
             let mut kept = scope.fixed_tags.clone();
@@ -108,7 +109,7 @@ impl Node {
             // An edit may repeat a fixed tag, but the undo must not remove it.
             undo.retain(|key, _| !scope.fixed_tags.contains_key(key));
         }
-        self.replace_tags(tags).map(|_| undo)
+        self.replace_tags(tags, claims).map(|_| undo)
     }
 }
 
@@ -126,6 +127,11 @@ impl Handle {
             let events = self.node_events.clone();
             tokio::spawn(async move { drop(events.send(error.into_inner()).await) });
         }
+    }
+
+    /// Sets the store that keeps an operator's drain over a restart.
+    pub(crate) async fn set_drain_store(&self, store: Arc<dyn DrainStore>) {
+        let _ = self.node_events.send(NodeEvent::Own(OwnEvent::SetDrainStore(store))).await;
     }
 
     /// Sets which changes the peer accepts on its cluster port.
@@ -169,7 +175,7 @@ impl Handle {
         requester: &str,
         claim: String,
     ) -> Result<(), Rejection> {
-        let line = EventLine::new("CHANGE_REQUEST").with("change", name_of(&change)).with("from", requester);
+        let line = EventLine::new("CHANGE_REQUEST").with("change", change.name()).with("from", requester);
         self.log(line.with("claim", claim.as_str())).await;
         let committed = async {
             match change {
@@ -184,7 +190,9 @@ impl Handle {
                     });
                     task.await.map_err(|_| stopping())?
                 }
-                MemberChange::Tags(edits) => self.commit_tags(edits).await,
+                MemberChange::Tags(edits) => {
+                    self.commit_tags(edits, Claims::single(Claims::MEMBER, &claim)).await
+                }
             }
         };
         timeout(COMMIT_TIME_MAX, committed).await.unwrap_or_else(|_| {
@@ -202,7 +210,10 @@ impl Handle {
         let mut was_draining = false;
         let replaced = services.update_with_notes(|own, notes| {
             was_draining = std::mem::replace(&mut own.is_draining, is_draining);
-            notes.claims.set(Claims::MEMBER, claim);
+            // A repeated request replaces the cause only if it gives a reason.
+            if was_draining != is_draining || DrainCause::reason_in(claim).is_some() {
+                notes.claims.set(Claims::MEMBER, claim);
+            }
         });
         replaced.map_err(rejection)?;
         if let Err(error) = services.committed().await {
@@ -213,13 +224,13 @@ impl Handle {
         if services.desired().is_draining == is_draining { Ok(()) } else { Err(superseded()) }
     }
 
-    async fn commit_tags(&self, edits: TagEdits) -> Result<(), Rejection> {
+    async fn commit_tags(&self, edits: TagEdits, claims: Claims) -> Result<(), Rejection> {
         if edits.contains_key("") {
             return Err(Rejection::new(RejectReason::BadRequest, "the key of a tag must not be empty"));
         }
         let is_edited = |tags: &Tags| edits.iter().all(|(key, value)| tags.get(key) == value.as_ref());
         let mut events = self.subscribe();
-        let undo = self.request_own(|reply| OwnEvent::EditTags(edits.clone(), reply)).await??;
+        let undo = self.request_own(|reply| OwnEvent::EditTags(edits.clone(), claims, reply)).await??;
         loop {
             let state = self.request_own(OwnEvent::Read).await?;
             if state.committed_tags.as_ref().is_some_and(is_edited) {
@@ -233,7 +244,8 @@ impl Handle {
                     if is_edited(&tags) && tags == state.desired_tags =>
                 {
                     // Otherwise every later edit, and the next join, would include the rejected tags.
-                    let _ = self.request_own(|reply| OwnEvent::EditTags(undo, reply)).await;
+                    let _ =
+                        self.request_own(|reply| OwnEvent::EditTags(undo, Claims::default(), reply)).await;
                     let detail = format!("the seeds rejected the tags: {reason}");
                     return Err(Rejection::new(RejectReason::Limit, detail));
                 }
@@ -250,16 +262,6 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         self.node_events.send(NodeEvent::Own(event(reply))).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())
-    }
-}
-
-/// Returns the name of `change` in the event log.
-pub(super) fn name_of(change: &MemberChange) -> &'static str {
-    match change {
-        MemberChange::Draining(true) | MemberChange::Drain { resigns: false } => "drain",
-        MemberChange::Drain { resigns: true } => "drain_and_resign",
-        MemberChange::Draining(false) => "undo_drain",
-        MemberChange::Tags(_) => "tags",
     }
 }
 

@@ -116,7 +116,7 @@ impl Services {
             advertisement.check()?;
             check_ids(&advertisement, &desired.instances)?;
             notes.reasons.retain(|name, _| advertisement.services.get(name).is_some_and(|it| !it.is_healthy));
-            if advertisement.is_draining == desired.advertisement.is_draining {
+            if advertisement.is_draining == desired.advertisement.is_draining && notes.claims.is_empty() {
                 notes.claims = desired.notes.claims.clone();
             }
             desired.revisions.advertisement +=

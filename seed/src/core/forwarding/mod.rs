@@ -50,6 +50,8 @@ pub(crate) enum Caller {
     Session(SessionId),
     /// A caller within this process, with the request ID that the shell assigned.
     Local(u64),
+    /// This seed, which needs no answer.
+    Seed,
 }
 
 /// A request that was not answered yet.
@@ -160,7 +162,7 @@ impl Forwarding {
     pub(crate) fn drop_requests_of(&mut self, sessions: &BTreeSet<SessionId>) {
         let is_theirs = |request: &PendingRequest| match request.caller {
             Caller::Session(session) => sessions.contains(&session),
-            Caller::Local(_) => false,
+            Caller::Local(_) | Caller::Seed => false,
         };
         self.pending.retain(|_, request| !is_theirs(request));
         self.answered.retain(|_, (request, _)| !is_theirs(request));

@@ -60,6 +60,7 @@ impl PendingRemovals {
             | Body::Reachability(_)
             | Body::Renewal { .. }
             | Body::Actor(_)
+            | Body::Note(_)
             | Body::Upgrade(_) => {}
         }
     }

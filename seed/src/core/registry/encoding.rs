@@ -24,11 +24,12 @@ use super::stopped_elections::StoppedElections;
 use super::tokens::admissions::Admissions;
 use super::tokens::bars::Bars;
 use super::tokens::known_tokens::KnownTokens;
+use super::tokens::operators::NamedTokens;
 use super::tokens::renewed_tokens::RenewedTokens;
 use super::tokens::reusable::ReusableTokens;
 use super::tombstones::Tombstones;
 use super::voters::Voters;
-use super::{Death, Marks, Registry};
+use super::{Death, Marks, Registry, drains};
 
 /// The name of an empty section that exists only if large views are enabled.
 const LARGE_VIEWS: &str = "large views";
@@ -96,6 +97,8 @@ impl Serialize for Registry {
             services,
             records,
             marks,
+            drains,
+            named_tokens,
             history,
             predecessors,
             applied,
@@ -137,6 +140,8 @@ impl Serialize for Registry {
                     .into_iter()
                     .chain([(KnownTokens::SECTION.to_owned(), to_bytes(known_tokens))])
                     .chain(section(Marks::SECTION, marks))
+                    .chain(section(drains::SECTION, drains))
+                    .chain(section(NamedTokens::SECTION, named_tokens))
                     .chain(section(History::SECTION, history))
                     .chain(section(StoppedElections::SECTION, &elections.stopped))
                     .chain(renewed_tokens.section())
@@ -221,6 +226,9 @@ impl<'de> Deserialize<'de> for Registry {
                     known_tokens,
                     marks,
                     history,
+                    drains: take_section(&mut sections, drains::SECTION).map_err(D::Error::custom)?,
+                    named_tokens: take_section(&mut sections, NamedTokens::SECTION)
+                        .map_err(D::Error::custom)?,
                     records: Records::from_sections(sections).map_err(D::Error::custom)?,
                     renewed_tokens,
                     ..base

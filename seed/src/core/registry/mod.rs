@@ -13,6 +13,7 @@
 
 mod capacity;
 mod check;
+mod drains;
 mod elections;
 mod encoding;
 mod history;
@@ -41,8 +42,8 @@ use std::time::Duration;
 
 use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
 use coterie_common::message::{
-    BallotId, ClusterId, Joiner, Lapse, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord, Subject,
-    TagUpdate, Vote,
+    BallotId, ClusterId, DrainCause, Joiner, Lapse, Note, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord,
+    Subject, TagUpdate, Vote,
 };
 use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
@@ -97,12 +98,14 @@ pub struct Registry {
     services: Services,
     records: Records,
     marks: Marks,
+    drains: BTreeMap<MemberId, DrainCause>,
     history: history::History,
     ended: Tombstones,
     admissions: Admissions,
     reusable_tokens: ReusableTokens,
     bars: Bars,
     known_tokens: KnownTokens,
+    named_tokens: tokens::operators::NamedTokens,
     renewed_tokens: tokens::renewed_tokens::RenewedTokens,
     /// The revocations that lack a majority, each with the seeds that support it, oldest first.
     revocations: VecDeque<(Revoked, BTreeSet<SeedId>)>,
@@ -154,7 +157,11 @@ impl Registry {
             Body::Join { ballot, joiner, replaces, votes } => {
                 self.join(index, *ballot, joiner, *replaces, votes, &mut changes)
             }
-            Body::Own(request) => self.apply_own_request(index, request, &mut changes),
+            Body::Own(request) => {
+                let applied = self.apply_own_request(index, request, &mut changes);
+                self.record_drain(request, entry.at);
+                applied
+            }
             Body::Renewal { renewal, votes } => self.apply_renewal(renewal, votes),
             Body::Deaths(records) => self.apply_deaths(index, records, &mut changes),
             Body::LargeViews => {
@@ -162,6 +169,12 @@ impl Registry {
                 Applied::Upgraded
             }
             Body::Actor(_) => Applied::Updated,
+            Body::Note(note) => {
+                if let Note::Token(id, signer, restriction) = &**note {
+                    self.named_tokens.insert(*id, *signer, restriction);
+                }
+                Applied::Updated
+            }
             Body::Lease(time) => self.voters.record_lease(*time),
             Body::Lapse { ballot, lapse, votes } => self.apply_lapse(index, *ballot, *lapse, votes),
             Body::Reachability(records) => self.apply_reachability(index, records, &mut changes),
@@ -415,6 +428,7 @@ impl Registry {
         self.view_size.remove(&member);
         self.ended.add(&member, epoch, ending);
         self.marks.remove_member(member.id);
+        self.drains.remove(&member.id);
         self.reusable_tokens.remove_member(epoch.0, address);
         self.renewed_tokens.remove_member(epoch.0, address);
         Some(member.id)

@@ -46,6 +46,7 @@ impl SeedSet<'_> {
             | Body::LargeViews
             | Body::Renewal { .. }
             | Body::Actor(_)
+            | Body::Note(_)
             | Body::Lapse { .. }
             | Body::Reachability(_)
             | Body::Upgrade(_) => None,

@@ -6,6 +6,7 @@
 pub(super) mod admissions;
 pub(super) mod bars;
 pub(super) mod known_tokens;
+pub(super) mod operators;
 mod renewals;
 pub(super) mod renewed_tokens;
 pub(super) mod reusable;
@@ -69,9 +70,9 @@ impl Registry {
             _ if self.is_member_key(key, pass) => Ok(()),
             Some(token) => self.admissions.check_valid(&self.seeds, token, now).or_else(|rejection| {
                 let id = token.id();
-                // The client has not proved the address. A read-only token has admitted none.
+                // The client has not proved the address. Only a join token can have admitted it.
                 let is_known =
-                    !token.is_read_only() && pass.member.is_some_and(|address| self.readmits(id, address));
+                    token.can_join() && pass.member.is_some_and(|address| self.readmits(id, address));
                 if is_known && !self.admissions.is_revoked(id) { Ok(()) } else { Err(rejection) }
             }),
             None => reject("the client is not a member and has no token"),
@@ -101,10 +102,11 @@ impl Registry {
         (tokens.len(), tokens.iter().filter(|token| self.admissions.is_revoked(**token)).count())
     }
 
-    /// Returns the tokens that have admitted a member, readmit one or are revoked, ordered by expiry.
+    /// Returns the tokens that have admitted a member, readmit one, name a holder or are revoked, ordered by expiry.
     pub fn tokens(&self) -> Vec<TokenSummary> {
         let mut ids = self.reusable_tokens.tokens();
         ids.extend(self.admissions.tokens().chain(self.known_tokens.ids()).chain(self.renewed_tokens.ids()));
+        ids.extend(self.named_tokens.0.keys());
         // An address may have had several tokens. Later entries name the current one, and overwrite the earlier ones.
         let counted = self.admissions.addresses().filter(|(address, _)| self.at(*address).is_some());
         let recorded = self.reusable_tokens.members().iter().chain(self.known_tokens.members());
@@ -122,6 +124,8 @@ impl Registry {
         let summary = |id| {
             let known = self.known_tokens.get(id).map(|it| (it.signer, it.uses, &it.restriction));
             let known = known.or(self.renewed_tokens.get(id).map(|it| (it.signer, it.uses, &it.restriction)));
+            let named = self.named_tokens.0.get(&id).map(|(signer, it)| (*signer, Some(it.clone())));
+            let known = known.or(named.as_ref().map(|(signer, it)| (*signer, Token::REUSABLE, it)));
             let is_counted = known.is_some_and(|(_, uses, _)| uses != Token::REUSABLE);
             TokenSummary {
                 id,

@@ -1,6 +1,6 @@
 //! Routes for backups, and for the first joins after a restore.
 
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{Note, SessionMessage};
 use coterie_common::{Address, Incarnation, MemberId, RejectReason, Rejection};
 
 use crate::core::Seed;
@@ -16,7 +16,15 @@ impl Seed {
         } else if linearizable {
             self.begin_read(id, Query::Backup);
         } else {
-            self.sessions.send_backup(&mut self.cx, &self.registry, id);
+            self.send_backup(id);
+        }
+    }
+
+    /// The backup does not wait for its note, because it must also work while the seeds cannot write.
+    pub(super) fn send_backup(&mut self, id: SessionId) {
+        self.sessions.send_backup(&mut self.cx, &self.registry, id);
+        if let Some(actor) = self.sessions.actor(id) {
+            self.submit_note(Note::Backup(actor.clone()));
         }
     }
 

@@ -103,6 +103,7 @@ impl Seed {
             }
             ForwardedRequest::Upgrade(target) => self.open_upgrade(target, request),
             ForwardedRequest::LargeViews => self.open_large_views(request),
+            ForwardedRequest::Note(note) => self.open_note(note, request),
             ForwardedRequest::Report { report, reporter } => {
                 let ended_recently = |member| self.presence.was_recently_removed(member);
                 let now = self.cx.now;

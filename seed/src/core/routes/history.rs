@@ -15,7 +15,9 @@ impl Seed {
         if let Some(reason) = self.unavailable_reason().or((!self.has_caught_up()).then_some(CATCHING_UP)) {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
-        let answer = HistoryMessage::Answer(Box::new(self.registry.history(query)));
+        let mut part = self.registry.history(query);
+        part.events.retain(|(_, event)| event.version() <= self.sessions.version(id));
+        let answer = HistoryMessage::Answer(Box::new(part));
         self.sessions.send(&mut self.cx, id, SessionMessage::History(answer));
     }
 

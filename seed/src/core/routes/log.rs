@@ -95,6 +95,7 @@ impl Seed {
             Body::Reachability(records) => self.handle_reachability_applied(index, records, &outcome.applied),
             Body::Lease(_) | Body::SeedDirectory { .. } | Body::Actor(_) => {}
             body @ Body::Upgrade(_) => self.handle_upgrade_applied(index, body, version_before),
+            body @ Body::Note(_) => self.handle_note_applied(index, body),
             Body::LargeViews => self.handle_large_views_applied(index, had_large_views),
             Body::Own(request) => self.handle_own_request_applied(index, request, outcome.applied),
             Body::Renewal { renewal, .. } => self.handle_renewal_applied(index, renewal, outcome.applied),
@@ -364,7 +365,7 @@ impl Seed {
                     self.open_upgrade(target, request);
                 }
             }
-            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_)) => {
+            body @ (Body::SeedAdd { .. } | Body::SeedRemove(_) | Body::Revoke(_) | Body::Note(_)) => {
                 self.leader.seed_changes.handle_entry_failed(
                     &mut self.cx,
                     &mut self.leader.pending_removals,

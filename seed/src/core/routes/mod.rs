@@ -13,6 +13,8 @@ mod history;
 mod lapse;
 mod lease;
 mod log;
+mod notes;
+mod operators;
 mod outages;
 mod queries;
 mod reachability;
@@ -108,6 +110,7 @@ impl Seed {
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
                 | ForwardedRequest::Upgrade(_)
+                | ForwardedRequest::Note(_)
                 | ForwardedRequest::LargeViews => {
                     let max = coterie_common::limits::FORWARDED_MAX.get();
                     let rejection = Rejection::new(

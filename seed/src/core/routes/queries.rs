@@ -91,8 +91,23 @@ impl Seed {
 
     /// Answers the linearizable reads whose index is applied.
     pub(super) fn answer_reads(&mut self) {
-        for (id, revoked) in self.sessions.answer_reads(&mut self.cx, &self.registry, &self.presence) {
-            self.submit_revocation(id, revoked);
+        for (id, query) in self.sessions.take_due_reads(self.registry.applied()) {
+            match query {
+                Query::Revocation(revoked) => self.submit_revocation(id, revoked),
+                // The session may have closed meanwhile.
+                _ if !self.sessions.contains(id) => {}
+                Query::View => self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id),
+                Query::Backup => self.send_backup(id),
+                Query::Permit(request) => self.send_permit(id, &request.0, &request.1),
+                Query::Member(member) => {
+                    let (epoch, is_member) = (self.registry.epoch(), self.registry.member(member).is_some());
+                    self.sessions.send(
+                        &mut self.cx,
+                        id,
+                        SessionMessage::Confirmed { member, epoch, is_member },
+                    );
+                }
+            }
         }
     }
 

@@ -30,7 +30,8 @@ impl Seed {
             return self.cx.count(Counter::RequestsDropped);
         }
         let version = self.registry.version();
-        if version >= Version::SIXTH {
+        // An older leader could not decode an operator's token.
+        if version >= Version::SIXTH && renewal.token.operator().is_none() {
             if let Some(leader) = self.leadership.leader() {
                 self.send_renewal_message(leader, RenewalBallotMessage::Request(renewal));
             }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
-    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
-    SessionMessage, SilenceMessage, StateMessage, TransferMessage,
+    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, OperatorMessage, Registration,
+    Relay, SessionMessage, SilenceMessage, StateMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -83,6 +83,7 @@ impl Seed {
                 | SessionMessage::ReportsRequest
                 | SessionMessage::ShardGroupsRequest
                 | SessionMessage::TokensRequest
+                | SessionMessage::Operator(OperatorMessage::DrainsRequest)
                 | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
                 | SessionMessage::History(HistoryMessage::Request(_))
                 | SessionMessage::BackupRequest { .. }
@@ -107,6 +108,7 @@ impl Seed {
             SessionMessage::History(HistoryMessage::Request(query)) => {
                 self.registry.history_cost(&query.subject)
             }
+            SessionMessage::Operator(_) => self.registry.drains().len(),
             _ => self.registry.whole_view_cost(),
         };
         let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
@@ -198,6 +200,7 @@ impl Seed {
             }
             SessionMessage::State(StateMessage::Digest { .. }) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
+            SessionMessage::Operator(message) => self.handle_operator_message(id, message),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
@@ -386,6 +389,7 @@ impl Seed {
         let session = match request.caller {
             Caller::Local(request) => return self.cx.emit(Effect::Reply { request, answer }),
             Caller::Session(session) => session,
+            Caller::Seed => return,
         };
         match (request.forwarded, answer) {
             (ForwardedRequest::Register(joiner), Answer::Rejected(rejection)) => {
@@ -443,6 +447,7 @@ impl Seed {
             }
             // Committed changes are pushed to every session, so no separate answer is needed.
             (ForwardedRequest::Report { .. }, Answer::Recorded { .. } | Answer::Admitted { .. })
+            | (ForwardedRequest::Note(_), _)
             | (ForwardedRequest::Register(_), Answer::Recorded { .. }) => {}
         }
     }

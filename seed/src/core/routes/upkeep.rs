@@ -61,6 +61,7 @@ impl Seed {
         self.sessions.poll_relays(&mut self.cx);
         self.push_topics();
         self.release_revocations();
+        self.poll_named_tokens();
         self.poll_resends();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
         let is_active_leader = self.leadership.leads() && self.registry.cluster().is_some();
@@ -107,7 +108,7 @@ impl Seed {
             self.cx.count(Counter::AnswersUnknownHere);
             match request.forwarded {
                 // The request was not rejected, and the view will show the result.
-                ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) => {}
+                ForwardedRequest::Report { .. } | ForwardedRequest::Own(_) | ForwardedRequest::Note(_) => {}
                 ForwardedRequest::Register(_)
                 | ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
@@ -139,6 +140,7 @@ impl Seed {
                 ForwardedRequest::Seeds { .. }
                 | ForwardedRequest::Revoke(_)
                 | ForwardedRequest::Upgrade(_)
+                | ForwardedRequest::Note(_)
                 | ForwardedRequest::LargeViews => {
                     "no leader with a quorum answered within 10 s; the request may still be committed"
                 }

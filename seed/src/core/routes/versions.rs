@@ -3,7 +3,7 @@
 //! The receiving seed and the leader both check an upgrade. The first check also works if the leader is too old to
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
-use coterie_common::message::{Answer, CloseReason, ForwardedRequest, SessionMessage};
+use coterie_common::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
 use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange, Wire};
 
 use crate::core::Seed;
@@ -36,6 +36,10 @@ impl Seed {
         } else if let Err(rejection) = self.leadership.check_upgrade(&self.cx, &self.registry, target) {
             Err(rejection)
         } else {
+            if let Some(actor) = self.sessions.actor(id).filter(|_| self.registry.version() < Version::SIXTH)
+            {
+                self.submit_note(Note::Upgrade(target, actor.clone()));
+            }
             return self.forward(ForwardedRequest::Upgrade(target), Caller::Session(id));
         };
         self.sessions.send(&mut self.cx, id, SessionMessage::Upgraded(answer));

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use coterie_common::knob::Knob;
 use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
-use coterie_common::message::{CloseReason, ClusterId, ContentDigest, Revoked, SessionMessage};
+use coterie_common::message::{CloseReason, ClusterId, ContentDigest, SessionMessage};
 use coterie_common::{
     Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
 };
@@ -55,7 +55,6 @@ use slices::Slices;
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
-use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
 /// The limit on registrations per session and second. A peer needs only one.
@@ -424,7 +423,7 @@ impl Sessions {
     pub(crate) fn poll_reads(&mut self, cx: &mut Context) {
         for (id, query) in self.reads.take_expired(cx.now) {
             match query {
-                Query::View | Query::Member(_) | Query::Backup => {
+                Query::View | Query::Member(_) | Query::Backup | Query::Permit(_) => {
                     self.close(cx, id, CloseReason::Rejected(NOT_CAUGHT_UP.to_owned()));
                 }
                 Query::Revocation(_) => {
@@ -438,30 +437,9 @@ impl Sessions {
         self.reads.take_retries().into_iter().for_each(|read| cx.emit(Effect::ReadIndex(read)));
     }
 
-    /// Answers the reads whose index is applied. Returns the revocations that waited for one.
-    #[must_use]
-    pub(crate) fn answer_reads(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-    ) -> Vec<(SessionId, Revoked)> {
-        let mut revocations = Vec::new();
-        for (id, query) in self.reads.take_due(registry.applied()) {
-            match query {
-                Query::Revocation(revoked) => revocations.push((id, revoked)),
-                // The session may have closed meanwhile.
-                _ if !self.contains(id) => {}
-                Query::View => self.send_whole(cx, registry, presence, id),
-                Query::Backup => self.send_backup(cx, registry, id),
-                Query::Member(member) => {
-                    let epoch = registry.epoch();
-                    let is_member = registry.member(member).is_some();
-                    self.send(cx, id, SessionMessage::Confirmed { member, epoch, is_member });
-                }
-            }
-        }
-        revocations
+    /// Removes and returns the reads whose index is at most `applied`.
+    pub(crate) fn take_due_reads(&mut self, applied: u64) -> Vec<(SessionId, Query)> {
+        self.reads.take_due(applied)
     }
 
     // ---- silence ----

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::Revoked;
-use coterie_common::{Instant, MemberId};
+use coterie_common::message::{PermitSubject, Revoked};
+use coterie_common::{Instant, MemberId, Token};
 
 use crate::core::effect::SessionId;
 
 /// The subject of a read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Query {
     /// The whole view.
     View,
@@ -23,6 +23,8 @@ pub(crate) enum Query {
     Backup,
     /// The lease and the members, on which this revocation depends.
     Revocation(Revoked),
+    /// Whether this token still allows this change.
+    Permit(Box<(Token, PermitSubject)>),
 }
 
 /// The reads that are not answered yet.
@@ -33,7 +35,7 @@ pub(super) struct Reads {
     last_id: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Read {
     session: SessionId,
     query: Query,

@@ -4,11 +4,12 @@
 //! through a proxy or a sidecar comes from the loopback. An insecure cluster has no keys, so there `--changes-from` is
 //! the only check.
 //!
-//! A read-only token allows every read, but no registration, broadcast or session of a member.
+//! A read-only token allows every read, but no registration, broadcast or session of a member. An operator's token adds
+//! backups or permits to that.
 
 use coterie_common::clock::wall;
 use coterie_common::history::Actor;
-use coterie_common::message::{Credentials, Joiner, SessionMessage};
+use coterie_common::message::{Credentials, Joiner, OperatorMessage, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
@@ -28,21 +29,8 @@ const NEEDS_KEY: &str = "in a secure cluster this request needs the key of the s
 const NEEDS_CREDENTIAL: &str =
     "this cluster is secure, so a request needs a token (--token-file) or a seed's key (--key-file)";
 
-/// The reason for rejecting a broadcast with a read-only token.
-const CANNOT_BROADCAST: &str =
-    "the token is read-only, so it cannot broadcast; use a join token or a seed's key";
-
-/// The reason for closing a connection that claims to be a member with a read-only token.
-const CANNOT_OPEN: &str = "the token is read-only, so it cannot open the session of a member";
-
-/// Returns the origin of `connection` if `message` is a change that the history records.
-pub(super) fn actor_of(connection: &OpenConnection, message: &Message) -> Option<Box<Actor>> {
-    use SessionMessage::{ChangeSeeds, EnableLargeViews, Revoke, Upgrade};
-    let actor =
-        || Actor { address: Some(connection.outbox.remote()), key: connection.key, ..Actor::default() };
-    matches!(message, Message::Session(ChangeSeeds(_) | Revoke(_) | Upgrade(_) | EnableLargeViews))
-        .then(|| actor().into())
-}
+/// The end of the reason for rejecting a broadcast with a token that cannot join.
+const CANNOT_BROADCAST: &str = "so it cannot broadcast; use a join token or a seed's key";
 
 /// The result of checking a session's message against the rules for reads.
 pub(super) enum Verdict {
@@ -51,7 +39,9 @@ pub(super) enum Verdict {
     /// Drop the message and keep the connection open.
     Discard,
     /// Drop the broadcast, and answer with this reason.
-    RejectBroadcast(&'static str),
+    RejectBroadcast(String),
+    /// Drop the request for a permit, and answer with this rejection.
+    RejectPermit(Rejection),
     /// Close the connection with this reason.
     Close(String),
 }
@@ -77,10 +67,26 @@ impl Access<'_> {
         })
     }
 
-    /// Whether the connection has a read-only token and no key that allows more. This also holds under `--admit open`.
-    fn is_read_only(&self, connection: &OpenConnection) -> bool {
-        connection.pass.token.as_ref().is_some_and(Token::is_read_only)
+    /// Whether the connection has a token that cannot join, and no key that allows more. This also holds under
+    /// `--admit open`.
+    fn is_reader(&self, connection: &OpenConnection) -> bool {
+        connection.pass.token.as_ref().is_some_and(|token| !token.can_join())
             && self.non_member_key(connection).is_some()
+    }
+
+    /// Returns the connection's token if that is valid and names its holder.
+    pub(super) fn named_token<'c>(&self, connection: &'c OpenConnection) -> Option<&'c Token> {
+        connection.pass.token.as_ref().filter(|token| self.registry.check_named_token(token, wall()).is_ok())
+    }
+
+    /// Returns the origin of `connection`. A command without a seed's key proves a random one, which identifies nothing.
+    pub(super) fn actor_of(&self, connection: &OpenConnection) -> Actor {
+        Actor {
+            address: Some(connection.outbox.remote()),
+            key: connection.key.filter(|_| self.non_member_key(connection).is_none()),
+            seed: None,
+            token: self.named_token(connection).and_then(Token::name).map(str::to_owned),
+        }
     }
 
     /// Checks that the connection may read: it has a seed's key, a member's key, or a token. Returns the token if the
@@ -106,6 +112,8 @@ impl Access<'_> {
     /// Records the credentials in a message, and rejects a message that they do not allow.
     pub(super) fn authorize_read(&self, connection: &mut OpenConnection, message: &Message) -> Verdict {
         let Message::Session(message) = message else { return Verdict::Allow };
+        let is_operator = connection.pass.token.as_ref().and_then(Token::operator).is_some();
+        let kind = if is_operator { "an operator's" } else { "read-only" };
         match message {
             SessionMessage::Authorize(pass) => {
                 connection.pass = Credentials::clone(pass);
@@ -117,8 +125,17 @@ impl Access<'_> {
                 connection.pass = Credentials { member: Some(*address), token: token.as_deref().cloned() };
                 Verdict::Allow
             }
+            // The core checks again when this seed is up to date, and may know the member only then.
+            SessionMessage::Operator(OperatorMessage::PermitRequest(request)) => {
+                let (token, subject) = &**request;
+                connection.pass.token = Some(token.clone());
+                match self.registry.check_permit(token, subject, wall()) {
+                    Err(it) if it.reason != RejectReason::NotMember => Verdict::RejectPermit(it),
+                    Ok(()) | Err(_) => Verdict::Allow,
+                }
+            }
             // A removed peer requests changes before it rejoins. It can do without them, so keep its connection open.
-            SessionMessage::ChangesSince(_) if !self.is_read_only(connection) => {
+            SessionMessage::ChangesSince(_) if !self.is_reader(connection) => {
                 self.admit_reader(connection).map_or(Verdict::Discard, |()| Verdict::Allow)
             }
             // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
@@ -131,11 +148,11 @@ impl Access<'_> {
             // The transport has checked the run ID against the key, and the core checks it against the member.
             SessionMessage::Open { member, .. } if self.registry.member(*member).is_some() => Verdict::Allow,
             // The core would accept reports and links from the session, in case this seed's log lags.
-            SessionMessage::Open { .. } if self.is_read_only(connection) => {
-                Verdict::Close(CANNOT_OPEN.to_owned())
+            SessionMessage::Open { .. } if self.is_reader(connection) => {
+                Verdict::Close(format!("the token is {kind}, so it cannot open the session of a member"))
             }
-            SessionMessage::Broadcast { .. } if self.is_read_only(connection) => {
-                Verdict::RejectBroadcast(CANNOT_BROADCAST)
+            SessionMessage::Broadcast { .. } if self.is_reader(connection) => {
+                Verdict::RejectBroadcast(format!("the token is {kind}, {CANNOT_BROADCAST}"))
             }
             // `Open` is here because this seed's log may lag and lack the member.
             SessionMessage::Open { .. }
@@ -156,6 +173,7 @@ impl Access<'_> {
             | SessionMessage::History(_)
             | SessionMessage::State(_)
             | SessionMessage::Silence(_)
+            | SessionMessage::Operator(_)
             | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
@@ -241,7 +259,7 @@ impl Access<'_> {
         &self,
         connection: &OpenConnection,
         message: &Message,
-    ) -> Option<(SessionMessage, &'static str)> {
+    ) -> Option<(SessionMessage, String)> {
         let answer = match message {
             Message::Session(SessionMessage::ChangeSeeds(_)) => {
                 |rejection| SessionMessage::SeedsChanged(Err(rejection))
@@ -263,12 +281,17 @@ impl Access<'_> {
             ChangesFrom::Anywhere => true,
         };
         let reason = if !is_allowed {
-            FROM_HOST
-        } else if self.options.auth.is_secure() && !self.has_own_key(connection) {
-            NEEDS_KEY
-        } else {
+            FROM_HOST.to_owned()
+        } else if !self.options.auth.is_secure() || self.has_own_key(connection) {
             return None;
+        } else if !matches!(message, Message::Session(SessionMessage::BackupRequest { .. })) {
+            NEEDS_KEY.to_owned()
+        } else if let Some(token) = connection.pass.token.as_ref().filter(|token| token.operator().is_some())
+        {
+            self.registry.check_backup(token, wall()).err()?.detail
+        } else {
+            format!("{NEEDS_KEY}; a token from `coterie token --backup` also allows it")
         };
-        Some((answer(Rejection::new(RejectReason::NotAllowed, reason)), reason))
+        Some((answer(Rejection::new(RejectReason::NotAllowed, reason.clone())), reason))
     }
 }

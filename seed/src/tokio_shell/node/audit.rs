@@ -1,14 +1,18 @@
 //! Logs the requests of operators, and the requests that the access rules refuse.
 
 use coterie_common::denials::Denial;
-use coterie_common::message::{CloseReason, SeedChange, SessionMessage};
-use coterie_common::{EventLine, Message, Rejection, Token};
+use coterie_common::history::Actor;
+use coterie_common::message::{
+    CloseReason, OperatorMessage, Registration, RenewalMessage, SeedChange, SessionMessage,
+};
+use coterie_common::{EventLine, Message, RejectReason, Rejection, Token};
 
 use super::Node;
+use super::access::Access;
 use crate::core::Counter;
 
 /// Returns the name of a request that only an operator may send.
-fn privileged_action(message: &Message) -> Option<&'static str> {
+fn privileged_action(message: &Message) -> Option<&str> {
     let Message::Session(message) = message else { return None };
     Some(match message {
         SessionMessage::ChangeSeeds(SeedChange::Add { .. }) => "add_seed",
@@ -18,22 +22,66 @@ fn privileged_action(message: &Message) -> Option<&'static str> {
         SessionMessage::Upgrade(_) => "upgrade",
         SessionMessage::EnableLargeViews => "enable_large_views",
         SessionMessage::BackupRequest { .. } => "backup",
+        SessionMessage::Operator(OperatorMessage::PermitRequest(request)) => &request.1.action,
         _ => return None,
     })
 }
 
+/// Returns the action and the reason if `answer` refuses a request because of the client's token.
+fn refusal_in(answer: &SessionMessage) -> Option<(&'static str, &Rejection)> {
+    fn first<K>(refused: &[(K, Rejection)]) -> Option<&Rejection> {
+        refused.iter().map(|(_, rejection)| rejection).find(|it| it.reason == RejectReason::NotAllowed)
+    }
+    let (action, rejection) = match answer {
+        SessionMessage::Registered(Registration::Rejected(rejection)) => ("join", rejection),
+        SessionMessage::Renewal(RenewalMessage::Answer { result: Err(rejection), .. }) => {
+            ("renew_token", rejection)
+        }
+        SessionMessage::Operator(OperatorMessage::Permit(Err(rejection))) => ("change_member", rejection),
+        SessionMessage::TagsRejected { rejection, .. }
+        | SessionMessage::ServicesRejected { rejection, .. }
+        | SessionMessage::CampaignsUpdated { result: Err(rejection), .. } => ("update", rejection),
+        SessionMessage::ServicesRefused { refused, .. } => ("update", first(refused)?),
+        SessionMessage::CampaignsRefused { refused, .. } => ("update", first(refused)?),
+        SessionMessage::RecordUpdated(answer) => {
+            ("update", answer.result.as_deref().map_or_else(Some, first)?)
+        }
+        _ => return None,
+    };
+    (rejection.reason == RejectReason::NotAllowed).then_some((action, rejection))
+}
+
 impl Node {
-    /// Logs the sender of an allowed `message`, if only an operator may send it.
-    pub(super) fn log_if_privileged(&self, id: u64, message: &Message) {
-        let Some(action) = privileged_action(message) else { return };
-        let Some(connection) = self.connections.get(id) else { return };
+    /// Logs and returns the sender of an allowed `message`, if only an operator may send it.
+    pub(super) fn log_if_privileged(&self, id: u64, message: &Message) -> Option<Actor> {
+        let action = privileged_action(message)?;
+        let connection = self.connections.get(id)?;
+        let access = Access { options: &self.options, registry: self.core.registry() };
+        let actor = access.actor_of(connection);
         let mut line = EventLine::new("OPERATOR_REQUEST")
             .with("action", action)
             .with("from", connection.outbox.remote());
-        if let Some(key) = connection.key {
+        if let Some(key) = actor.key {
             line = line.show("key", key);
         }
+        if let Some(token) = access.named_token(connection) {
+            line = line.with("name", token.name().unwrap_or_default()).show("token", token.id());
+        }
+        if let Message::Session(SessionMessage::Operator(OperatorMessage::PermitRequest(request))) = message {
+            line = line.with("peer", request.1.member.address);
+        }
         self.event_log.log(&line);
+        Some(actor)
+    }
+
+    /// Sends an answer to the session `id`, and records it if it refuses the client's token.
+    pub(super) fn send_audited(&mut self, id: u64, message: &Message) {
+        if let Message::Session(answer) = message
+            && let Some((action, rejection)) = refusal_in(answer)
+        {
+            self.record_denied_action(id, action, rejection.message());
+        }
+        self.send(id, message);
     }
 
     /// Records that the session `id` may not send `message`.
@@ -58,7 +106,8 @@ impl Node {
             from: connection.outbox.remote(),
             action: action.to_owned(),
             reason: reason.to_owned(),
-            token: connection.pass.token.as_ref().map(Token::id),
+            // A renewal concerns another token than the connection's.
+            token: connection.pass.token.as_ref().filter(|_| action != "renew_token").map(Token::id),
         });
     }
 

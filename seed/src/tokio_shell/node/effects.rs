@@ -18,7 +18,7 @@ impl Node {
         match effect {
             Effect::Log(line) => self.event_log.log(&line),
             Effect::Warn(text) => tracing::warn!("{text}"),
-            Effect::Send { to, message } => self.send(to.0, &message),
+            Effect::Send { to, message } => self.send_audited(to.0, &message),
             Effect::Grant { to, mut lease } => {
                 // Withhold the grant if the log has a voter change that is not applied yet. Checking after the ping has
                 // arrived is enough, because a later change affects only the next grant.

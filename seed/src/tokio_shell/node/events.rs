@@ -6,7 +6,7 @@ use coterie_common::denials::Denial;
 use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
 use coterie_common::net::Stream;
-use coterie_common::{Finding, HostEvidence, ProbeOrder, PublicKey};
+use coterie_common::{EventLine, Finding, HostEvidence, ProbeOrder, PublicKey, Rejection, Token};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::Registry;
@@ -34,8 +34,10 @@ pub(super) enum TaskEvent {
     TakeSnapshot,
     WriteFailed(std::io::Error),
     Warning(String, Option<String>),
-    /// The HTTP server has refused a request.
+    /// A listener or the HTTP server has refused a client.
     Denied(Denial),
+    Log(EventLine),
+    CheckToken(Box<Token>, oneshot::Sender<Result<(), Rejection>>),
     SeedKeys(oneshot::Sender<Vec<PublicKey>>),
     Stop,
     Stopped,

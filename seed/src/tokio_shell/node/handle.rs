@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::PublicKey;
 use coterie_common::denials::Denial;
 use coterie_common::message::{Answer, Joiner, SeedId};
 use coterie_common::metric::Metrics;
+use coterie_common::{EventLine, PublicKey, RejectReason, Rejection, Token};
 use tokio::sync::{mpsc, oneshot};
 
 use super::events::TaskEvent;
@@ -56,6 +56,18 @@ impl Handle {
     /// Logs and counts a request that one of the seed's HTTP ports has refused.
     pub async fn record_denial(&self, denial: Denial) {
         let _ = self.task_events.send(TaskEvent::Denied(denial)).await;
+    }
+
+    /// Writes `line` to the event log.
+    pub async fn log(&self, line: EventLine) {
+        let _ = self.task_events.send(TaskEvent::Log(line)).await;
+    }
+
+    /// Checks that `token` allows reads over HTTP.
+    pub async fn check_token(&self, token: Token) -> Result<(), Rejection> {
+        let (reply, answer) = oneshot::channel();
+        let _ = self.task_events.send(TaskEvent::CheckToken(Box::new(token), reply)).await;
+        answer.await.unwrap_or_else(|_| Err(Rejection::new(RejectReason::Ended, "the seed is stopping")))
     }
 
     /// Returns the keys of the current seeds, or `None` if the seed has stopped.

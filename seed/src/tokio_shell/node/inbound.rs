@@ -1,13 +1,14 @@
 //! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
 use coterie_common::clock::wall;
-use coterie_common::message::{CloseReason, MeshMessage, SessionMessage};
+use coterie_common::denials::{Denial, WRONG_KEY};
+use coterie_common::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::{Message, Wire};
 
 use super::Node;
-use super::access::{Access, Verdict, actor_of};
+use super::access::{Access, Verdict};
 use super::connections::ConnectionKind;
 use super::data_directory::{
     check_own_directory, check_supported, copied_directory_failure, diverged_directory_failure, log_stopped,
@@ -126,6 +127,10 @@ impl Node {
             TaskEvent::WriteFailed(error) => return Err(log_stopped(&self.options.data, &error)),
             TaskEvent::Warning(subject, cause) => self.core.set_warning(&subject, cause),
             TaskEvent::Denied(denial) => self.record_denial(denial),
+            TaskEvent::Log(line) => self.event_log.log(&line),
+            TaskEvent::CheckToken(token, reply) => {
+                let _ = reply.send(self.admit_http_reader(&token));
+            }
             TaskEvent::SeedKeys(reply) => {
                 let _ = reply.send(self.core.registry().seed_keys());
             }
@@ -166,7 +171,11 @@ impl Node {
                 if let Some(error) = error {
                     self.core.count(Counter::ConnectionsBrokenOff);
                     let remote = self.connections.get(id).map(|connection| connection.outbox.remote());
-                    self.warnings.connections.report(self.clock.now(), &remote.unwrap_or_default(), &error);
+                    let remote = remote.unwrap_or_default();
+                    self.warnings.connections.report(self.clock.now(), &remote, &error);
+                    if error == WRONG_KEY {
+                        self.record_denial(Denial::of_connection(remote, error.clone()));
+                    }
                     if let Some(ConnectionKind::MeshOut(seed)) = self.connections.get(id).map(|c| c.kind) {
                         self.set_connection_warning(seed, Some(error));
                     }
@@ -269,28 +278,39 @@ impl Node {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let access = Access { options: &self.options, registry: self.core.registry() };
         if let Some((rejection, reason)) = access.change_rejection(connection, &message) {
-            self.record_denied_message(id, &message, reason);
+            self.record_denied_message(id, &message, &reason);
             return self.send(id, &Message::Session(rejection));
         }
-        let actor = actor_of(connection, &message);
         let was_reader = connection.reader_token.is_some();
         let verdict = access.authorize_read(connection, &message);
         // `poll_tokens` records the later reads of the connection.
-        if let Some(token) = connection.token_used_for_reads().filter(|_| !was_reader) {
+        let is_presented = matches!(message, Message::Session(SessionMessage::Authorize(_)));
+        let token = if is_presented {
+            access.named_token(connection)
+        } else {
+            connection.token_used_for_reads().filter(|_| !was_reader)
+        };
+        if let Some(token) = token {
             self.core.note_token_read(token, wall());
         }
         match verdict {
             Verdict::Allow => {
-                self.log_if_privileged(id, &message);
-                if let Some(actor) = actor {
+                if let Some(actor) = self.log_if_privileged(id, &message).map(Box::new) {
                     self.step(Input::Operator { session: SessionId(id), wire, actor });
                 }
                 self.step(Input::Session { session: SessionId(id), wire, message });
             }
             Verdict::Discard => {}
             Verdict::RejectBroadcast(reason) => {
-                self.record_denied_message(id, &message, reason);
-                self.send(id, &Message::Session(SessionMessage::BroadcastResult(Err(reason.to_owned()))));
+                self.record_denied_message(id, &message, &reason);
+                self.send(id, &Message::Session(SessionMessage::BroadcastResult(Err(reason))));
+            }
+            Verdict::RejectPermit(rejection) => {
+                self.record_denied_message(id, &message, rejection.message());
+                self.send(
+                    id,
+                    &Message::Session(SessionMessage::Operator(OperatorMessage::Permit(Err(rejection)))),
+                );
             }
             Verdict::Close(reason) => {
                 self.record_denied_message(id, &message, &reason);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::Token;
 use coterie_common::clock::wall;
+use coterie_common::{Rejection, Token};
 
 use super::Node;
 use super::access::Access;
@@ -21,7 +21,7 @@ impl OpenConnection {
     /// Returns the token with which a command or a dashboard reads. A peer also reads while it joins, but it names its
     /// address and needs no valid token later.
     pub(super) fn token_used_for_reads(&self) -> Option<&Token> {
-        self.reader_token.as_deref().filter(|token| self.pass.member.is_none() || token.is_read_only())
+        self.reader_token.as_deref().filter(|token| self.pass.member.is_none() || !token.can_join())
     }
 }
 
@@ -36,6 +36,13 @@ impl Node {
         if self.admits_without_token() {
             tracing::warn!("scoped and read-only tokens give no isolation: {OPEN_ADMISSION}");
         }
+    }
+
+    /// Checks the token of an HTTP client, and records its use.
+    pub(super) fn admit_http_reader(&mut self, token: &Token) -> Result<(), Rejection> {
+        self.core.registry().check_named_token(token, wall())?;
+        self.core.note_token_read(token, wall());
+        Ok(())
     }
 
     /// Checks the sessions that read with a token, and sets the health warning about scopes, if that is due.

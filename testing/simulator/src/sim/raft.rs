@@ -427,6 +427,7 @@ impl Simulation {
             | Body::Lease(_)
             | Body::Renewal { .. }
             | Body::Actor(_)
+            | Body::Note(_)
             | Body::LargeViews
             | Body::Deaths(_) => {}
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, UpdateKind,
 };
-use coterie_common::message::{OwnAction, OwnRequest, SeedId};
+use coterie_common::message::{Note, OwnAction, OwnRequest, SeedId};
 use coterie_common::{Epoch, Event, Incarnation, MemberId, Restriction, Timestamp, Version};
 
 use super::History;
@@ -117,7 +117,15 @@ impl Registry {
         let (moment, body) = (Moment { epoch: Epoch(index), at: entry.at }, &entry.body);
         self.history.starts.get_or_insert(moment);
         let of_cluster = self.cluster_event(body, &before, &outcome.applied);
-        let named = std::mem::replace(&mut self.history.next_actor, valid_actor(body));
+        let next = if let Body::Actor(actor) = body { valid_actor(actor) } else { None };
+        let previous = std::mem::replace(&mut self.history.next_actor, next);
+        let named = match body {
+            Body::Note(note) => match &**note {
+                Note::Backup(actor) | Note::Upgrade(_, actor) => valid_actor(actor),
+                Note::Token(..) => None,
+            },
+            _ => previous,
+        };
         let actor = match &of_cluster {
             Some((_, EventCause::Operator)) => named,
             Some(_) | None => {
@@ -130,6 +138,14 @@ impl Registry {
             recorder.push(EventKind::Cluster(event), cause, &[]);
         }
         for_each_member_event(body, outcome, |member, event| recorder.push_member(member, event, body));
+        // A program's own changes of its tags have no claim.
+        if let Some(OwnRequest { action: OwnAction::Update(update), claims, .. }) = request
+            && self.version >= Version::SEVENTH
+            && !claims.is_empty()
+            && !outcome.changes.is_empty()
+        {
+            recorder.push_member(update.member, MemberEvent::Retagged, body);
+        }
         // Most joins end here.
         if before.services.is_empty() && leaders.is_empty() && shards.is_empty() {
             return;
@@ -201,6 +217,11 @@ impl Registry {
                 return Some((ClusterEvent::SeedKeyChanged(self.seed_name(*seed)), EventCause::Seeds));
             }
             Body::Upgrade(version) if before.version < *version => ClusterEvent::Upgraded(*version),
+            Body::Note(note) => match **note {
+                Note::Backup(_) => ClusterEvent::BackedUp,
+                Note::Upgrade(version, _) => ClusterEvent::UpgradeRequested(version),
+                Note::Token(..) => return None,
+            },
             Body::LargeViews if !before.had_large_views => ClusterEvent::LargeViewsEnabled,
             Body::SeedAdd { address, replaces: None, .. } => ClusterEvent::SeedAdded(address.clone()),
             Body::SeedAdd { address, .. } => ClusterEvent::SeedReplaced(address.clone()),
@@ -220,11 +241,10 @@ impl Registry {
     }
 }
 
-/// Returns the actor that `body` names, unless a faulty seed has made it too large.
-fn valid_actor(body: &Body) -> Option<Box<Actor>> {
-    let Body::Actor(actor) = body else { return None };
+/// Returns `actor`, unless a faulty seed has made it too large.
+fn valid_actor(actor: &Actor) -> Option<Box<Actor>> {
     let mut texts = [&actor.address, &actor.seed, &actor.token].into_iter().flatten();
-    texts.all(|text| text.len() <= ACTOR_TEXT_BYTES_MAX).then(|| actor.clone())
+    texts.all(|text| text.len() <= ACTOR_TEXT_BYTES_MAX).then(|| Box::new(actor.clone()))
 }
 
 fn has_failed(request: Option<&OwnRequest>, campaign: u64) -> bool {

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 
 use coterie_common::codec::append_bytes;
 use coterie_common::history::{
-    Actor, EventCause, EventKind, HistoryEvent, InstanceChange, InstanceEvent, MemberEvent, Moment,
+    Actor, ClusterEvent, EventCause, EventKind, HistoryEvent, InstanceChange, InstanceEvent, MemberEvent,
+    Moment,
 };
 use serde::{Deserialize, Serialize};
 
@@ -46,15 +47,21 @@ impl Class {
         }
     }
 
-    fn stream_bytes_max(self) -> usize {
-        if matches!(self, Class::Cluster | Class::Members) { self.bytes_max() } else { self.bytes_max() / 4 }
+    fn stream_bytes_max(self, name: &str) -> usize {
+        if matches!(self, Class::Cluster | Class::Members) && name.is_empty() {
+            self.bytes_max()
+        } else {
+            self.bytes_max() / 4
+        }
     }
 }
 
 /// Returns the class of `event` and the name of its stream.
 fn place_of(event: &HistoryEvent) -> (Class, &str) {
     match &event.kind {
+        EventKind::Cluster(ClusterEvent::BackedUp) => (Class::Cluster, "backups"),
         EventKind::Cluster(_) => (Class::Cluster, ""),
+        EventKind::Member(_, MemberEvent::Retagged) => (Class::Members, "tag changes"),
         EventKind::Member(_, MemberEvent::Drained | MemberEvent::Undrained) => (Class::Drains, ""),
         EventKind::Member(..) => (Class::Members, ""),
         EventKind::Instance(InstanceEvent { change: InstanceChange::Drain, service, .. })
@@ -143,8 +150,8 @@ impl Log {
         let (before, start) = (stream.bytes(), stream.encoded.len());
         append_bytes(event, &mut stream.encoded);
         stream.index.push((moment, stream.encoded.len() - start));
-        if stream.bytes() > class.stream_bytes_max() {
-            stream.trim(class.stream_bytes_max());
+        if stream.bytes() > class.stream_bytes_max(name) {
+            stream.trim(class.stream_bytes_max(name));
         }
         self.bytes = self.bytes + stream.bytes() - before;
         while self.bytes > class.bytes_max() {

@@ -76,10 +76,12 @@ impl History {
         let all = classes
             .flat_map(|(class, log)| log.streams.iter().map(move |(name, it)| (class, name.as_str(), it)));
         all.filter(move |(class, name, _)| match subject {
-            HistorySubject::All | HistorySubject::Cluster | HistorySubject::Member(_) => true,
+            HistorySubject::All | HistorySubject::Cluster => true,
+            _ if *class == Class::Cluster => name.is_empty(),
+            HistorySubject::Member(_) => true,
             HistorySubject::Service(wanted)
             | HistorySubject::Election(wanted)
-            | HistorySubject::Shards(wanted, _) => *class == Class::Cluster || name == wanted,
+            | HistorySubject::Shards(wanted, _) => name == wanted,
         })
     }
 
@@ -99,6 +101,7 @@ impl History {
 /// Names the events of a class, or of one of its streams.
 fn describe(class: Class, name: Option<&str>) -> String {
     match (class, name) {
+        (Class::Cluster | Class::Members, Some(name)) if !name.is_empty() => name.to_owned(),
         (Class::Cluster, _) => "the seeds".to_owned(),
         (Class::Members, _) => "the members".to_owned(),
         (Class::Drains, None) => "all drains".to_owned(),

@@ -34,8 +34,9 @@ impl Registry {
         };
         restriction.check().map_err(|detail| Rejection::new(RejectReason::BadRequest, detail))?;
         if restriction.scope().is_none() {
+            let kind = if restriction.operator().is_some() { "an operator's" } else { "read-only" };
             let detail =
-                "the token is read-only, so it cannot join; create a join token with `coterie token`";
+                format!("the token is {kind}, so it cannot join; create a join token with `coterie token`");
             Err(Rejection::new(RejectReason::NotAllowed, detail))
         } else if !self.is_secure() {
             Err(Rejection::new(RejectReason::NotAllowed, "a scoped token needs a secure cluster"))

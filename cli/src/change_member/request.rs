@@ -1,0 +1,248 @@
+//! Sends one change to a member, in the form that its release and its protocol accept.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use coterie_common::message::{
+    ChangeMessage, ChangeRequest, CloseReason, LinkMessage, MemberChange, OperatorMessage, Permit,
+    PermitSubject, SeedStatus, SessionMessage, TagEdits,
+};
+use coterie_common::net::diagnostics::print_line;
+use coterie_common::net::dial::is_hang_up;
+use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
+use coterie_common::net::probe::read_message;
+use coterie_common::net::{Failure, Identity, Stream};
+use coterie_common::{Address, Member, Message, Token, Version, Wire};
+use coterie_integrations::VersionSurvey;
+use tokio::time::timeout;
+
+use super::json_drain;
+use crate::seed_client::{AnySeed, print};
+use crate::versions::survey_all;
+
+/// How long the command waits for an answer. A member needs at most 3 s for DNS lookups and 10 s for the commit.
+const RESULT_TIME_MAX: Duration = Duration::from_secs(15);
+
+const OWN_PROGRAM: &str = "this member uses the JSON protocol, so only its own program can change it";
+
+/// The elections in which a member campaigns, each with whether it leads.
+pub(super) type Campaigns = BTreeMap<String, bool>;
+
+/// What a member has reported with a committed change.
+#[derive(Default)]
+struct Report {
+    campaigns: Option<Campaigns>,
+    /// Why a restart would undo the change.
+    not_saved: Option<String>,
+}
+
+/// The operator's credentials, and the members' versions.
+pub(super) struct Requester<'a> {
+    seed: &'a AnySeed,
+    /// The seed that has served the view.
+    seed_name: &'a str,
+    /// The operator's token, unless the requests use a seed's key.
+    token: Option<Token>,
+    survey: Option<VersionSurvey>,
+}
+
+impl<'a> Requester<'a> {
+    /// The survey waits for a silent seed, so only a token or a request that `needs_versions` causes one.
+    pub(super) async fn new(
+        seed: &'a AnySeed,
+        status: &'a SeedStatus,
+        needs_versions: bool,
+    ) -> Result<Self, Failure> {
+        let has_key = seed.seed_key(&seed.auth()?, &status.seed)?.is_some();
+        // A token that suffices goes before a key, because it names the operator.
+        let token = seed
+            .operator_token()?
+            .filter(|token| !has_key || token.operator().is_some_and(|it| it.may_drain));
+        let survey =
+            if needs_versions || token.is_some() { Some(survey_all(seed, status).await?) } else { None };
+        Ok(Requester { seed, seed_name: &status.seed, token, survey })
+    }
+
+    /// Starts or ends a drain, and prints the result. Returns the member's campaigns if it has listed them.
+    pub(super) async fn drain(
+        &self,
+        member: &Member,
+        request: &ChangeRequest,
+    ) -> Result<Option<Campaigns>, Failure> {
+        let address = member.id.address;
+        let report = self.send(member, request.clone()).await.map_err(|problem| failure(member, &problem))?;
+        let is_undo = request.change == MemberChange::Draining(false);
+        print(&format!("{address} is {}", if is_undo { "not draining" } else { "draining" }))?;
+        if let Some(cause) = report.not_saved {
+            let effect = if is_undo { "drains again" } else { "returns to service" };
+            print_line(&format!("{address} {effect} when it restarts: {cause}"));
+        }
+        Ok(report.campaigns)
+    }
+
+    pub(super) async fn tag(&self, member: &Member, edits: TagEdits) -> Result<(), Failure> {
+        self.send(member, MemberChange::Tags(edits).into())
+            .await
+            .map(drop)
+            .map_err(|problem| failure(member, &problem))
+    }
+
+    /// Returns the version in which to send `change`. An older member closes the connection, and logs a warning, if it
+    /// cannot decode the request.
+    fn choose_version(&self, member: &Member, change: &MemberChange) -> Result<Version, String> {
+        let (needed, feature) = match change {
+            MemberChange::Tags(_) if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
+            _ if self.token.is_some() => {
+                (Version::SEVENTH, "an operator's token needs a member of release 0.4.0")
+            }
+            MemberChange::Drain { resigns: true } => {
+                (Version::FIFTH, "--resign needs a member of release 0.2.0")
+            }
+            _ => (Version::FIRST, ""),
+        };
+        match self.survey.as_ref().and_then(|it| it.stated_versions(member.id)).map(|versions| versions.max) {
+            stated if member.wire == Wire::Json && stated < Some(Version::SEVENTH) => Err(format!(
+                "{OWN_PROGRAM}; a Python member can allow a drain from release 0.4.0, with `cryptography`"
+            )),
+            Some(stated) if stated < needed => Err(format!("{feature} or later; nothing was changed")),
+            stated => Ok(stated.unwrap_or(needed).clamp(Version::FOURTH, Version::SEVENTH)),
+        }
+    }
+
+    /// Sends `request` to `member`, and waits for the commit.
+    async fn send(&self, member: &Member, mut request: ChangeRequest) -> Result<Report, String> {
+        let (address, is_json) = (member.id.address, member.wire == Wire::Json);
+        let version = self.choose_version(member, &request.change)?;
+        let auth = self.seed.auth_for(self.seed_name).map_err(|failure| failure.to_string())?;
+        let identity = Identity::Member(address, member.life, member.wire);
+        let dialled = auth.dial_named(&address.to_string(), identity, ANSWER_TIME_MAX).await;
+        let mut stream =
+            dialled.map_err(|problem| format!("{problem}; this host must reach the member's port"))?;
+        if let Some(token) = &self.token {
+            let nonce = if is_json {
+                answer_of(version, json_drain::challenge(&mut stream)).await?
+            } else {
+                answer_of(version, challenge(&mut stream)).await?
+            };
+            let subject = PermitSubject {
+                member: member.id,
+                run_id: member.life,
+                nonce,
+                action: request.change.name().to_owned(),
+            };
+            request.permit = Some(self.fetch_permit(token, &subject).await?);
+        }
+        let must_save = request.persists && request.change != MemberChange::Draining(false);
+        if is_json {
+            let key = self.seed.seed_key(&auth, self.seed_name).map_err(|failure| failure.to_string())?;
+            let campaigns =
+                answer_of(version, json_drain::exchange(&mut stream, member, key, &request)).await?;
+            let not_saved = must_save.then(|| "a Python member has no file for a drain".to_owned());
+            return Ok(Report { campaigns: Some(campaigns), not_saved });
+        }
+        if version >= Version::SEVENTH {
+            let message = LinkMessage::Change(ChangeMessage::Request(Box::new(request)));
+            return answer_of(version, exchange(&mut stream, message)).await;
+        }
+        let change = match request.change {
+            MemberChange::Drain { .. } if version < Version::FIFTH => MemberChange::Draining(true),
+            change => change,
+        };
+        let report = answer_of(version, exchange(&mut stream, LinkMessage::ChangeRequest(change))).await?;
+        let cause = "it has not stated release 0.4.0 or later";
+        if !request.reason.is_empty() {
+            print_line(&format!("{address} shows no reason: {cause}"));
+        }
+        Ok(Report { not_saved: must_save.then(|| cause.to_owned()), ..report })
+    }
+
+    /// Asks the seeds in turn. A refusal is final, because the others would only log it again.
+    async fn fetch_permit(&self, token: &Token, subject: &PermitSubject) -> Result<Permit, String> {
+        let fetch = async |mut session: Observer| {
+            if !session.supports(Version::SEVENTH) {
+                return Err(session.failure("does not support cluster version 7"));
+            }
+            session.send(SessionMessage::Operator(OperatorMessage::PermitRequest(Box::new((
+                token.clone(),
+                subject.clone(),
+            )))));
+            let is_answer = |message| match message {
+                SessionMessage::Operator(OperatorMessage::Permit(answer)) => Some(answer),
+                _ => None,
+            };
+            session.wait_for(RESULT_TIME_MAX, is_answer).await
+        };
+        let mut names = self.seed.addresses().map_err(|failure| failure.to_string())?;
+        names.sort_by_key(|name| name != self.seed_name);
+        match self.seed.query_in_order(names, fetch).await {
+            Ok(Ok(permit)) => Ok(*permit),
+            Ok(Err(rejection)) => Err(rejection.message().to_owned()),
+            Err(failure) => {
+                Err(format!("no seed has confirmed the token, so nothing was changed: {failure}"))
+            }
+        }
+    }
+}
+
+fn failure(member: &Member, problem: &str) -> Failure {
+    Failure::running(format!("{}: {problem}", member.id.address))
+}
+
+/// Waits for a member's answer to a message of `version`.
+async fn answer_of<T>(
+    version: Version,
+    answer: impl Future<Output = io::Result<Result<T, String>>>,
+) -> Result<T, String> {
+    match timeout(RESULT_TIME_MAX, answer).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(error)) if !is_hang_up(&error) => Err(error.to_string()),
+        Ok(Err(_)) => Err(format!(
+            "closed the connection; the member has stopped, or does not support version {version} (see \
+             `coterie members --versions`)"
+        )),
+        Err(_) => Err("no answer; the change may still take effect, so check `coterie members`".to_owned()),
+    }
+}
+
+async fn challenge(stream: &mut Stream) -> io::Result<Result<u64, String>> {
+    let is_answer = |message| match message {
+        LinkMessage::Change(ChangeMessage::Challenge(nonce)) => Some(Ok(nonce)),
+        _ => None,
+    };
+    ask(stream, LinkMessage::Change(ChangeMessage::ChallengeRequest), is_answer).await
+}
+
+async fn exchange(stream: &mut Stream, request: LinkMessage) -> io::Result<Result<Report, String>> {
+    let report = RefCell::new(Report::default());
+    let is_answer = |message| {
+        match message {
+            LinkMessage::Campaigns(listed) => report.borrow_mut().campaigns = Some(listed),
+            LinkMessage::Change(ChangeMessage::NotSaved(cause)) => {
+                report.borrow_mut().not_saved = Some(cause);
+            }
+            LinkMessage::ChangeResult(Ok(())) => return Some(Ok(report.take())),
+            LinkMessage::ChangeResult(Err(rejection)) => return Some(Err(rejection.message().to_owned())),
+            _ => {}
+        }
+        None
+    };
+    ask(stream, request, is_answer).await
+}
+
+async fn ask<T>(
+    stream: &mut Stream,
+    request: LinkMessage,
+    is_answer: impl Fn(LinkMessage) -> Option<Result<T, String>>,
+) -> io::Result<Result<T, String>> {
+    let me = Address::from(stream.local_addr()?);
+    stream.send_message(&Message::Link(request), Wire::Native, me).await?;
+    let answer = read_message(stream, |message| match message {
+        Message::Link(message) => is_answer(message),
+        Message::Close(CloseReason::Rejected(reason)) => Some(Err(reason)),
+        Message::Close(reason) => Some(Err(format!("closed the connection: {reason}"))),
+        _ => None,
+    });
+    answer.await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}

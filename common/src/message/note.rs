@@ -1,0 +1,19 @@
+//! What one seed has seen, and records in the log for operators.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::history::Actor;
+use crate::{PublicKey, Restriction, TokenId, Version};
+
+/// A seed's statement. No other seed can verify it, so no decision depends on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Note {
+    /// The seed has sent a backup.
+    Backup(Actor),
+    /// An operator has requested this version while the log could not name an actor yet.
+    Upgrade(Version, Actor),
+    /// A person or a job has presented this token, which this key has signed.
+    Token(TokenId, PublicKey, Arc<Restriction>),
+}

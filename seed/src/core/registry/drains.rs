@@ -1,0 +1,40 @@
+//! The causes that draining members have claimed. The history has them too, but it may drop a lasting drain's start.
+
+use std::collections::BTreeMap;
+
+use coterie_common::history::Claims;
+use coterie_common::message::{DrainCause, OwnAction, OwnRequest};
+use coterie_common::{MemberId, Timestamp, Version};
+
+use super::Registry;
+
+/// The name of the snapshot's section.
+pub(super) const SECTION: &str = "drains";
+
+/// The number of drains that have a cause. They fit in one message.
+const DRAINS_MAX: usize = 2_000;
+
+impl Registry {
+    /// Returns the cause of each current drain that has one.
+    pub fn drains(&self) -> &BTreeMap<MemberId, DrainCause> {
+        &self.drains
+    }
+
+    /// Follows the maintenance mode in `request`, if the last entry has applied it.
+    pub(super) fn record_drain(&mut self, request: &OwnRequest, at: Timestamp) {
+        let OwnAction::Services(update) = &request.action else { return };
+        let is_applied = self.services_of(update.member).is_some_and(|(epoch, _)| epoch.0 == self.applied);
+        if !is_applied || self.version < Version::SEVENTH {
+            return;
+        }
+        if !update.advertisement.is_draining {
+            self.drains.remove(&update.member);
+        } else if let Some(claim) = request.claims.get(Claims::MEMBER).filter(|_| request.claims.is_valid())
+            && (self.drains.len() < DRAINS_MAX || self.drains.contains_key(&update.member))
+        {
+            let cause =
+                self.drains.entry(update.member).or_insert(DrainCause { since: at, ..DrainCause::default() });
+            cause.claim.clone_from(claim);
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Routes for the permits of operators, and for the causes of drains.
+
+use coterie_common::message::{OperatorMessage, Permit, PermitSubject, SessionMessage};
+use coterie_common::{RejectReason, Rejection, Token};
+
+use crate::core::effect::SessionId;
+use crate::core::sessions::Query;
+use crate::core::{Counter, Seed};
+
+impl Seed {
+    pub(super) fn handle_operator_message(&mut self, id: SessionId, message: OperatorMessage) {
+        match message {
+            // A seed that lags may not know of the token's revocation.
+            OperatorMessage::PermitRequest(request) => self.begin_read(id, Query::Permit(request)),
+            OperatorMessage::DrainsRequest => {
+                let answer = OperatorMessage::Drains(self.registry.drains().clone());
+                self.sessions.send(&mut self.cx, id, SessionMessage::Operator(answer));
+            }
+            OperatorMessage::Permit(_) | OperatorMessage::Drains(_) => {
+                self.cx.count(Counter::FramesOutOfPlace);
+            }
+        }
+    }
+
+    /// Signs or refuses a permit, after the linearizable read.
+    pub(super) fn send_permit(&mut self, id: SessionId, token: &Token, subject: &PermitSubject) {
+        let permit = self.registry.check_permit(token, subject, self.cx.system_time()).and_then(|()| {
+            let key = self.cx.config.keys.own.as_ref();
+            let key = key.ok_or_else(|| Rejection::new(RejectReason::BadRequest, "this seed has no key"))?;
+            Ok(Box::new(Permit::new(&key.secret, token, subject)))
+        });
+        self.sessions.send(&mut self.cx, id, SessionMessage::Operator(OperatorMessage::Permit(permit)));
+    }
+}
