@@ -8,6 +8,7 @@ mod successors;
 use std::time::Duration;
 
 use clap::Args;
+use coterie_common::Member;
 use coterie_common::clock::Clock;
 use coterie_common::limits::OPERATOR_REASON_BYTES_MAX;
 use coterie_common::message::{ChangeRequest, MemberChange, SeedStatus, TagEdits};
@@ -15,7 +16,6 @@ use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::parse_duration;
 use coterie_common::seed_list::parse_host;
-use coterie_common::{Member, Wire};
 use coterie_peer::tokio_shell::parse_tag;
 
 use crate::hand_over::OwnedShards;
@@ -96,7 +96,7 @@ pub async fn drain(
         return host::drain(&seed, &host, &request, timeout).await;
     }
     let (member, status) = look_up(&seed, &member.unwrap_or_default()).await?;
-    let requester = Requester::new(&seed, &status, !undo || member.wire == Wire::Json).await?;
+    let requester = Requester::new(&seed, &status, true).await?;
     // An idle member releases its shards at once, so count them first.
     let shards = if undo { None } else { Some(OwnedShards::read(&seed, member.id).await?) };
     let campaigns = requester.drain(&member, &request).await?;

@@ -94,9 +94,10 @@ impl<'a> Requester<'a> {
     fn choose_version(&self, member: &Member, change: &MemberChange) -> Result<Version, String> {
         let (needed, feature) = match change {
             MemberChange::Tags(_) if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
-            _ if self.token.is_some() => {
-                (Version::SEVENTH, "an operator's token needs a member of release 0.4.0")
-            }
+            _ if self.token.is_some() => (
+                Version::SEVENTH,
+                "use a seed's key and no --token-file, because an operator's token needs a member of release 0.4.0",
+            ),
             MemberChange::Drain { resigns: true } => {
                 (Version::FIFTH, "--resign needs a member of release 0.2.0")
             }

@@ -12,7 +12,7 @@ use coterie_local_cluster::free_base_port;
 use super::{create_token, run_with_keys};
 use crate::cluster::secure::key_of;
 use crate::common::http::{get, http_address, json, member_count, send};
-use crate::common::{ClusterLogs, TestCluster, backup, became_true, command, wait_until};
+use crate::common::{ClusterLogs, LONG_TIMEOUTS, TestCluster, backup, became_true, command, wait_until};
 use crate::everything::{commands_below, documented_routes};
 use Right::{
     Administer, BackUp, Broadcast, DrainOther, DrainTeam, HttpWrite, Join, PeerHttpRead, Read, SeedHttpRead,
@@ -74,9 +74,10 @@ const COMMANDS: &[(&str, &str, Right, Option<&str>)] = &[
     ("rtt", "TEAM 127.0.0.1:1", Read, Some("is not a member;")),
     ("doctor", "", Read, Some(" answers")),
     ("send", "hello", Broadcast, None),
-    ("peer", "FREE --log-file none -- true", Join, None),
+    ("peer", "FREE --log-file peer.log -- sh wait.sh", Join, None),
     ("lead", "job --log-file none -- true", Join, None),
     ("backup save", "file", BackUp, None),
+    ("backup save", "file --stale", BackUp, None),
     ("drain", "TEAM", DrainTeam, None),
     ("drain", "OTHER", DrainOther, None),
     ("drain", "--host HOST --undo", DrainOther, None),
@@ -120,20 +121,26 @@ struct Table {
     cluster: TestCluster,
     /// A directory without the seeds' keys.
     laptop: tempfile::TempDir,
-    /// Whether a recovery or a restore has removed the second seed. One command and route then stands for each right.
+    /// Whether a recovery or a restore has removed the second seed. One command then stands for all reads, and one
+    /// route for each right.
     is_successor: bool,
 }
 
 impl Table {
-    fn new() -> Self {
+    fn new(timeouts: &[&str]) -> Self {
         let laptop = tempfile::tempdir().unwrap();
         let at = laptop.path().display();
+        fs::write(
+            laptop.path().join("wait.sh"),
+            "until grep -q JOINED peer.log; do sleep 0.05; done; rm peer.log",
+        )
+        .unwrap();
         let options =
             format!("--http 0 --consul 0 --http-token {at}/write.secret --http-read-token {at}/read.secret");
         for name in ["none", "read.secret", "write.secret"] {
             fs::write(laptop.path().join(name), name).unwrap();
         }
-        let options: Vec<_> = options.split(' ').chain(crate::common::LONG_TIMEOUTS).collect();
+        let options: Vec<_> = options.split(' ').chain(timeouts.to_vec()).collect();
         let (mut cluster, foreign) =
             (TestCluster::form_secure_with(2, 0, &options), TestCluster::form_secure(1, 0));
         let copy = |from, name: &str| fs::copy(from, laptop.path().join(name)).unwrap();
@@ -216,9 +223,9 @@ impl Table {
     }
 
     fn check_commands(&self, file: &str, rights: &[Right]) {
-        let (cluster, mut tried, mut denials) = (&self.cluster, BTreeSet::new(), self.count_denials());
+        let (cluster, mut denials) = (&self.cluster, self.count_denials());
         for (name, arguments, right, harmless) in
-            COMMANDS.iter().filter(|row| tried.insert(row.2) || !self.is_successor)
+            COMMANDS.iter().filter(|row| row.2 != Read || row.0 == "members" || !self.is_successor)
         {
             let words = name.split(' ').chain(arguments.split_whitespace()).map(|word| match word {
                 "TEAM" => cluster.address(TEAM).to_string(),
@@ -299,7 +306,7 @@ impl Table {
 
 #[test]
 fn every_credential_allows_exactly_its_actions() {
-    let table = Table::new();
+    let table = Table::new(&LONG_TIMEOUTS);
     table.assert_is_complete();
     table.check();
     let logs = format!(
@@ -317,7 +324,7 @@ fn every_credential_allows_exactly_its_actions() {
 
 #[test]
 fn credentials_keep_their_rights_after_a_recovery() {
-    let mut table = Table::new();
+    let mut table = Table::new(&[]);
     let cluster = &mut table.cluster;
     let id = json(http_address(cluster, 0), "/v1/seeds")["cluster"].as_str().unwrap().to_owned();
     let mark = cluster.mark();
@@ -330,7 +337,7 @@ fn credentials_keep_their_rights_after_a_recovery() {
 
 #[test]
 fn credentials_keep_their_rights_after_a_restore() {
-    let mut table = Table::new();
+    let mut table = Table::new(&[]);
     let (file, mark) = (backup::save(&table.cluster), table.cluster.mark());
     backup::lose_seeds(&mut table.cluster);
     backup::restore(&mut table.cluster, &file);

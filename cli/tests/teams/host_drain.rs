@@ -29,6 +29,8 @@ fn host_leaves_service_with_its_work_and_stays_out_after_a_reboot() {
     wait_until("the balance", || owned(&cluster) == 2);
 
     let token = create_token(&cluster, "alice", "--drain --name alice");
+    // The history must name the operator who has moved the leadership.
+    run_with_keys(&cluster, &format!("drain {}", cluster.address(plain)));
     let (is_done, text) =
         run_with(&cluster, &token, &format!("drain --host {} --reason new-kernel", cluster.ip));
     assert!(is_done && text.contains("is out of service, with 2 members"), "{text}");
@@ -40,6 +42,8 @@ fn host_leaves_service_with_its_work_and_stays_out_after_a_reboot() {
         wait_for_event(&cluster, &[event, "requested by alice", "new-kernel"]);
     }
 
+    // A repetition keeps the reason.
+    run_with_keys(&cluster, &format!("drain --host {}", cluster.ip));
     drop(process);
     cluster.kill(plain);
     let restart = |cluster: &mut TestCluster| {

@@ -135,8 +135,9 @@ class Drains:
         if is_draining != was_draining:
             own.set(own.services, is_draining)
             own.claims = {"": claim}
-        elif reason:
-            own.claims = {"": claim}
+        elif reason or resigns:
+            former_reason = "".join(own.claims.get("", "").partition(": ")[1:])
+            own.claims = {"": claim if reason else claim + former_reason}
             own.send_again()
         extension.resigns |= resigns
         try:

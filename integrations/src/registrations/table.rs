@@ -254,7 +254,9 @@ impl Table {
         resigns: bool,
     ) -> Result<(), RegistrationError> {
         let resigns = reason.is_some() && (resigns || self.drain_resigns);
-        self.set_drain(&Node, reason, None)?;
+        // A repeated request without a reason keeps the first one.
+        let kept = self.node_drain().filter(|_| reason.as_deref() == Some("")).map(str::to_owned);
+        self.set_drain(&Node, kept.or(reason), None)?;
         if std::mem::replace(&mut self.drain_resigns, resigns) != resigns {
             self.revision += 1;
         }

@@ -179,13 +179,13 @@ impl Handle {
         self.log(line.with("claim", claim.as_str())).await;
         let committed = async {
             match change {
-                MemberChange::Draining(is_draining) => self.commit_draining(is_draining, &claim).await,
-                MemberChange::Drain { resigns: false } => self.commit_draining(true, &claim).await,
+                MemberChange::Draining(is_draining) => self.commit_draining(is_draining, false, &claim).await,
+                MemberChange::Drain { resigns: false } => self.commit_draining(true, false, &claim).await,
                 MemberChange::Drain { resigns: true } => {
                     // The drain can commit after the requester has given up, so the task outlives this call.
                     let handle = self.clone();
                     let task = tokio::spawn(async move {
-                        handle.commit_draining(true, &claim).await?;
+                        handle.commit_draining(true, true, &claim).await?;
                         handle.request_own(OwnEvent::DrainCampaigns).await
                     });
                     task.await.map_err(|_| stopping())?
@@ -204,15 +204,20 @@ impl Handle {
         })
     }
 
-    async fn commit_draining(&self, is_draining: bool, claim: &str) -> Result<(), Rejection> {
+    async fn commit_draining(&self, is_draining: bool, resigns: bool, claim: &str) -> Result<(), Rejection> {
         let services = self.services();
         let rejection = |error: ServiceError| Rejection::new(RejectReason::Limit, error.to_string());
+        let has_reason = DrainCause::reason_in(claim).is_some();
+        let claim = DrainCause::claim(
+            claim,
+            &if is_draining && !has_reason { services.drain_reason() } else { String::new() },
+        );
         let mut was_draining = false;
         let replaced = services.update_with_notes(|own, notes| {
             was_draining = std::mem::replace(&mut own.is_draining, is_draining);
-            // A repeated request replaces the cause only if it gives a reason.
-            if was_draining != is_draining || DrainCause::reason_in(claim).is_some() {
-                notes.claims.set(Claims::MEMBER, claim);
+            // A repeated request replaces the cause only if it adds something.
+            if was_draining != is_draining || has_reason || resigns {
+                notes.claims.set(Claims::MEMBER, &claim);
             }
         });
         replaced.map_err(rejection)?;

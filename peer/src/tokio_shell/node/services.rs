@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coterie_common::history::Claims;
 use coterie_common::limits::CLAIMS_MAX;
+use coterie_common::message::DrainCause;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
@@ -84,6 +85,13 @@ impl Services {
     /// Returns the desired advertisement, which may not be committed yet.
     pub fn desired(&self) -> Advertisement {
         self.desired.borrow().advertisement.clone()
+    }
+
+    /// Returns the reason of the desired drain, or an empty string.
+    pub(super) fn drain_reason(&self) -> String {
+        let desired = self.desired.borrow();
+        let claim = desired.notes.claims.get(Claims::MEMBER).filter(|_| desired.advertisement.is_draining);
+        claim.and_then(|claim| DrainCause::reason_in(claim)).unwrap_or_default().to_owned()
     }
 
     /// Waits until the desired advertisement is not draining.

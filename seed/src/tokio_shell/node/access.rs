@@ -38,6 +38,8 @@ pub(super) enum Verdict {
     Allow,
     /// Drop the message and keep the connection open.
     Discard,
+    /// Like `Discard`, and record the refusal.
+    Deny(Rejection),
     /// Drop the broadcast, and answer with this reason.
     RejectBroadcast(String),
     /// Drop the request for a permit, and answer with this rejection.
@@ -136,7 +138,11 @@ impl Access<'_> {
             }
             // A removed peer requests changes before it rejoins. It can do without them, so keep its connection open.
             SessionMessage::ChangesSince(_) if !self.is_reader(connection) => {
-                self.admit_reader(connection).map_or(Verdict::Discard, |()| Verdict::Allow)
+                match self.admit_reader(connection) {
+                    Ok(()) => Verdict::Allow,
+                    Err(rejection) if connection.pass.token.is_some() => Verdict::Deny(rejection),
+                    Err(_) => Verdict::Discard,
+                }
             }
             // A removed member has proven the key of its run ID. It may learn that it was removed, and nothing else.
             SessionMessage::Open { member, run_id, .. }

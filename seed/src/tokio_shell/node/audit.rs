@@ -76,6 +76,17 @@ impl Node {
 
     /// Sends an answer to the session `id`, and records it if it refuses the client's token.
     pub(super) fn send_audited(&mut self, id: u64, message: &Message) {
+        // The read for a backup may have brought the revocation of its token.
+        if let Message::Session(SessionMessage::Backup(Ok(_))) = message
+            && let Some(connection) = self.connections.get(id)
+        {
+            let request = Message::Session(SessionMessage::BackupRequest { linearizable: true });
+            let access = Access { options: &self.options, registry: self.core.registry() };
+            if let Some((_, reason)) = access.change_rejection(connection, &request) {
+                self.record_denied_message(id, &request, &reason);
+                return self.close_with_reason(id, CloseReason::Rejected(reason));
+            }
+        }
         if let Message::Session(answer) = message
             && let Some((action, rejection)) = refusal_in(answer)
         {

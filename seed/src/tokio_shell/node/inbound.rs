@@ -301,6 +301,7 @@ impl Node {
                 self.step(Input::Session { session: SessionId(id), wire, message });
             }
             Verdict::Discard => {}
+            Verdict::Deny(rejection) => self.record_denied_message(id, &message, rejection.message()),
             Verdict::RejectBroadcast(reason) => {
                 self.record_denied_message(id, &message, &reason);
                 self.send(id, &Message::Session(SessionMessage::BroadcastResult(Err(reason))));

@@ -59,7 +59,10 @@ impl Class {
 /// Returns the class of `event` and the name of its stream.
 fn place_of(event: &HistoryEvent) -> (Class, &str) {
     match &event.kind {
-        EventKind::Cluster(ClusterEvent::BackedUp) => (Class::Cluster, "backups"),
+        // A single seed can add these, so they must not push out the decisions.
+        EventKind::Cluster(ClusterEvent::BackedUp | ClusterEvent::UpgradeRequested(_)) => {
+            (Class::Cluster, "backups and requests")
+        }
         EventKind::Cluster(_) => (Class::Cluster, ""),
         EventKind::Member(_, MemberEvent::Retagged) => (Class::Members, "tag changes"),
         EventKind::Member(_, MemberEvent::Drained | MemberEvent::Undrained) => (Class::Drains, ""),
