@@ -162,7 +162,7 @@ pub enum Command {
     ///
     /// For each seed, shows its epoch, open sessions, health score (1 is healthy, 8 is the worst), probes in progress,
     /// Raft role and health warnings. For each member, shows its incarnation, number of links and tags. The services,
-    /// elections and shard groups stand in between, and a banner reports an outage of one.
+    /// elections and shard groups stand in between, and a banner names the cluster's most urgent problem.
     ///
     /// The screen refreshes every second. Type quit or press Ctrl-C to exit. If stdin or stdout is not a terminal, the
     /// command prints the overview once.
@@ -234,8 +234,8 @@ pub enum Command {
     /// range, and how seed names resolve. For each seed, checks that it answers, has no health warnings, is in the same
     /// cluster as the others, agrees with the seed list, and has a clock within one second of this host's.
     ///
-    /// Exits with status 1 if a check fails. A service without an available instance, an election without an acting
-    /// leader, a shard without an owner, or a hanging release of a shard gets a WARN line and does not affect the status.
+    /// Exits with status 1 if a check fails. The command then prints the seeds' list of the cluster's problems, each with
+    /// its age and the next step. An outage or a warning gets a WARN line and does not affect the status.
     ///
     /// So does a token without a scope in a cluster that has scoped tokens, a token in use that expires within 7 days or
     /// has lost its signer, and a token whose members hold 90% of a quota.

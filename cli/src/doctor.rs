@@ -1,4 +1,4 @@
-//! `coterie doctor`: checks this host, the seed list and the seeds, and prints a remedy for each problem.
+//! `coterie doctor`: checks this host, the seed list and the seeds, and prints the cluster's problems.
 
 mod state;
 
@@ -18,10 +18,11 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::ports::ephemeral_range;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
+use coterie_common::problems::{Problem, ProblemList, Severity, Workload};
 use coterie_common::seed_list::{parse_port, split_host_port};
+use coterie_common::warnings::CERTIFICATE_WARNING;
 use coterie_integrations::open_services_directory;
 
-use crate::availability::Workload;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
 use crate::tokens::advice;
@@ -124,14 +125,11 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     for warning in comparison.warnings {
         print(&format!("WARN  {warning}"))?;
     }
-    if let Some((Snapshot { catalog, leaders, failures, status, .. }, groups)) = snapshot {
-        for line in Workload::new(catalog, &leaders, groups, &failures, &outages, status.stale_for.is_none())
-            .describe("a majority of the seeds that were asked")
-        {
-            let mark = if line.is_outage || line.is_warning || line.is_unconfirmed { "WARN" } else { "ok  " };
-            print(&format!("{mark}  {}", line.text))?;
-        }
-    }
+    let work = snapshot.map(|(it, groups)| {
+        Workload::new(&it.catalog, &it.leaders, groups, &it.failures, &outages, it.status.stale_for.is_none())
+    });
+    let list = seed.problems().await?;
+    print_work(work.as_ref(), &list)?;
     // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.
     if let Ok(Inventory { tokens, .. }) = Inventory::fetch(&seed, SHORT_WAIT).await {
         let warnings = advice::warnings(&tokens);
@@ -142,11 +140,42 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
             print(&format!("WARN  {warning}"))?;
         }
     }
+    print_problems(&list)?;
     if failed == 0 {
         Ok(())
     } else {
         Err(Failure::running(format!("{failed} of {} checks failed", results.len())))
     }
+}
+
+/// Prints the services, elections and groups that `list` does not name.
+fn print_work(work: Option<&Workload>, list: &ProblemList) -> Result<(), Failure> {
+    for line in work.iter().flat_map(|work| work.describe("a majority of the seeds")) {
+        let names_it =
+            |it: &Problem| line.text.starts_with(&format!("{} {}:", it.subject.replace('_', " "), it.key));
+        if !line.is_outage && !line.is_warning && !list.problems.iter().any(names_it) {
+            print(&format!("{}  {}", if line.is_unconfirmed { "WARN" } else { "ok  " }, line.text))?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints each problem with its age and the next step, and then the verdict.
+fn print_problems(list: &ProblemList) -> Result<(), Failure> {
+    for problem in &list.problems {
+        let mark = if problem.severity == Severity::Note { "note" } else { "WARN" };
+        print(&format!(
+            "{mark}  {}\n      {}. {}",
+            problem.detail,
+            problem.state(wall()),
+            problem.next_step
+        ))?;
+    }
+    if list.omitted_count() > 0 {
+        print(&format!("WARN  {} more problems of the same kinds are not listed", list.omitted_count()))?;
+    }
+    print(&list.headline().unwrap_or_else(|| "ok    the seeds list no outage and no warning".to_owned()))
+        .map(drop)
 }
 
 fn check_descriptor_limit() -> CheckResult {
@@ -222,7 +251,9 @@ fn check_seed_status(
     cluster: Option<ClusterId>,
 ) -> Vec<CheckResult> {
     let seed = &status.seed;
-    let warnings = status.warnings.iter().map(|(warning, _)| {
+    // The list of problems has the certificate. Scripts that were written before that warning must not fail for it.
+    let warnings = status.warnings.iter().filter(|(warning, _)| !warning.starts_with(CERTIFICATE_WARNING));
+    let warnings = warnings.map(|(warning, _)| {
         Err(format!("{seed} has a health warning: {warning}. See docs/reference/health.md"))
     });
     let mut results: Vec<CheckResult> = warnings.collect();

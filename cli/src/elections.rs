@@ -8,12 +8,12 @@ use coterie_common::election::{InvalidName, check_name};
 use coterie_common::message::{Failures, SeedStatus, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::wording::mark;
 use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
 use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
 
-use crate::availability::unconfirmed_warning;
+use crate::seed_client::unconfirmed_warning;
 use crate::seed_client::{AnySeed, print};
-use crate::wording::mark;
 
 /// Command-line options of `coterie elections`.
 #[derive(Args, Debug)]

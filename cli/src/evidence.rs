@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{Evidence, Stages};
+use coterie_common::message::{Cause, Evidence, Stages};
 use coterie_common::{Finding, Timestamp};
 
 /// Converts the timestamps of a death to microseconds since its first step.
@@ -39,6 +39,29 @@ fn micros_between(from: Timestamp, to: Timestamp) -> u64 {
     to.as_micros().saturating_sub(from.as_micros())
 }
 
+fn describe_cause(cause: Cause) -> &'static str {
+    match cause {
+        Cause::ConnectionLost => "its connection broke",
+        Cause::PingsMissed => "it stopped answering",
+        Cause::ConnectRefused => "its port refuses connections",
+        Cause::Asked => "a member asked for a probe",
+        Cause::Absent => "it has no session with any seed",
+        Cause::Deaf => "it sends data, but answers no ping",
+        Cause::Complaint => "an application reported it",
+        Cause::Lapsing => "it stopped renewing its lease",
+    }
+}
+
+fn describe_finding(finding: Finding) -> &'static str {
+    match finding {
+        Finding::Alive => "alive",
+        Finding::Refused => "refused",
+        Finding::OtherLife(_) => "another process answers",
+        Finding::Silent => "no answer",
+        Finding::CannotProbe => "cannot probe",
+    }
+}
+
 /// Returns a title and one line per step of the detection, in milliseconds since the first step.
 ///
 /// `confirmed` gives the time at which each node learned of the death.
@@ -49,7 +72,9 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
     let mut steps = Vec::new();
     if let Some(reporter) = evidence.reporter {
         let jury = evidence.jurors.len();
-        steps.extend(suspected.map(|_| (0, format!("{reporter} suspects it: {}", evidence.cause))));
+        steps.extend(
+            suspected.map(|_| (0, format!("{reporter} suspects it: {}", describe_cause(evidence.cause)))),
+        );
         steps.extend(evidence.jurors.iter().map(|vote| {
             let found = if vote.dead { "dead" } else { "alive" };
             (clock.reporter_micros(vote.at), format!("juror {} votes {found}", vote.juror.address))
@@ -58,11 +83,18 @@ pub(crate) fn timeline(evidence: &Evidence, confirmed: &[(String, Timestamp)]) -
             format!("{reporter} reports it: {dead_votes} of the {jury} jurors that had answered voted dead");
         steps.extend(reported.map(|at| (clock.reporter_micros(at), report)));
     }
-    let cause = if evidence.reporter.is_none() { format!(": {}", evidence.cause) } else { String::new() };
+    let cause = if evidence.reporter.is_none() {
+        format!(": {}", describe_cause(evidence.cause))
+    } else {
+        String::new()
+    };
     let mut add_leader_step = |at: Timestamp, text: String| steps.push((clock.leader_micros(at), text));
     add_leader_step(opened, format!("the leader opens ballot {}{cause}", evidence.ballot));
     for probe in &evidence.seeds {
-        add_leader_step(probe.at, format!("seed {} probes it: {}", probe.seed, probe.finding));
+        add_leader_step(
+            probe.at,
+            format!("seed {} probes it: {}", probe.seed, describe_finding(probe.finding)),
+        );
     }
     add_leader_step(passed, format!("the ballot passes with the votes of {} seeds", evidence.seeds.len()));
     add_leader_step(proposed, format!("the leader proposes the removal as epoch {}", evidence.epoch));
@@ -145,7 +177,7 @@ mod tests {
         };
         let expected = [
             "death of 10.0.0.9:6003, detected by 1 member and 2 seeds in 1.8 ms, known to 2 nodes after 2.8 ms:",
-            "       0.000 ms  10.0.0.8:6001 suspects it: pings_missed",
+            "       0.000 ms  10.0.0.8:6001 suspects it: it stopped answering",
             "       1.000 ms  juror 10.0.0.9:6004 votes dead",
             "       1.500 ms  10.0.0.8:6001 reports it: 1 of the 1 jurors that had answered voted dead",
             "       1.500 ms  the leader opens ballot 2.5",

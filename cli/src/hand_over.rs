@@ -6,11 +6,11 @@ use coterie_common::clock::Clock;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::shard_group::GroupSummary;
+use coterie_common::wording::counted;
 use coterie_common::{Backoff, Instant, MemberId};
 use tokio::time::sleep;
 
 use crate::seed_client::{AnySeed, print};
-use crate::wording::counted;
 
 /// The initial and maximum delay between two queries. Each query may go to another seed, so the wait survives a seed.
 const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));

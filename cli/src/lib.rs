@@ -2,7 +2,6 @@
 //!
 //! `coterie seed` and `coterie peer` run the nodes themselves, so one executable covers every role.
 
-mod availability;
 pub mod backup;
 pub mod change_member;
 mod change_seeds;
@@ -11,7 +10,6 @@ pub mod doctor;
 pub mod elections;
 mod evidence;
 pub mod explain;
-mod group_state;
 mod hand_over;
 mod help;
 pub mod history;
@@ -40,7 +38,6 @@ pub mod up;
 pub mod versions;
 mod wait_notice;
 pub mod watch;
-mod wording;
 
 // Linking this crate resets the state that the unit tests inherit.
 #[cfg(test)]

@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use coterie_common::log_event::{Value, quoted};
 use coterie_common::message::Roster;
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::wording::mark;
 use coterie_common::{Member, MemberId, Tags, format_tags};
 use coterie_integrations::{BuildJson, DrainJson, MemberJson, NodeBuild};
 use coterie_peer::tokio_shell::parse_tag;
@@ -12,7 +13,6 @@ use serde::Serialize;
 use crate::seed_client::{AnySeed, print, staleness_warning};
 use crate::snapshot::{Snapshot, observe};
 use crate::versions::{describe, survey_all};
-use crate::wording::mark;
 
 /// Command-line options of `coterie members`.
 #[derive(Args, Debug)]

@@ -15,10 +15,13 @@ use coterie_common::message::{Credentials, Roster, SeedStatus, SessionMessage};
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
+use coterie_common::net::problems::fetch_problems;
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::problems::ProblemList;
 use coterie_common::seed_list::SeedList;
+use coterie_common::wording::UNCONFIRMED;
 use coterie_common::{Address, Member, Rejection, SeedKey, Token};
 use tokio::time::timeout;
 
@@ -202,6 +205,12 @@ impl AnySeed {
         self.query(request).await
     }
 
+    /// Fetches the cluster's problems.
+    pub(crate) async fn problems(&self) -> Result<ProblemList, Failure> {
+        let names = self.addresses()?;
+        Ok(fetch_problems(&self.auth_for(names.first().ok_or_else(no_seed)?)?, names).await)
+    }
+
     /// Returns the directory of the seed list file, unless `--seed` selects the seed.
     pub(crate) fn list_directory(&self) -> Option<PathBuf> {
         let source = self.source().ok().filter(|_| self.has_list())?;
@@ -284,6 +293,11 @@ pub(crate) fn staleness_warning(status: &SeedStatus) -> Option<String> {
     let seed = &status.seed;
     let age = status.stale_for?.as_secs();
     Some(format!("this data may be stale: for {age} s, {seed} has been out of sync with the cluster"))
+}
+
+/// Returns a warning if the seed is out of sync with the cluster. `holders` is `leaders` or `owners`.
+pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<String> {
+    staleness_warning(status).map(|warning| format!("{warning}; {holders} are {UNCONFIRMED}"))
 }
 
 /// Runs `coterie send`: asks a seed to pass `text` to a peer for broadcast.

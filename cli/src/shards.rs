@@ -6,20 +6,20 @@ use clap::{Args, ValueEnum};
 use coterie_common::message::{Failures, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::problems::GroupState;
 use coterie_common::record::{Topic, TopicContent, TopicState};
 use coterie_common::shard_group::{CandidateSummary, GroupSummary, Owner, ShardTable, check_group_name};
+use coterie_common::wording::mark;
 use coterie_common::{MemberId, View};
 use coterie_integrations::{
     ShardGroupJson, ShardGroupsJson, ShardOwnersJson, ShardSelection, shard_groups_unsupported,
 };
 use serde::Serialize;
 
-use crate::availability::unconfirmed_warning;
 use crate::elections::format_name_tag;
-use crate::group_state::GroupState;
+use crate::seed_client::unconfirmed_warning;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::observe;
-use crate::wording::mark;
 
 /// Command-line options of `coterie shards`.
 #[derive(Args, Debug)]

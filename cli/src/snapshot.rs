@@ -1,73 +1,11 @@
-//! Reads one seed's members, services, leaders, shard groups, failures and status.
+//! Reads the state of the first seed that serves it.
 
-use std::sync::Arc;
-
-use coterie_common::message::{Failures, Roster, SeedStatus, SessionMessage};
 use coterie_common::net::Failure;
-use coterie_common::net::observer::Observer;
-use coterie_common::shard_group::GroupSummary;
-use coterie_common::{Catalog, Leaders, PendingCatalog, Version};
+pub(crate) use coterie_common::net::snapshot::{Snapshot, observe, observe_with_groups};
 
 use crate::seed_client::AnySeed;
-
-/// The state of one seed.
-pub(crate) struct Snapshot {
-    pub(crate) roster: Roster,
-    /// The services at the roster's epoch.
-    pub(crate) catalog: Catalog,
-    pub(crate) leaders: Arc<Leaders>,
-    pub(crate) failures: Failures,
-    pub(crate) status: SeedStatus,
-    pub(crate) cluster_version: Version,
-}
 
 /// Fetches a snapshot from the first seed that serves one.
 pub(crate) async fn fetch(seed: &AnySeed, linearizable: bool) -> Result<Snapshot, Failure> {
     seed.query(async |mut session| observe(&mut session, linearizable).await).await
-}
-
-/// Requests a snapshot and the shard groups.
-pub(crate) async fn observe_with_groups(
-    session: &mut Observer,
-) -> Result<(Snapshot, Vec<GroupSummary>), Failure> {
-    let snapshot = observe(session, false).await?;
-    let groups = session.shard_groups().await?;
-    // These failures match the groups.
-    Ok((Snapshot { failures: session.failures().clone(), ..snapshot }, groups))
-}
-
-/// Requests a snapshot. The seed then pushes later changes on `session`, and `leaders` is the last that it has sent.
-pub(crate) async fn observe(session: &mut Observer, linearizable: bool) -> Result<Snapshot, Failure> {
-    // The services precede the view, but only if a member has ever advertised any.
-    let mut services = PendingCatalog::default();
-    let is_view = |message| match message {
-        SessionMessage::Whole { roster, .. } => Some(roster.into_inner()),
-        SessionMessage::Catalog(update) => {
-            services.handle_catalog(update);
-            None
-        }
-        SessionMessage::Instances(instances) => {
-            services.handle_instances(instances);
-            None
-        }
-        _ => None,
-    };
-    let roster = session.request(SessionMessage::Observe { linearizable }, is_view).await?;
-    let mut catalog = Catalog::default();
-    if let Some(services) = services.take() {
-        catalog.apply(&services, &roster.view());
-    }
-    // The leaders follow the view, but only if an election was ever held. The status arrives after them.
-    let mut leaders = Arc::default();
-    let is_status = |message| match message {
-        SessionMessage::Status(status) => Some(*status),
-        SessionMessage::Leaders { leaders: sent, .. } => {
-            leaders = sent;
-            None
-        }
-        _ => None,
-    };
-    let status = session.request(SessionMessage::StatusRequest, is_status).await?;
-    let failures = session.failures().clone();
-    Ok(Snapshot { roster, catalog, leaders, failures, status, cluster_version: session.cluster_version() })
 }

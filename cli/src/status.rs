@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use coterie_common::message::{Capacity, ClusterId, SeedStatus};
 use coterie_common::net::Failure;
+use coterie_common::net::problems::request_problems;
+use coterie_common::problems::GroupState;
+use coterie_common::problems::{ElectionState, Workload};
 use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};
 
-use crate::availability::{ElectionState, Workload};
-use crate::group_state::GroupState;
 use crate::seed_client::{AnySeed, print};
 use crate::seed_list::print_seed_list;
 use crate::snapshot::observe_with_groups;
@@ -53,12 +54,18 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     }
     let outages = session.outages().clone();
     let capacity = session.capacity().await.ok().flatten();
+    let has_list = matches!(format, StatusFormat::Text) && session.supports(coterie_common::Version::SEVENTH);
+    let problems = if has_list {
+        request_problems(&mut session).await.ok().and_then(|list| list.headline())
+    } else {
+        None
+    };
     // A seed that serves no view still has a status.
     let snapshot = observe_with_groups(&mut session).await.ok();
     drop(session);
     let work = snapshot.map(|(it, groups)| {
         Workload::new(
-            it.catalog,
+            &it.catalog,
             &it.leaders,
             groups,
             &it.failures,
@@ -77,6 +84,9 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
                     (false, false) => "",
                 };
                 print(&format!("{}{mark}", line.text))?;
+            }
+            if let Some(headline) = problems {
+                print(&format!("problems: {headline}; `coterie doctor` lists them"))?;
             }
             if let Some(capacity) = &capacity {
                 print(&describe_capacity(capacity))?;

@@ -3,20 +3,20 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::clock::{Clock, wall};
 use coterie_common::message::{Roster, SeedStatus};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::process::stop_signal;
+use coterie_common::problems::{ProblemList, Workload};
+use coterie_common::wording::{UNCONFIRMED, describe_unreachable, mark};
 use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::availability::Workload;
 use crate::screen::{Dashboard, Screen};
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
-use crate::wording::{UNCONFIRMED, describe_unreachable, mark};
 
 /// The interval between queries to the seeds.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The interval between redraws, which is also the delay before a key press takes effect.
 const DRAW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The maximum number of services, of elections and of shard groups on the screen. Outages come first.
+/// The maximum number of problems, of services, of elections and of shard groups on the screen. Outages come first.
 const LISTED_MAX: usize = 4;
 
 /// The state of the cluster as the seeds reported it at one moment.
@@ -35,6 +35,7 @@ struct Overview {
     at: Instant,
     roster: Roster,
     work: Workload,
+    problems: ProblemList,
     /// Each seed's address, with its status or the error of the query.
     seeds: Vec<(String, Result<SeedStatus, String>)>,
 }
@@ -112,6 +113,7 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
             (index, name, answer)
         });
     }
+    let problems = seed.problems().await?;
     let mut seeds = queries.join_all().await;
     seeds.sort_by_key(|(index, ..)| *index);
     let reports: Vec<_> =
@@ -127,9 +129,9 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
         (snapshot, groups) = current;
     }
     let Snapshot { roster, catalog, leaders, failures, status, .. } = snapshot;
-    let work = Workload::new(catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none());
+    let work = Workload::new(&catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none());
     let seeds = seeds.into_iter().map(|(_, name, answer)| (name, answer.map(|(status, _)| status))).collect();
-    Ok(Overview { at: clock.now(), roster, work, seeds })
+    Ok(Overview { at: clock.now(), roster, work, problems, seeds })
 }
 
 impl Overview {
@@ -179,6 +181,7 @@ impl Overview {
                 format!("{name:<width$} {:>epoch_width$} {:>8} {:>6} {:>6}  {reason}", "-", "-", "-", "-")
             }
         }));
+        head.extend(self.problem_table(width));
         head.extend(self.work_tables(width));
         head.push(String::new());
         head.extend(describe_unreachable(&self.work.unreachable));
@@ -192,7 +195,7 @@ impl Overview {
                 format_tags(&member.tags)
             )
         });
-        Dashboard { alarm: self.alarm(), head, rows: rows.collect() }
+        Dashboard { alarm: self.problems.headline(), head, rows: rows.collect() }
     }
 
     /// Formats the tables of the services, the elections and the groups. `width` is the least width of their first column.
@@ -224,38 +227,13 @@ impl Overview {
         lines
     }
 
-    /// Reports unconfirmed leaders and owners. Otherwise names the first outage or else the first warning, and counts the others.
-    fn alarm(&self) -> Option<String> {
-        let has_holders = !self.work.elections.is_empty() || !self.work.groups.is_empty();
-        if has_holders && !self.work.is_confirmed {
-            return Some("NO QUORUM: leaders and owners are unconfirmed".to_owned());
-        }
-        let services = self.work.services().into_iter().filter(|it| it.available == 0);
-        let services = services.map(|it| format!("service {} has no available instance", it.service));
-        let stopped = self.work.stopped_elections.iter().map(|name| format!("election {name} has stopped"));
-        let elections = self.work.elections.iter().filter(|it| !it.is_active).map(|it| {
-            let problem = if it.is_unreachable { "an unreachable leader" } else { "no acting leader" };
-            format!("election {} has {problem}", it.election)
-        });
-        let groups = self.work.groups.iter();
-        let groups =
-            groups.filter_map(|it| Some(format!("shard group {} has {}", it.summary.name, it.outage()?)));
-        let failing = self.work.groups.iter().filter(|it| it.has_failing_candidate());
-        let failing = failing.map(|it| format!("shard group {} has a failing candidate", it.summary.name));
-        let unreachable =
-            self.work.unreachable.iter().map(|member| format!("member {member} is unreachable"));
-        banner("OUTAGE", services.chain(stopped).chain(elections).chain(groups))
-            .or_else(|| banner("WARNING", failing.chain(unreachable)))
+    /// Formats the first problems with their ages.
+    fn problem_table(&self, width: usize) -> Vec<String> {
+        let all = &self.problems.problems;
+        let states: Vec<_> = all.iter().map(|it| it.state(wall())).collect();
+        let rows = states.iter().zip(all).map(|(state, it)| (state.as_str(), it.summary.clone()));
+        table(("problem", "(coterie doctor has the next steps)"), "doctor", &rows.collect::<Vec<_>>(), width)
     }
-}
-
-/// Names the first of `problems`, and counts the others.
-fn banner(level: &str, mut problems: impl Iterator<Item = String>) -> Option<String> {
-    let first = problems.next()?;
-    Some(match problems.count() {
-        0 => format!("{level}: {first}"),
-        more => format!("{level}: {first}, and {more} more"),
-    })
 }
 
 /// Formats a table of two columns after an empty line, or nothing if it has no rows. `command` lists all rows.

@@ -81,6 +81,12 @@ impl Timestamp {
     pub fn after(self, elapsed: Duration) -> Self {
         Timestamp(self.0.saturating_add(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)))
     }
+
+    /// Returns the time that is `elapsed` earlier.
+    #[must_use]
+    pub fn before(self, elapsed: Duration) -> Self {
+        Timestamp(self.0.saturating_sub(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)))
+    }
 }
 
 impl fmt::Display for Timestamp {

@@ -42,6 +42,7 @@ pub mod net;
 pub mod network;
 pub mod probe;
 pub mod probe_table;
+pub mod problems;
 pub mod proof;
 pub mod record;
 pub mod rejection;
@@ -54,13 +55,14 @@ pub mod seed_list;
 pub mod service;
 pub mod shard_group;
 pub mod shards;
-mod short_line;
+pub mod short_line;
 pub mod timeouts;
 pub mod token;
 pub mod transfer;
 pub mod version;
 pub mod view;
 pub mod warnings;
+pub mod wording;
 
 // Linking this crate resets the state that the unit tests inherit.
 #[cfg(test)]

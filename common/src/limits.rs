@@ -551,6 +551,12 @@ pub const OPERATOR_REASON_BYTES_MAX: usize = 80;
 /// How long a member accepts a permit after it has sent the challenge. A seed may take 10 s to find a quorum.
 pub const CHALLENGE_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// The number of health warnings that a member reports to the seeds.
+pub const REPORTED_WARNINGS_MAX: usize = 8;
+
+/// The maximum length of each, in bytes.
+pub const REPORTED_WARNING_BYTES_MAX: usize = 200;
+
 /// The maximum number of claims of one update.
 pub const CLAIMS_MAX: usize = 32;
 

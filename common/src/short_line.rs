@@ -1,7 +1,7 @@
 //! Short texts that a member sends for people to read.
 
 /// Returns the beginning of `text` within `bytes_max`, with spaces in place of control characters.
-pub(crate) fn short_line(text: &str, bytes_max: usize) -> String {
+pub fn short_line(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
 }
 

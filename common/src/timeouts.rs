@@ -87,6 +87,11 @@ impl Timeouts {
         Timeouts { base, when_healthy: HEALTHY_PROBE_TIMEOUT }
     }
 
+    /// Returns the value of `--failure-timeout`.
+    pub fn base(self) -> Duration {
+        self.base
+    }
+
     /// Sets the probe timeout of a healthy prober without packet loss, before scaling.
     pub fn when_healthy(self, time: Duration) -> Self {
         Timeouts { when_healthy: time, ..self }

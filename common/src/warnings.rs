@@ -13,6 +13,9 @@ use crate::limits::WARNINGS_MAX;
 /// How long a problem must last before it is logged. An estimate that ignores startups, elections and restarts.
 pub const WARN_AFTER: Knob<Duration> = Knob::new("WARN_AFTER", Duration::from_secs(5));
 
+/// The subject of the warning about an expiring certificate.
+pub const CERTIFICATE_WARNING: &str = "the HTTPS certificate needs renewal";
+
 /// A node's health warnings, by subject.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
@@ -110,6 +113,12 @@ impl Warnings {
         active.map(move |(subject, warning)| {
             (format!("{subject}: {}", warning.reason), now.since(warning.since))
         })
+    }
+
+    /// Returns the subject and the reason of each warning that was logged, until its clearing is logged.
+    pub fn logged(&self) -> impl Iterator<Item = (&str, &str)> {
+        let logged = self.all.iter().filter(|(_, warning)| warning.logged.is_some());
+        logged.map(|(subject, warning)| (subject.as_str(), warning.reason.as_str()))
     }
 
     /// Returns when `poll_messages` next has work to do.

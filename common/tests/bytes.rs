@@ -894,8 +894,10 @@ fn silence_messages_keep_their_bytes() {
     assert_eq!(hex(&codec::to_bytes(&Record::PauseTolerance(6_000))), "04fb7017");
 }
 
-fn operator_messages() -> [Message; 4] {
-    use coterie_common::message::{ChangeMessage, DrainCause, Note, OperatorMessage};
+fn operator_messages() -> [Message; 6] {
+    use coterie_common::message::{
+        ChangeMessage, DrainCause, MonitorMessage, Note, OperatorMessage, ProblemMessage,
+    };
     let member = MemberId { address: at(1), incarnation: Incarnation(3) };
     let note = Box::new(Note::Backup(Actor::default()));
     [
@@ -907,6 +909,8 @@ fn operator_messages() -> [Message; 4] {
             [(member, DrainCause::default())].into(),
         ))),
         Message::Mesh(MeshMessage::Request { number: 3, forwarded: ForwardedRequest::Note(note) }),
+        Message::Session(SessionMessage::Problems(ProblemMessage::Warnings(vec!["a".to_owned()]))),
+        Message::Mesh(MeshMessage::Monitor(MonitorMessage::Report(Box::default()))),
     ]
 }
 
@@ -915,7 +919,14 @@ fn operator_messages_keep_their_bytes() {
     let encoded = operator_messages().map(|message| hex(&codec::encode(&message, Wire::Native, at(1))[4..]));
     assert_eq!(
         encoded,
-        ["05030d0109", "05030d02000100000000", "0504510301007f0000010103000000", "05050103070000000000"]
+        [
+            "05030d0109",
+            "05030d02000100000000",
+            "0504510301007f0000010103000000",
+            "05050103070000000000",
+            "05045200010161",
+            "05051200000000000000000000"
+        ]
     );
     assert!(operator_messages().iter().all(|message| message.version() == Version::SEVENTH));
     let rights =

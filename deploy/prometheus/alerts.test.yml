@@ -487,3 +487,29 @@ tests:
       - expr: *firing
         eval_time: 35m
         exp_samples: []
+
+  - name: two seeds list the same lasting problem, and a note is quiet
+    interval: 1m
+    input_series:
+      - series: 'coterie_ready{job="coterie", instance="s1"}'
+        values: 1x40
+      - series: 'coterie_ready{job="coterie", instance="s2"}'
+        values: 1x40
+      - series: 'coterie_problems{job="coterie", instance="s1", kind="settings_differ", severity="warning"}'
+        values: 1x20 0x20
+      - series: 'coterie_problems{job="coterie", instance="s2", kind="settings_differ", severity="warning"}'
+        values: 1x20 0x20
+      - series: 'coterie_problems{job="coterie", instance="s1", kind="drain", severity="note"}'
+        values: 1x40
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="CoterieProblem"}'
+            value: 1
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: []

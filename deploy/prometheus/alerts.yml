@@ -214,3 +214,17 @@ groups:
         annotations:
           summary: "The HTTPS certificate of {{ $labels.instance }} expires within 7 days or has expired."
           runbook: docs/operate/alerts.md#coteriecertificateexpiring
+
+      # The other kinds of problem have their own rules above.
+      - alert: CoterieProblem
+        expr: |
+          max by (job, kind) (
+            coterie_problems{kind=~"instances_lost|joins_failing|member_warning|no_fault_tolerance|settings_differ"}
+            and on (job, instance) coterie_ready == 1
+          ) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has a problem of the kind {{ $labels.kind }}. Run coterie doctor."
+          runbook: docs/operate/alerts.md#coterieproblem

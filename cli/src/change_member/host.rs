@@ -7,6 +7,7 @@ use coterie_common::message::{ChangeRequest, MemberChange};
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::resolve::resolve_all;
+use coterie_common::wording::counted;
 use futures_util::{StreamExt, stream};
 
 use super::request::Requester;
@@ -14,7 +15,6 @@ use super::successors::wait_for_successors;
 use crate::hand_over::OwnedShards;
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe};
-use crate::wording::counted;
 
 /// The number of members that get their request at once.
 const CONCURRENT_MAX: usize = 32;

@@ -1,9 +1,8 @@
 //! The election of `coterie up --election`: who leads, and how long each takeover took.
 
 use coterie_common::Timestamp;
+use coterie_common::wording::UNCONFIRMED;
 use coterie_local_cluster::LogEvent;
-
-use crate::wording::UNCONFIRMED;
 
 /// The word that names the election's leader at the prompt.
 pub(super) const LEADER: &str = "leader";

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Timestamp;
+use coterie_common::wording::{UNCONFIRMED, counted};
 use coterie_local_cluster::LogEvent;
 use coterie_peer::tokio_shell::ShardGroupArg;
-
-use crate::wording::{UNCONFIRMED, counted};
 
 /// The maximum number of peers that a line names on each side of a move.
 const NAMED_MAX: usize = 3;

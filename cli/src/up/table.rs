@@ -1,12 +1,12 @@
 //! The node table of `coterie up`.
 
+use coterie_common::wording::describe_unreachable;
 use coterie_common::{Role, majority};
 
 use super::election::Election;
 use super::shard_group::ShardGroup;
 use super::status::{NodeState, StatusBoard};
 use crate::screen::Dashboard;
-use crate::wording::describe_unreachable;
 use coterie_local_cluster::Cluster;
 
 /// Builds the table. With loopback addresses it fits in 80 columns, so a group's shards replace the messages.

@@ -64,7 +64,7 @@ fn operator_commands_work_on_running_cluster() {
     let mut steps = printed.iter();
     for step in [
         ", detected by ",
-        " suspects it: connection_lost",
+        " suspects it: its connection broke",
         " votes dead",
         " jurors that had answered voted dead",
         " the leader opens ballot ",

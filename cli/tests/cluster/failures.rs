@@ -50,7 +50,10 @@ fn stopped_work_is_an_outage_until_a_candidate_returns() {
     wait_until("the stopped election", || output(&cluster, "elections") == "cron leader=none stopped\n");
     let election = "election cron: stopped, because its last candidate has failed";
     let group = "shard group jobs: no owner for 4 of 4 shards";
-    assert_contains(&output(&cluster, "doctor"), &[&format!("WARN  {election}\nWARN  {group}\n")]);
+    assert_contains(
+        &output(&cluster, "doctor"),
+        &[&format!("WARN  {election}\n      outage for "), &format!("WARN  {group}\n      outage for ")],
+    );
     assert_contains(&output(&cluster, "status"), &[&format!("{election} (OUTAGE)\n{group} (OUTAGE)\n")]);
     assert_contains(
         &output(&cluster, "top"),
@@ -96,7 +99,11 @@ fn unreachable_leader_and_owner_are_not_shown_as_working() {
     let group = format!("shard group jobs: 4 shards on 1 candidate; unreachable owner {address} (4 shards)");
     assert_contains(
         &output(&cluster, "doctor"),
-        &[&format!("WARN  {member}\nWARN  {election}\nWARN  {group}\n")],
+        &[
+            &format!("WARN  {member}\n      warning"),
+            &format!("WARN  {election}\n      outage"),
+            &format!("WARN  {group}\n      outage"),
+        ],
     );
     assert_contains(
         &output(&cluster, "status"),

@@ -8,6 +8,7 @@ mod leases;
 mod library;
 mod pauses;
 mod peers;
+mod problems;
 mod quorum;
 pub(crate) mod secure;
 mod seed_changes;

@@ -88,7 +88,7 @@ fn leaders_and_owners_are_unconfirmed_without_a_quorum() {
     let owners = "owners are unconfirmed without a quorum\n";
     wait_for_text("doctor", &format!("WARN  election cron: {leader}WARN  shard group jobs: {owners}"));
     wait_for_text("status", &format!("election cron: {leader}shard group jobs: {owners}"));
-    wait_for_text("top", "NO QUORUM: leaders and owners are unconfirmed\n");
+    wait_for_text("top", "OUTAGE: no quorum: seed ");
     wait_for_text("top", &leader);
     wait_for_text("top", owners);
     wait_for_text("elections", "leaders are unconfirmed without a quorum\n");
@@ -132,7 +132,7 @@ fn top_prefers_a_seed_with_a_quorum() {
         }
     });
     let alone = || succeed(&["top", "--seed", &stale]);
-    wait_until("the unconfirmed leader", || alone().starts_with("NO QUORUM"));
+    wait_until("the unconfirmed leader", || alone().starts_with("OUTAGE: no quorum"));
     let text = succeed(&["top", "--seeds", &stale]);
     assert!(text.starts_with("epoch ") && text.contains(&format!(" {}\n", cluster.address(1))), "{text}");
 }

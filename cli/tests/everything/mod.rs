@@ -84,6 +84,7 @@ const CASES: &[Case] = &[
     ("GET /v1/deaths/{incarnation}", routes::death),
     ("GET /v1/history", reports::history_route),
     ("GET /v1/epochs", routes::epochs),
+    ("GET /v1/problems", routes::problems),
     ("GET /v1/seeds", routes::seeds),
     ("GET /v1/versions", routes::versions),
     ("GET /v1/overlay", routes::overlay),

@@ -149,6 +149,12 @@ pub(super) fn seeds(fixture: &mut Fixture, name: &str) {
     });
 }
 
+pub(super) fn problems(fixture: &mut Fixture, name: &str) {
+    fixture.wait_for_body(name, "only notes", |body| {
+        parse(body)["problems"].as_array().unwrap().iter().all(|it| it["severity"] == "note")
+    });
+}
+
 pub(super) fn versions(fixture: &mut Fixture, name: &str) {
     let member = |it: &Expected| json!({"address": it.address.to_string(), "build": it.build_json()});
     let members: Value = fixture.members.iter().map(member).collect();

@@ -101,7 +101,7 @@ const READ_ROUTES: &str = "GET /v1/view, GET /v1/members, GET /v1/members/{addre
     GET /v1/shard-groups, GET /v1/shard-groups/{name}, GET /v1/shard-groups/{name}/owners, GET /v1/deaths, \
     GET /v1/deaths/{incarnation}, GET /v1/ended, GET /v1/epochs, GET /v1/history, GET /v1/seeds, GET /v1/versions, \
     GET /v1/overlay, GET /v1/agreement, GET /v1/orders, GET /v1/messages, GET /v1/registrations, \
-    GET /v1/registrations/{id}";
+    GET /v1/registrations/{id}, GET /v1/problems";
 
 const WRITE_ROUTES: &str = "POST /v1/broadcast, POST /v1/orders, POST /v1/leave, PUT /v1/drain, DELETE /v1/drain, \
     PATCH /v1/tags, POST /v1/elections/{name}/candidates, POST /v1/shard-groups/{name}/candidates, \

@@ -29,7 +29,7 @@ fn host_leaves_service_with_its_work_and_stays_out_after_a_reboot() {
     wait_until("the balance", || owned(&cluster) == 2);
 
     let token = create_token(&cluster, "alice", "--drain --name alice");
-    // The history must name the operator who has moved the leadership.
+    // The change of the leader has the drain and its operator as the cause.
     run_with_keys(&cluster, &format!("drain {}", cluster.address(plain)));
     let (is_done, text) =
         run_with(&cluster, &token, &format!("drain --host {} --reason new-kernel", cluster.ip));

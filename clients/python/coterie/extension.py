@@ -18,6 +18,7 @@ from . import failures, lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
 from .elections import Elections
 from .errors import RejectedError, UnsupportedError
+from .health_warnings import LEADER_FAILING, WORKER_FAILING, HealthWarnings
 from .join_token import JoinToken
 from .leaders import Leader, Leaders
 from .options import Options, check_tags
@@ -99,6 +100,7 @@ class Extension:
         self._tolerance = ToleranceSender(options.pause_tolerance)
         self._has_warned_of_tolerance = False
         self._pause = OwnPause()
+        self._warnings = HealthWarnings()
         self._resets = 0
         """The `resets` of the latest view."""
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -505,8 +507,29 @@ class Extension:
             deadlines.append(self.sync.clusters.quorum_until)
         timeout = max([DEFAULT_TIMEOUT, *(session.timeout for session in self.sync.sessions())])
         deadlines.append(self.hold.poll(self.has_quorum(), timeout / DEFAULT_TIMEOUT))
+        self._report_warnings()
         self._poll_at(min(deadlines))
         self.signal.notify()
+
+    def _report_warnings(self) -> None:
+        """Sends the health warnings on one session, so that the seeds count this member once."""
+        conditions = {
+            "this peer's services are not advertised": self.services.error is not None,
+            "a service of this peer is not advertised": self.services.has_refusals,
+            "an instance of this peer is not registered": bool(self.instances.errors),
+            "the seeds have not accepted the token in the token file": self.token.has_problem,
+            "this peer's pause tolerance has no effect": self._has_warned_of_tolerance,
+            "this peer cannot lead an election": (
+                bool(self.elections.campaigns) and self.needs_lease and not self.lease.remaining()
+            ),
+            **self.candidacies.conditions(),
+            **{LEADER_FAILING % name: True for name in self.elections.pauses.paused},
+            **{WORKER_FAILING % name: True for name in self.candidacies.pauses.paused},
+        }
+        texts = self._warnings.poll(time.monotonic(), (text for text, holds in conditions.items() if holds))
+        for session in self.sync.trusted() if self.own is not None else ():
+            if session.state_warnings(texts):
+                texts = []
 
     def _poll_drain(self) -> None:
         """Drains the campaigns once an operator's drain is committed, and resumes them when it ends."""
@@ -533,6 +556,7 @@ class Extension:
             return math.inf
         trusted, version = self.sync.trusted(), PAUSE_TOLERANCE.version
         if sessions := [it for it in trusted if min(it.version, it.cluster_version) >= version]:
+            self._has_warned_of_tolerance = False
             return self._tolerance.poll_update(own, lambda request, attempt: self._send(request, attempt, sessions))
         is_too_old = any(it.is_settled for it in trusted) or self.unsupported(PAUSE_TOLERANCE)
         if is_too_old and not self._has_warned_of_tolerance:

@@ -63,6 +63,11 @@ class JoinToken:
         self._invalid_reads = self._sequence = self._attempts = self._unanswered = 0
         self._warning = ""
 
+    @property
+    def has_problem(self) -> bool:
+        """Whether the file is invalid, or its token has caused a warning."""
+        return self._invalid_reads > 0 or bool(self._warning)
+
     def warn(self, text: str) -> None:
         """Logs a warning, unless it repeats the last one."""
         if text != self._warning:

@@ -127,6 +127,10 @@ class OwnServices:
         self._calls.add(call := ServiceCall(name, self.sequence))
         return call
 
+    @property
+    def has_refusals(self) -> bool:
+        return bool(self._refused)
+
     def with_drain_cause(self, effect: str) -> str:
         """Appends the cause of the drain to the claim about one of its effects."""
         return "; ".join([effect, *self.claims.values()])

@@ -30,6 +30,9 @@ READS_SERVICES_VERSION = 5
 FETCH_VERSION = 7
 """The first version at which a seed holds the view back until the member fetches it."""
 
+WARNINGS_VERSION = 7
+"""The first version at which a member can report its health warnings."""
+
 RELEASE = "python-0.4.0"
 
 MESSAGE_BYTES_MAX = 64 << 20
@@ -85,6 +88,7 @@ class PushSession(session.Session):
         self._parts: dict[str, list[object]] = {}
         self._parts_bytes = 0
         self._reads_services = True
+        self._warnings: list[str] = []
         self.opened_at = time.monotonic()
         self.pinged_at = 0.0
         self.alive_at = self.opened_at
@@ -138,6 +142,13 @@ class PushSession(session.Session):
         if self.version >= READS_SERVICES_VERSION and reads_services != self._reads_services:
             self._reads_services = reads_services
             self.connection.say("COTERIE_READS_SERVICES", reads=reads_services)
+
+    def state_warnings(self, warnings: list[str]) -> bool:
+        """Replaces the member's health warnings at this seed. Returns whether the seed supports them."""
+        if self.version >= WARNINGS_VERSION and warnings != self._warnings:
+            self._warnings = warnings
+            self.connection.say("COTERIE_WARNINGS", warnings=warnings)
+        return self.version >= WARNINGS_VERSION
 
     def register(self) -> None:
         if self._registration is None:

@@ -140,6 +140,44 @@ class SecureDrainTest(DrainTest):
             await connection.end()
 
 
+class WarningTest(OperatorTest):
+    is_secure = True
+
+    async def wait_for_headline(self, is_expected):
+        async def poll():
+            while not is_expected(await self.command("top")):
+                await asyncio.sleep(0.1)
+
+        await asyncio.wait_for(poll(), DEADLINE)
+
+    async def test_seeds_list_a_shared_warning_once_until_it_clears(self):
+        self.set("health_warnings.WARN_AFTER", 0.1)
+        file = pathlib.Path(self.cluster.directory.name, "own.token")
+        file.write_text(self.cluster.token)
+        for _ in range(2):
+            await self.member(token=file)
+        file.write_text("secret")
+        await self.wait_for_headline(lambda it: it.startswith("WARNING: 2 members warn: the seeds have not accepted"))
+        file.write_text(self.cluster.token)
+        await self.wait_for_headline(lambda it: "warn" not in it)
+
+    async def test_seeds_list_a_paused_campaign(self):
+        self.set("health_warnings.WARN_AFTER", 0.1)
+        member = await self.member()
+
+        async def keep_failing():
+            while True:
+                with contextlib.suppress(ZeroDivisionError):
+                    async with await member.election("cron").campaign():
+                        raise ZeroDivisionError
+
+        failing = asyncio.create_task(keep_failing())
+        try:
+            await self.wait_for_headline(lambda it: "delays new campaigns in cron" in it)
+        finally:
+            failing.cancel()
+
+
 class ReasonTest(OperatorTest):
     async def test_reason_is_short_and_ends_with_the_failure(self):
         member = await self.member()

@@ -167,6 +167,7 @@ fn encode_session(message: &SessionMessage) -> Vec<Json> {
         | SessionMessage::State(_)
         | SessionMessage::Silence(_)
         | SessionMessage::Operator(_)
+        | SessionMessage::Problems(_)
         | SessionMessage::SeedsRequest
         | SessionMessage::Transfer(_)
         | SessionMessage::RecordUpdated(_)

@@ -39,7 +39,12 @@ impl HistoryEvent {
     /// Returns the first version whose clients can decode the event.
     pub fn version(&self) -> Version {
         match self.kind {
-            EventKind::Cluster(ClusterEvent::BackedUp | ClusterEvent::UpgradeRequested(_))
+            EventKind::Cluster(
+                ClusterEvent::BackedUp
+                | ClusterEvent::UpgradeRequested(_)
+                | ClusterEvent::SeedLeader(..)
+                | ClusterEvent::Outage(_),
+            )
             | EventKind::Member(_, MemberEvent::Retagged) => Version::SEVENTH,
             _ => Version::SIXTH,
         }
@@ -113,6 +118,25 @@ pub enum ClusterEvent {
     BackedUp,
     /// An operator has requested this version. It names the actor of an upgrade from below version 6.
     UpgradeRequested(Version),
+    /// This seed has become the seeds' leader, in this term.
+    SeedLeader(String, u64),
+    /// No seed was ready.
+    Outage(SeedOutage),
+}
+
+/// A time in which the seeds had no leader with a quorum, by the clock of the next leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeedOutage {
+    /// When the last seed stopped being ready.
+    pub from: Timestamp,
+    /// When the next leader became ready.
+    pub until: Timestamp,
+    /// The seeds that have started in that time.
+    pub restarted: Vec<String>,
+    /// Whether a seed is known to have run throughout.
+    pub has_survivor: bool,
+    /// Optional fields.
+    pub extensions: crate::Extensions,
 }
 
 /// A change of one member's state.
@@ -208,6 +232,10 @@ pub enum EventCause {
     Member(MemberId, MemberEvent),
     /// An update that this member has sent.
     Update(MemberId, UpdateKind),
+
+    // ---- version 7 ----
+    /// The seeds' outage between these times has ended a lease. It is not stored, but found for each query.
+    Outage(Timestamp, Timestamp),
 }
 
 /// What a member's update has done.
@@ -266,6 +294,9 @@ impl From<Claims> for BTreeMap<String, String> {
 impl Claims {
     /// The key of a claim about the whole member.
     pub const MEMBER: &str = "";
+
+    /// The claim of a leader whose lease has ended.
+    pub const LEASE_LAPSED: &str = "its lease has run out";
 
     /// Returns the claims that consist of one.
     pub fn single(subject: &str, text: &str) -> Self {

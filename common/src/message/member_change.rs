@@ -101,6 +101,10 @@ pub enum OperatorMessage {
     DrainsRequest,
     /// Seed: answers `DrainsRequest`.
     Drains(BTreeMap<MemberId, DrainCause>),
+    /// Observer: requests the candidates that wait behind each leader.
+    QueuesRequest,
+    /// Seed: answers `QueuesRequest`, by election.
+    Queues(BTreeMap<String, super::Affected>),
 }
 
 /// What a permit allows.

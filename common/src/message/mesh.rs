@@ -204,6 +204,8 @@ pub enum MeshMessage {
     // ---- version 7 ----
     /// A seed's notice to the leader that this marked member has sent a message, so that a probe may clear its mark.
     MemberReturned(MemberId),
+    /// A part of the list of problems, or of the history of outages.
+    Monitor(super::MonitorMessage),
 }
 
 impl MeshMessage {
@@ -223,7 +225,7 @@ impl MeshMessage {
             MeshMessage::ReachabilityProposal(_) | MeshMessage::Renewal(_) | MeshMessage::Actor { .. } => {
                 Version::SIXTH
             }
-            MeshMessage::MemberReturned(_) => Version::SEVENTH,
+            MeshMessage::MemberReturned(_) | MeshMessage::Monitor(_) => Version::SEVENTH,
             MeshMessage::Request { forwarded, .. } => forwarded.version(),
             MeshMessage::RegisterProposal(proposal) => proposal.joiner.version(),
             MeshMessage::Vote(reply) => reply.vote.subject.version(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::Actor;
+use super::history::{Actor, SeedOutage};
 use crate::{PublicKey, Restriction, TokenId, Version};
 
 /// A seed's statement. No other seed can verify it, so no decision depends on it.
@@ -16,4 +16,8 @@ pub enum Note {
     Upgrade(Version, Actor),
     /// A person or a job has presented this token, which this key has signed.
     Token(TokenId, PublicKey, Arc<Restriction>),
+    /// This seed has become the leader, in this term.
+    Leader(super::SeedId, u64),
+    /// The leader has found that no seed was ready for a time.
+    Outage(SeedOutage),
 }

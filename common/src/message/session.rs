@@ -334,6 +334,8 @@ pub enum SessionMessage {
     Silence(super::SilenceMessage),
     /// Both ends: requests or returns a permit to change a member, or the causes of drains.
     Operator(super::OperatorMessage),
+    /// Both ends: reports a member's health warnings, or requests or returns the cluster's problems.
+    Problems(super::ProblemMessage),
 }
 
 /// The outages that a seed sees, and that the catalog and the leaders do not show.
@@ -443,7 +445,8 @@ impl SessionMessage {
             SessionMessage::Transfer(_)
             | SessionMessage::State(_)
             | SessionMessage::Silence(_)
-            | SessionMessage::Operator(_) => Version::SEVENTH,
+            | SessionMessage::Operator(_)
+            | SessionMessage::Problems(_) => Version::SEVENTH,
             SessionMessage::RecordUpdated(answer) => answer.kind.version(),
             SessionMessage::Subscribe(topic) | SessionMessage::Unsubscribe(topic) => topic.kind.version(),
             SessionMessage::Topic(update) => update.topic.kind.version(),

@@ -13,7 +13,7 @@ mod transport;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{check, departures, failover, observer, request, seed_source};
+pub use client::{check, departures, failover, observer, problems, request, seed_source, snapshot};
 #[cfg(feature = "cli")]
 pub use program::{arguments, options, process};
 pub use program::{

@@ -1,12 +1,13 @@
 //! One event of the history: its fields for programs, and its sentences for people.
 
-use coterie_common::MemberId;
 use coterie_common::history::{
     Actor, ClusterEvent, EventCause, EventKind, HistoryEvent, InstanceChange, InstanceEvent, MemberEvent,
-    Moment, ShardsChange, UpdateKind,
+    Moment, SeedOutage, ShardsChange, UpdateKind,
 };
 use coterie_common::log_event::{Value, quoted};
 use coterie_common::message::Revoked;
+use coterie_common::wording::rough_duration;
+use coterie_common::{Certainty, MemberId};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -33,7 +34,8 @@ impl From<MemberId> for HistoryMemberJson {
 struct CauseJson {
     /// `operator`, `seeds`, or `own` for the request of the event's member. A change of `member` is `joined`, `left`, `died`,
     /// `replaced`, `revoked`, `unreachable`, `reachable`, `drained`, `undrained` or `without_lease`, and has its own event in the same
-    /// epoch. An update from `member` is `updated`, `started`, `ended`, `failed`, `released` or `declined`.
+    /// epoch. An update from `member` is `updated`, `started`, `ended`, `failed`, `released` or `declined`. Work whose lease
+    /// has ended in an outage of the seeds has `quorum_lost`.
     kind: &'static str,
     /// A sentence for people.
     text: String,
@@ -43,6 +45,9 @@ struct CauseJson {
     /// The path of the evidence, if the event is a death or the result of one.
     #[serde(skip_serializing_if = "Option::is_none")]
     evidence: Option<String>,
+    /// The start of the outage, for `quorum_lost`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<String>,
 }
 
 /// The origin of a request, as far as the seeds know it.
@@ -120,6 +125,15 @@ pub(super) struct HistoryEventJson {
     /// The address of the seed that has changed, or at which an operator has requested a revocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     seed: Option<String>,
+    /// When an outage of the seeds began, in RFC 3339 format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<String>,
+    /// When it ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
+    /// Its length, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    duration_ms: Option<u64>,
     /// The incarnation of the dead member to which the event or its cause refers.
     #[serde(skip)]
     death: Option<u64>,
@@ -147,7 +161,7 @@ impl HistoryEventJson {
                 describe_shards(group, change, shards, moment.epoch.0)
             }
         };
-        let actor = actor.map(|actor| describe_actor(*actor));
+        let actor = actor.map(|actor| describe_actor(*actor, cause.kind == "operator"));
         Self { epoch: moment.epoch.0, at: moment.at.to_string(), cause, claim, actor, death, ..subject }
     }
 
@@ -165,9 +179,14 @@ impl HistoryEventJson {
     }
 }
 
-fn describe_actor(Actor { address, key, seed, token }: Actor) -> ActorJson {
+fn describe_actor(Actor { address, key, seed, token }: Actor, is_operator: bool) -> ActorJson {
     let key = key.map(|key| key.to_string());
-    let parts = [("address", &address), ("key", &key), ("token", &token), ("at seed", &seed)];
+    let parts = [
+        ("address", &address),
+        ("key", &key),
+        (if is_operator { "token" } else { "join token" }, &token),
+        ("at seed", &seed),
+    ];
     let parts = parts.iter().filter_map(|(name, it)| Some(format!("{name} {}", Value::from(it.as_deref()?))));
     ActorJson { text: parts.collect::<Vec<_>>().join(", "), address, key, seed, token }
 }
@@ -175,6 +194,21 @@ fn describe_actor(Actor { address, key, seed, token }: Actor) -> ActorJson {
 fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
     let (member, (kind, text)) = match cause {
         EventCause::Operator => (None, ("operator", "an operator's request".to_owned())),
+        EventCause::Outage(from, until) => {
+            let length = rough_duration(until.since(from));
+            let text = format!(
+                "the seeds had no quorum for {length} from {from}, so the lease ended and the work stopped"
+            );
+            return CauseJson {
+                kind: "quorum_lost",
+                text,
+                from: Some(from.to_string()),
+                ..CauseJson::default()
+            };
+        }
+        EventCause::Seeds if matches!(kind, EventKind::Cluster(ClusterEvent::Outage(_))) => {
+            (None, ("seeds", "most seeds were down, stalled or cut off from each other".to_owned()))
+        }
         EventCause::Seeds => (None, ("seeds", "a decision of the seeds".to_owned())),
         EventCause::Own => (None, ("own", "the member's own request".to_owned())),
         EventCause::Member(member, event) => (Some(member), describe_member(member, event)),
@@ -194,14 +228,17 @@ fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
             (Some(member), (kind, format!("member {member} {text}")))
         }
     };
-    CauseJson { kind, text, member: member.map(Into::into), evidence: None }
+    CauseJson { kind, text, member: member.map(Into::into), ..CauseJson::default() }
 }
 
 fn describe_member(member: MemberId, event: MemberEvent) -> (&'static str, String) {
     let (kind, text) = match event {
-        MemberEvent::Died(suspicion, finding) => {
-            return ("died", format!("member {member} died ({suspicion}, {finding})"));
+        MemberEvent::Died(_, Certainty::Silent) => ("died", "stopped answering"),
+        MemberEvent::Died(_, Certainty::Refused) => ("died", "died: its port refuses connections"),
+        MemberEvent::Died(_, Certainty::OtherLife) => {
+            ("died", "died: another process answers at its address")
         }
+        MemberEvent::Died(_, Certainty::Forgotten) => ("died", "died"),
         MemberEvent::Joined => ("joined", "joined"),
         MemberEvent::Left => ("left", "left"),
         MemberEvent::Replaced => ("replaced", "was replaced by a new process at its address"),
@@ -235,6 +272,10 @@ fn describe_cluster(event: ClusterEvent) -> HistoryEventJson {
         ClusterEvent::UpgradeRequested(version) => {
             of_cluster("upgrade_requested", &format!("an operator requested cluster version {version}"))
         }
+        ClusterEvent::SeedLeader(seed, term) => {
+            of_seed("seed_leader_changed", seed, &format!("became the seeds' leader in term {term}"))
+        }
+        ClusterEvent::Outage(outage) => describe_outage(&outage),
         ClusterEvent::Secured => of_cluster("cluster_secured", "the cluster became secure"),
         ClusterEvent::Recovered => of_cluster(
             "cluster_recovered",
@@ -261,6 +302,24 @@ fn describe_cluster(event: ClusterEvent) -> HistoryEventJson {
                 ..of_seed("revocation", seed, &text)
             }
         }
+    }
+}
+
+fn describe_outage(SeedOutage { from, until, restarted, has_survivor, .. }: &SeedOutage) -> HistoryEventJson {
+    let (kind, restarts) = match restarted.join(", ") {
+        _ if !has_survivor => ("seeds_restarted", "all seeds that answer have restarted".to_owned()),
+        names if names.is_empty() => ("quorum_lost", "no seed that answers has restarted".to_owned()),
+        names => ("quorum_lost", format!("it returned with the start of {names}")),
+    };
+    let length = until.since(*from);
+    HistoryEventJson {
+        from: Some(from.to_string()),
+        until: Some(until.to_string()),
+        duration_ms: u64::try_from(length.as_millis()).ok(),
+        ..HistoryEventJson::of(
+            kind,
+            format!("the seeds had no quorum for {} ({restarts})", rough_duration(length)),
+        )
     }
 }
 
@@ -303,7 +362,9 @@ fn describe_leader(
 ) -> HistoryEventJson {
     let name = Value::from(election.as_str());
     let text = match leader {
-        Some((member, token)) => format!("election {name} has the leader {member} with token {token}"),
+        Some((member, token)) => {
+            format!("election {name} has the leader {member} with fencing token {token}")
+        }
         None => format!("election {name} has no leader"),
     };
     HistoryEventJson {
@@ -319,9 +380,11 @@ fn describe_shards(group: String, change: ShardsChange, shards: Vec<u32>, epoch:
     let name = Value::from(group.as_str());
     let subject = format!("{} of {name}", name_shards(&shards));
     let (kind, member, text) = match change {
-        ShardsChange::Granted(member) => {
-            ("shards_granted", Some(member), format!("{subject} went to member {member} with token {epoch}"))
-        }
+        ShardsChange::Granted(member) => (
+            "shards_granted",
+            Some(member),
+            format!("{subject} went to member {member} with fencing token {epoch}"),
+        ),
         ShardsChange::Requested(member) => {
             ("shards_requested", Some(member), format!("member {member} must release {subject}"))
         }

@@ -100,7 +100,10 @@ impl HistoryJson {
         let gaps = self.gaps.iter().map(|gap| format!("gap: {}", gap.text));
         let empty = self.events.is_empty().then(|| "no event matches".to_owned());
         let holder = self.holder.as_ref().map(|HolderJson { member, token }| {
-            format!("member {}#{} holds it now, with token {token}", member.address, member.incarnation)
+            format!(
+                "member {}#{} holds it now, with fencing token {token}",
+                member.address, member.incarnation
+            )
         });
         let events = self.events.iter().map(HistoryEventJson::line);
         [start].into_iter().chain(gaps).chain(events).chain(empty).chain(holder).collect()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coterie_common::Timestamp;
 use coterie_common::clock::wall;
+use coterie_common::warnings::CERTIFICATE_WARNING;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use yasna::tags::{TAG_INTEGER, TAG_UTCTIME};
@@ -74,7 +75,7 @@ fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<Timestamp> {
 pub(crate) async fn warn_of_expiry(mut certificate: watch::Receiver<Certificate>, node: Arc<dyn NodeApi>) {
     loop {
         let warning = certificate.borrow_and_update().validity.and_then(|it| it.warning(wall()));
-        node.set_warning("the HTTPS certificate needs renewal".to_owned(), warning).await;
+        node.set_warning(CERTIFICATE_WARNING.to_owned(), warning).await;
         if let Ok(Err(_)) = timeout(CHECK_INTERVAL, certificate.changed()).await {
             return;
         }

@@ -37,6 +37,7 @@ pub(crate) mod own_state;
 pub(crate) mod phase;
 pub(crate) mod priority;
 pub(crate) mod problem;
+mod problems;
 pub(crate) mod prometheus;
 pub(crate) mod proxies;
 pub(crate) mod recent_topics;

@@ -37,6 +37,8 @@ pub(crate) struct SeedsJson {
     stopped_elections: Vec<String>,
     /// The cause of each drain that an operator has requested, by the member's address.
     drains: BTreeMap<String, DrainJson>,
+    /// The candidates behind the leader, by election.
+    candidates: BTreeMap<String, QueueJson>,
     /// All seeds, including those without a vote.
     seeds: Vec<SeedJson>,
     /// The queried seed, if it is waiting to bootstrap a cluster or to be added to one. `seeds` is then empty, and the
@@ -63,6 +65,15 @@ impl From<&DrainCause> for DrainJson {
             text: cause.claim.clone(),
         }
     }
+}
+
+/// The candidates that wait in one election.
+#[derive(Debug, Serialize, ToSchema)]
+struct QueueJson {
+    /// Their number.
+    count: u64,
+    /// The addresses of the first 8, in the order in which they would lead.
+    waiting: Vec<String>,
 }
 
 /// One seed.
@@ -176,6 +187,10 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     });
     let mut newest = (first_applied, session.failures().clone());
     let drains = session.drains().await.unwrap_or_default();
+    let queues = session.queues().await.unwrap_or_default().into_iter();
+    let candidates = queues.map(|(name, it)| {
+        (name, QueueJson { count: it.count, waiting: it.first.iter().map(ToString::to_string).collect() })
+    });
     drop(session);
     let auth = &shared.options.auth;
     let queries = seeds.into_iter().map(|(seed, votes)| async move {
@@ -207,6 +222,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
         doubted: suspected,
         unreachable: failures.unreachable.iter().map(|member| member.address.to_string()).collect(),
         stopped_elections: failures.stopped_elections,
+        candidates: candidates.collect(),
         drains: drains.iter().map(|(member, cause)| (member.address.to_string(), cause.into())).collect(),
         seeds,
         waiting,

@@ -22,8 +22,8 @@ use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::http::{
     agreement, candidates, deaths, elections, epochs, events, history, members, messages, metrics, orders,
-    overlay, own_state, prometheus, proxies, registrations, seeds, services, shard_groups, shard_owners,
-    versions,
+    overlay, own_state, problems, prometheus, proxies, registrations, seeds, services, shard_groups,
+    shard_owners, versions,
 };
 use crate::ui;
 
@@ -68,6 +68,7 @@ pub(crate) fn make_routes(shared: HttpState) -> Router {
         .routes(routes!(deaths::ended))
         .routes(routes!(epochs::epochs))
         .routes(routes!(history::history))
+        .routes(routes!(problems::problems))
         .routes(routes!(seeds::seeds))
         .routes(routes!(versions::versions))
         .routes(routes!(overlay::overlay))

@@ -372,7 +372,7 @@ impl Elections {
             }
             log_loss(cx, &campaign, reason);
             if reason == LossReason::LeaseLapsed {
-                self.claims.set(&campaign.election, "its lease has run out");
+                self.claims.set(&campaign.election, Claims::LEASE_LAPSED);
             }
             cx.emit(Effect::Campaign(id, CampaignState::Lost(reason)));
             self.lost.handle_lost(cx.now, id);

@@ -4,7 +4,7 @@
 //! Input --> Seed::step(now) --> [Effect]        Seed::next_deadline() --> the shell sleeps until then
 //! ```
 //!
-//! Seven modules each own one part of the state:
+//! Eight modules each own one part of the state:
 //!
 //! ```text
 //! registry     the replicated state machine                        reads no other module
@@ -13,6 +13,7 @@
 //! voter        this seed's checks, probes, votes and lease grants
 //! forwarding   requests that wait for the leader or for their entry
 //! presence     soft state (sessions and links), never logged
+//! monitor      what the list of problems needs; decides nothing
 //! sessions     peers and observers, and what each has been sent    may read presence
 //! ```
 //!
@@ -41,6 +42,7 @@ pub mod hello;
 mod leader;
 mod leadership;
 mod lost_services;
+mod monitor;
 mod presence;
 mod progress;
 pub mod registry;
@@ -97,6 +99,7 @@ pub struct Seed {
     rejoin: Rejoin,
     state_digests: StateDigests,
     lost_services: lost_services::LostServices,
+    monitor: monitor::Monitor,
     token_readers: token_readers::TokenReaders,
     /// The position of the last entry on disk. Used only in the status.
     log_end: LogPosition,
@@ -130,6 +133,7 @@ impl Seed {
             rejoin: Rejoin::Undecided,
             state_digests: StateDigests::default(),
             lost_services: lost_services::LostServices::default(),
+            monitor: monitor::Monitor::default(),
             token_readers: token_readers::TokenReaders::default(),
             log_end: LogPosition::default(),
             is_disk_stalled: false,

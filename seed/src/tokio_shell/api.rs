@@ -14,8 +14,8 @@ use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTop
 use tokio::sync::watch;
 
 use super::metrics::{
-    capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, service_gauges, shard_group_gauges,
-    unreachable_gauge,
+    capacity_gauges, election_leader_gauge, leader_active_gauge, metrics, problem_gauge, service_gauges,
+    shard_group_gauges, unreachable_gauge,
 };
 use super::node::Handle;
 use super::token_use::{request_tokens, token_gauges};
@@ -78,6 +78,7 @@ impl coterie_integrations::NodeApi for SeedApi {
             metrics.push(unreachable_gauge(session.failures()));
             metrics
                 .extend(catalog.iter().flat_map(|it| service_gauges(it, &session.outages().lost_services)));
+            metrics.extend(handle.problems().await.as_ref().map(problem_gauge));
             if let Ok(Some(capacity)) = session.capacity().await {
                 metrics.extend(capacity_gauges(&capacity));
             }

@@ -2,6 +2,7 @@
 
 use coterie_common::message::{Capacity, Failures, ResourceUse, SeedStatus};
 use coterie_common::metric::{Metric, Metrics};
+use coterie_common::problems::{ProblemList, kinds};
 use coterie_common::shard_group::GroupSummary;
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
 
@@ -189,6 +190,7 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
     let (leaders, outages, failures) = (core.registry().leaders(), core.outages(), core.failures());
     let others = [
         Metric::build_info(Build::own(max_version)),
+        problem_gauge(&core.problems()),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &outages.leaders_without_grant, &failures),
         unreachable_gauge(&failures),
@@ -211,6 +213,21 @@ pub(super) fn all_metrics(core: &mut Seed, max_version: Version) -> Metrics {
         .collect()
 }
 
+/// Returns the number of problems of each kind.
+pub(super) fn problem_gauge(list: &ProblemList) -> Metric {
+    let series = kinds::ALL.map(|kind| {
+        (
+            vec![("kind", kind.name.to_owned()), ("severity", kind.severity.name().to_owned())],
+            list.count(kind),
+        )
+    });
+    Metric::gauge_family(
+        "problems",
+        "Problems with the labels `kind` and `severity` in this seed's list",
+        series,
+    )
+}
+
 /// Returns the value of `name`, or the empty value if the seed has recorded none.
 fn recorded<T: Clone + Default>(values: &[(String, T)], name: &str) -> T {
     values.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone()).unwrap_or_default()
@@ -225,6 +242,7 @@ pub fn metric_catalog() -> Vec<Metric> {
     let (leaders, failures) = (Leaders::default(), Failures::default());
     let others = [
         cluster_version_gauge(Version(0)),
+        problem_gauge(&ProblemList::default()),
         election_leader_gauge(&leaders),
         leader_active_gauge(&leaders, &[], &failures),
         unreachable_gauge(&failures),

@@ -22,6 +22,7 @@ mod health;
 mod hellos;
 mod inbound;
 mod log;
+mod ready_mark;
 mod seed_set;
 mod shutdown;
 mod tokens;
@@ -160,6 +161,7 @@ struct Node {
     health: Health,
     warnings: WarningLimiter,
     denials: DenialLog,
+    ready_mark: ready_mark::ReadyMark,
     /// When `poll_tokens` runs next.
     next_token_check: Instant,
 }
@@ -191,7 +193,9 @@ impl Node {
         check_supported(registry.version(), &options)?;
         let clock = Clock::start();
         let config = core_config(&options, identity, &ids, &store, requests_from >> 1);
-        let core = Seed::new(config, registry, entropy());
+        let mut core = Seed::new(config, registry, entropy());
+        let ready_mark = ready_mark::ReadyMark::new(&options.data);
+        core.start_monitor(ready_mark.age());
         let event_log = EventLog::open(Role::Seed, options.address, &options.journal)?;
         let (pinger, warning) = Pinger::new();
         if let Some(warning) = warning {
@@ -224,6 +228,7 @@ impl Node {
             health: Health::new(clock, options.patience),
             warnings: WarningLimiter::default(),
             denials: DenialLog::default(),
+            ready_mark,
             next_token_check: Instant::START,
             options,
         })
@@ -309,6 +314,7 @@ impl Node {
             self.log.submit_proposals();
             self.poll_directories();
             self.poll_tokens();
+            self.ready_mark.poll(self.clock.now(), || self.core.is_ready());
             self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             if let Shutdown::Stopped(reason) = self.shutdown {

@@ -224,6 +224,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::NoVotePendingAfter { member, number, term, index } => {
             format!("no-vote-pending {member} {number} term={term} after={index}")
         }
+        MeshMessage::Monitor(message) => format!("{message:?}"),
         MeshMessage::MemberReturned(member) => format!("member_returned {member}"),
         MeshMessage::Actor { number, actor } => format!("actor {number} {actor:?}"),
         MeshMessage::Renewal(message) => tokens::show_ballot_message(message),

@@ -6,7 +6,7 @@ use super::sources::{CORES, before_tests, code_of, read, relative_path, root, so
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 33] = [
+const LAYERS: [(&str, &[&str]); 34] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -33,6 +33,7 @@ const LAYERS: [(&str, &[&str]); 33] = [
     ("seed/src/core/bootstrap", &["registry"]),
     ("seed/src/core/directories", &[]),
     ("seed/src/core/lost_services", &["registry"]),
+    ("seed/src/core/monitor", &["registry"]),
     ("seed/src/core/token_readers", &[]),
     ("seed/src/core/leadership", &["context", "registry", "bootstrap", "progress"]),
     ("seed/src/core/registry", &[]),

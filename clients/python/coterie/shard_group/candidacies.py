@@ -270,6 +270,15 @@ class Candidacies:
             candidacy.submission = Submission(self._last_number, self.sender.next_sequence)
             self.sender.mark_changed()
 
+    def conditions(self) -> dict[str, bool]:
+        """Returns each health warning of the candidacies, with whether it applies now."""
+        return {
+            "this peer cannot own shards": bool(self.candidacies) and self.lacks_lease,
+            "a release of a shard hangs": self._is_hanging,
+            "the work on a shard keeps failing": any(it.pauses.paused for it in self.candidacies),
+            "the seeds refuse a candidacy": any(it.is_refused for it in self.candidacies),
+        }
+
     def _warn_of_hanging_release(self) -> None:
         was_hanging, self._is_hanging = self._is_hanging, False
         for candidacy in self.candidacies:

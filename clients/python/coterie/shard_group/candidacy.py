@@ -166,6 +166,10 @@ class OwnCandidacy:
             self.accepted_at = time.monotonic()
         self.has_joined, self._retry_delay = True, 0.0
 
+    @property
+    def is_refused(self) -> bool:
+        return self._retry_delay > 0
+
     def retry_later(self, error: Exception) -> None:
         """Ends the current number, which the seeds have refused for a cause that can pass."""
         if not self._retry_delay:

@@ -103,6 +103,8 @@ enum Request {
     Unsubscribe(Topic),
     #[serde(rename = "COTERIE_READS_SERVICES")]
     ReadsServices { reads: bool },
+    #[serde(rename = "COTERIE_WARNINGS")]
+    Warnings { warnings: Vec<String> },
     #[serde(rename = "COTERIE_SHORT_TIMEOUTS")]
     ShortTimeouts {},
     #[serde(rename = "COTERIE_CLOSE")]
@@ -160,6 +162,9 @@ pub(in crate::json) fn decode(payload: &[u8]) -> Result<Option<Message>, JsonErr
             token: token.and_then(|token| token.parse().ok()),
         })),
         Request::ReadsServices { reads } => SessionMessage::ReadsServices(reads),
+        Request::Warnings { warnings } => {
+            SessionMessage::Problems(crate::message::ProblemMessage::Warnings(warnings))
+        }
         // The seed chooses the timeout, and ignores this value.
         Request::ShortTimeouts {} => SessionMessage::SilenceMax(Duration::ZERO),
         Request::ChangesSince { epoch } => SessionMessage::ChangesSince(epoch),

@@ -4,5 +4,7 @@ pub mod check;
 pub mod departures;
 pub mod failover;
 pub mod observer;
+pub mod problems;
 pub mod request;
 pub mod seed_source;
+pub mod snapshot;

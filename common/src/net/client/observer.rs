@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::limits::TRANSFER_PAUSE_MAX;
 use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
 use crate::message::{
-    Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
+    Affected, Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
     SessionMessage, SilenceMessage,
 };
 use crate::net::Failure;
@@ -324,6 +324,18 @@ impl Observer {
             _ => None,
         };
         self.request(SessionMessage::Operator(OperatorMessage::DrainsRequest), is_answer).await
+    }
+
+    /// Requests the candidates that wait in each election, as [`drains`](Self::drains) requests those.
+    pub async fn queues(&mut self) -> Result<BTreeMap<String, Affected>, Failure> {
+        if !self.supports(Version::SEVENTH) {
+            return Ok(BTreeMap::new());
+        }
+        let is_answer = |message| match message {
+            SessionMessage::Operator(OperatorMessage::Queues(all)) => Some(all),
+            _ => None,
+        };
+        self.request(SessionMessage::Operator(OperatorMessage::QueuesRequest), is_answer).await
     }
 
     /// Requests the seed's status and events of the history. There are none below cluster version 6.

@@ -176,6 +176,7 @@ impl Peer {
             self.seeds.update_warnings(&mut self.cx);
             self.overlay.update_warnings(&mut self.cx, &self.membership);
             self.cx.emit_warnings();
+            self.seeds.poll_warnings(&mut self.cx);
         }
         if let Some(admitted) = self.membership.unannounced_since()
             && self.seeds.is_settled(self.cx.now, admitted)

@@ -240,6 +240,7 @@ impl Peer {
             | SessionMessage::History(_)
             | SessionMessage::State(_)
             | SessionMessage::Operator(_)
+            | SessionMessage::Problems(_)
             | SessionMessage::Silence(SilenceMessage::TolerancesRequest(_) | SilenceMessage::Tolerances(_))
             | SessionMessage::SeedsRequest
             | SessionMessage::Transfer(

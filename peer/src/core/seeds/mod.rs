@@ -18,6 +18,7 @@ mod session;
 mod slots;
 mod transfers;
 mod versions;
+mod warnings;
 
 use std::time::Duration;
 

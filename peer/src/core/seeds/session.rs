@@ -82,6 +82,8 @@ pub(super) struct Slot {
     pub(super) is_leader: bool,
     /// The last health score sent on this session. It starts as healthy.
     pub(super) sent_health_score: u32,
+    /// The last health warnings sent on this session.
+    pub(super) sent_warnings: Vec<String>,
     /// The progress of digest reports on this session.
     pub(super) digests: DigestProgress,
     /// Whether the seed's last `PONG` on this session was ready.
@@ -114,6 +116,7 @@ impl Slot {
             lease: Duration::ZERO,
             is_leader: false,
             sent_health_score: LocalHealth::HEALTHY,
+            sent_warnings: Vec::new(),
             digests: DigestProgress::default(),
             is_ready: false,
             is_verified: false,
@@ -177,6 +180,7 @@ impl Slot {
         self.transfer_until = Instant::START;
         self.upload_until = Instant::START;
         self.sent_health_score = LocalHealth::HEALTHY;
+        self.sent_warnings.clear();
         self.digests = DigestProgress::default();
         self.is_ready = false;
         self.is_verified = false;

@@ -55,6 +55,7 @@ use serde::{Deserialize, Serialize};
 pub use marks::Marks;
 pub use records::Records;
 pub(super) use seed_set::SeedSet;
+pub(crate) use services::InstanceCounts;
 pub use shard_groups::ShardGroups;
 pub use succession::{restored_from, successor_index, successor_of};
 pub use tolerances::Tolerances;
@@ -666,6 +667,11 @@ impl Registry {
     /// Returns the most recently removed members, oldest first.
     pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Ended> {
         self.ended.iter()
+    }
+
+    /// Returns the last tags of the removed members, as far as they are kept.
+    pub(crate) fn former_tags(&self) -> impl Iterator<Item = (MemberId, &coterie_common::Tags)> {
+        self.ended.entries.iter().map(|it| (it.ended.id, &it.tags))
     }
 
     /// Returns the retained history of epochs and removals, oldest first.

@@ -40,6 +40,21 @@ struct Record {
     update: Arc<ServiceUpdate>,
 }
 
+/// The numbers of one service's instances.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct InstanceCounts {
+    pub(crate) available: usize,
+    pub(crate) draining: usize,
+    pub(crate) total: usize,
+}
+
+impl InstanceCounts {
+    /// Returns the number of instances that are available, or out of service on purpose.
+    pub(crate) fn remaining(&self) -> u64 {
+        (self.available + self.draining) as u64
+    }
+}
+
 impl Services {
     /// Replaces a member's record with the update from the entry at `index`. A rejected update changes nothing.
     fn replace(
@@ -192,6 +207,36 @@ impl Registry {
     /// Returns the epoch of the last update that made an instance unavailable.
     pub fn last_withdrawal(&self) -> Epoch {
         self.services.withdrawn
+    }
+
+    /// Returns the epoch of the last change of the catalog.
+    pub(crate) fn services_epoch(&self) -> Epoch {
+        self.services.epoch
+    }
+
+    /// Counts the instances of each service as the catalog shows them, without building it.
+    pub(crate) fn instance_counts(&self) -> BTreeMap<String, InstanceCounts> {
+        let mut all = BTreeMap::<&str, InstanceCounts>::new();
+        let mut add = |service, member, is_available: bool, is_draining: bool| {
+            let counts = all.entry(service).or_default();
+            counts.available +=
+                usize::from(is_available && !is_draining && !self.marks.is_unreachable(member));
+            counts.draining += usize::from(is_draining);
+            counts.total += 1;
+        };
+        for (member, Record { update, .. }) in &self.services.records {
+            for (name, service) in &update.advertisement.services {
+                add(name, *member, service.is_healthy, update.advertisement.is_draining);
+            }
+        }
+        for (_, record) in self.records.instances().all() {
+            let is_draining =
+                self.services_of(record.member).is_some_and(|(_, it)| it.advertisement.is_draining);
+            for it in record.instances.iter() {
+                add(&it.service, record.member, it.is_available(), is_draining || it.is_draining);
+            }
+        }
+        all.into_iter().map(|(name, counts)| (name.to_owned(), counts)).collect()
     }
 
     /// Returns the name of each instance's service.

@@ -39,6 +39,7 @@ impl Seed {
             MeshMessage::ReachabilityProposal(proposal) => {
                 self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, from, proposal);
             }
+            MeshMessage::Monitor(message) => self.handle_monitor_message(from, message),
             MeshMessage::MemberReturned(member) => self.handle_member_returned(member),
             // A seed may send only its own vote.
             MeshMessage::Vote(reply) if reply.vote.seed != from => self.cx.count(Counter::VotesOfOthers),

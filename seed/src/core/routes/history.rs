@@ -16,6 +16,9 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         let mut part = self.registry.history(query);
+        if self.sessions.version(id) >= Version::SEVENTH {
+            self.registry.attribute_to_outages(&mut part);
+        }
         part.events.retain(|(_, event)| event.version() <= self.sessions.version(id));
         let answer = HistoryMessage::Answer(Box::new(part));
         self.sessions.send(&mut self.cx, id, SessionMessage::History(answer));

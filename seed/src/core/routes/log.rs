@@ -101,6 +101,9 @@ impl Seed {
             Body::Renewal { renewal, .. } => self.handle_renewal_applied(index, renewal, outcome.applied),
             Body::Bootstrap { cluster, .. } => {
                 self.handle_cluster_known(*cluster);
+                if self.close_gap(index) {
+                    self.monitor.gaps.noted_term = self.leadership.term();
+                }
                 // Requests may have waited for the bootstrap, and this seed's list may lack some of the seeds.
                 self.resend_requests();
                 self.emit_seeds();
@@ -210,6 +213,7 @@ impl Seed {
 
     fn handle_member_joined(&mut self, id: MemberId) {
         self.presence.admit(id);
+        self.monitor.joins.handle_joined(id.address);
         self.voter.handle_member_joined(&self.cx, id);
     }
 
@@ -447,6 +451,7 @@ impl Seed {
         }
         // The seed may be the leader, even if this seed does not know that yet.
         self.resend_votes(seed);
+        self.monitor.sent.remove(&seed);
         self.resend_proposals(seed);
     }
 }

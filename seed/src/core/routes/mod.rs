@@ -16,6 +16,7 @@ mod log;
 mod notes;
 mod operators;
 mod outages;
+mod problems;
 mod queries;
 mod reachability;
 mod records;
@@ -23,6 +24,7 @@ mod rejoin;
 mod renewal;
 mod revocation;
 mod round_trips;
+mod seed_outages;
 mod seed_set;
 mod session;
 mod silence;
@@ -70,7 +72,10 @@ impl Seed {
             Input::CommittedBefore { cluster, index } => {
                 self.leadership.mark_committed_before(cluster, index);
             }
-            Input::SeedDown(seed) => self.leadership.handle_seed_down(&mut self.cx, &self.registry, seed),
+            Input::SeedDown(seed) => {
+                self.monitor.sent.remove(&seed);
+                self.leadership.handle_seed_down(&mut self.cx, &self.registry, seed);
+            }
             Input::SeedSilent(seed) => self.presence.handle_seed_down(seed),
             Input::SeedRefuses { seed, last } => {
                 self.leadership.handle_port_refused(&mut self.cx, &self.registry, seed, last);

@@ -24,6 +24,12 @@ impl Seed {
     }
 
     pub(super) fn handle_note_applied(&mut self, index: u64, body: &Body) {
+        if let Body::Note(note) = body
+            && let Note::Outage(outage) = &**note
+        {
+            self.monitor.last_outage = Some(outage.clone());
+            self.close_gap(index);
+        }
         let requests = self.leader.seed_changes.close(body);
         self.reply_to_all(requests, &Answer::Recorded { index });
     }

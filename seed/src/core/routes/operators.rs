@@ -1,6 +1,6 @@
-//! Routes for the permits of operators, and for the causes of drains.
+//! Routes for the permits of operators, the causes of drains, and the queues of elections.
 
-use coterie_common::message::{OperatorMessage, Permit, PermitSubject, SessionMessage};
+use coterie_common::message::{Affected, OperatorMessage, Permit, PermitSubject, SessionMessage};
 use coterie_common::{RejectReason, Rejection, Token};
 
 use crate::core::effect::SessionId;
@@ -16,7 +16,19 @@ impl Seed {
                 let answer = OperatorMessage::Drains(self.registry.drains().clone());
                 self.sessions.send(&mut self.cx, id, SessionMessage::Operator(answer));
             }
-            OperatorMessage::Permit(_) | OperatorMessage::Drains(_) => {
+            OperatorMessage::QueuesRequest => {
+                let queues = self.registry.campaigns().iter().map(|(election, queue)| {
+                    let mut waiting = Affected::default();
+                    queue.iter().skip(1).for_each(|campaign| waiting.add(campaign.member.address));
+                    (election.clone(), waiting)
+                });
+                self.sessions.send(
+                    &mut self.cx,
+                    id,
+                    SessionMessage::Operator(OperatorMessage::Queues(queues.collect())),
+                );
+            }
+            OperatorMessage::Permit(_) | OperatorMessage::Queues(_) | OperatorMessage::Drains(_) => {
                 self.cx.count(Counter::FramesOutOfPlace);
             }
         }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use coterie_common::history::HistoryMessage;
 use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::message::{
-    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, OperatorMessage, Registration,
-    Relay, SessionMessage, SilenceMessage, StateMessage, TransferMessage,
+    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, OperatorMessage,
+    ProblemMessage, Registration, Relay, SessionMessage, SilenceMessage, StateMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -83,7 +83,8 @@ impl Seed {
                 | SessionMessage::ReportsRequest
                 | SessionMessage::ShardGroupsRequest
                 | SessionMessage::TokensRequest
-                | SessionMessage::Operator(OperatorMessage::DrainsRequest)
+                | SessionMessage::Operator(OperatorMessage::DrainsRequest | OperatorMessage::QueuesRequest)
+                | SessionMessage::Problems(ProblemMessage::Request)
                 | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
                 | SessionMessage::History(HistoryMessage::Request(_))
                 | SessionMessage::BackupRequest { .. }
@@ -108,7 +109,8 @@ impl Seed {
             SessionMessage::History(HistoryMessage::Request(query)) => {
                 self.registry.history_cost(&query.subject)
             }
-            SessionMessage::Operator(_) => self.registry.drains().len(),
+            SessionMessage::Operator(_) => self.registry.drains().len() + self.registry.campaigns().len(),
+            SessionMessage::Problems(_) => self.monitor.losses.counts().len(),
             _ => self.registry.whole_view_cost(),
         };
         let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
@@ -201,6 +203,7 @@ impl Seed {
             SessionMessage::State(StateMessage::Digest { .. }) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
             SessionMessage::Operator(message) => self.handle_operator_message(id, message),
+            SessionMessage::Problems(message) => self.handle_problem_message(id, &message),
             SessionMessage::SeedsRequest => self.handle_seeds_request(id),
             SessionMessage::TokensRequest => self.handle_tokens_request(id),
             SessionMessage::EnableLargeViews => self.handle_enable_large_views(id),
@@ -393,6 +396,10 @@ impl Seed {
         };
         match (request.forwarded, answer) {
             (ForwardedRequest::Register(joiner), Answer::Rejected(rejection)) => {
+                // Without a quorum, every join fails, and the list names that cause.
+                if self.is_ready() {
+                    self.monitor.joins.record(self.cx.now, joiner.address, &rejection);
+                }
                 let event = if rejection.reason == RejectReason::NoQuorum {
                     "REGISTER_TIMEOUT"
                 } else {

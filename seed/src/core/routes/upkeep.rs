@@ -62,6 +62,7 @@ impl Seed {
         self.push_topics();
         self.release_revocations();
         self.poll_named_tokens();
+        self.poll_monitor();
         self.poll_resends();
         self.leadership.poll_bootstrap(&mut self.cx, &self.registry);
         let is_active_leader = self.leadership.leads() && self.registry.cluster().is_some();

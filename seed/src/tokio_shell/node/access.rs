@@ -9,7 +9,7 @@
 
 use coterie_common::clock::wall;
 use coterie_common::history::Actor;
-use coterie_common::message::{Credentials, Joiner, OperatorMessage, SessionMessage};
+use coterie_common::message::{Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
@@ -180,6 +180,7 @@ impl Access<'_> {
             | SessionMessage::State(_)
             | SessionMessage::Silence(_)
             | SessionMessage::Operator(_)
+            | SessionMessage::Problems(ProblemMessage::Request | ProblemMessage::List(_))
             | SessionMessage::SeedsRequest
             | SessionMessage::StatusRequest => match self.admit_reader(connection) {
                 Ok(()) => {
@@ -208,6 +209,7 @@ impl Access<'_> {
             | SessionMessage::Relay(_)
             | SessionMessage::Renewal(_)
             | SessionMessage::Transfer(_)
+            | SessionMessage::Problems(ProblemMessage::Warnings(_))
             // These affect only the sender's session.
             | SessionMessage::Cluster(_)
             | SessionMessage::SilenceMax(_)

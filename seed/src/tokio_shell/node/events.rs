@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::denials::Denial;
-use coterie_common::message::{Answer, Joiner, SeedId};
+use coterie_common::message::{Answer, Joiner, ProblemList, SeedId};
 use coterie_common::metric::Metrics;
 use coterie_common::net::Stream;
 use coterie_common::{EventLine, Finding, HostEvidence, ProbeOrder, PublicKey, Rejection, Token};
@@ -31,6 +31,7 @@ pub(super) enum TaskEvent {
     Register(Joiner, oneshot::Sender<Answer>),
     Inspect(oneshot::Sender<Inspection>),
     Metrics(oneshot::Sender<Metrics>),
+    Problems(oneshot::Sender<ProblemList>),
     TakeSnapshot,
     WriteFailed(std::io::Error),
     Warning(String, Option<String>),

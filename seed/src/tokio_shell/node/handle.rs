@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::denials::Denial;
-use coterie_common::message::{Answer, Joiner, SeedId};
+use coterie_common::message::{Answer, Joiner, ProblemList, SeedId};
 use coterie_common::metric::Metrics;
 use coterie_common::{EventLine, PublicKey, RejectReason, Rejection, Token};
 use tokio::sync::{mpsc, oneshot};
@@ -40,6 +40,13 @@ impl Handle {
     pub async fn metrics(&self) -> Option<Metrics> {
         let (reply, answer) = oneshot::channel();
         self.task_events.send(TaskEvent::Metrics(reply)).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Returns the cluster's problems, or `None` if the seed has stopped.
+    pub async fn problems(&self) -> Option<ProblemList> {
+        let (reply, answer) = oneshot::channel();
+        self.task_events.send(TaskEvent::Problems(reply)).await.ok()?;
         answer.await.ok()
     }
 

@@ -118,6 +118,7 @@ impl Node {
             TaskEvent::Metrics(reply) => {
                 let _ = reply.send(all_metrics(&mut self.core, self.options.max_version));
             }
+            TaskEvent::Problems(reply) => drop(reply.send(self.core.problems())),
             TaskEvent::TakeSnapshot => {
                 if let Some(consensus) = self.log.consensus() {
                     tokio::spawn(async move { consensus.snapshot().await });

@@ -122,7 +122,7 @@ impl Registry {
         let named = match body {
             Body::Note(note) => match &**note {
                 Note::Backup(actor) | Note::Upgrade(_, actor) => valid_actor(actor),
-                Note::Token(..) => None,
+                Note::Token(..) | Note::Leader(..) | Note::Outage(_) => None,
             },
             _ => previous,
         };
@@ -220,6 +220,20 @@ impl Registry {
             Body::Note(note) => match **note {
                 Note::Backup(_) => ClusterEvent::BackedUp,
                 Note::Upgrade(version, _) => ClusterEvent::UpgradeRequested(version),
+                Note::Leader(seed, term) => {
+                    return Some((ClusterEvent::SeedLeader(self.seed_name(seed), term), EventCause::Seeds));
+                }
+                Note::Outage(ref outage) => {
+                    let mut outage = outage.clone();
+                    outage.restarted = self
+                        .seeds
+                        .values()
+                        .map(|it| it.address.clone())
+                        .filter(|it| outage.restarted.contains(it))
+                        .collect();
+                    outage.extensions = coterie_common::Extensions::default();
+                    return Some((ClusterEvent::Outage(outage), EventCause::Seeds));
+                }
                 Note::Token(..) => return None,
             },
             Body::LargeViews if !before.had_large_views => ClusterEvent::LargeViewsEnabled,

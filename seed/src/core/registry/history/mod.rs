@@ -5,6 +5,7 @@
 //! The limits are rules of the registry: changing one needs a new cluster version.
 
 mod derive;
+mod outages;
 mod query;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,9 @@ use serde::{Deserialize, Serialize};
 /// What an event takes beside its encoding, and a stream beside its name and its events, in bytes.
 const EVENT_BYTES: usize = 24;
 const STREAM_BYTES: usize = 192;
+
+/// The name of the stream of the seeds' outages.
+const OUTAGES: &str = "the seeds' outages and leaders";
 
 /// A part of the history with its own limit. The events of one entry are shown in this order, so causes come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +66,9 @@ fn place_of(event: &HistoryEvent) -> (Class, &str) {
         // A single seed can add these, so they must not push out the decisions.
         EventKind::Cluster(ClusterEvent::BackedUp | ClusterEvent::UpgradeRequested(_)) => {
             (Class::Cluster, "backups and requests")
+        }
+        EventKind::Cluster(ClusterEvent::SeedLeader(..) | ClusterEvent::Outage(_)) => {
+            (Class::Cluster, OUTAGES)
         }
         EventKind::Cluster(_) => (Class::Cluster, ""),
         EventKind::Member(_, MemberEvent::Retagged) => (Class::Members, "tag changes"),

@@ -7,7 +7,7 @@ use coterie_common::history::{
 };
 use coterie_common::{Address, MemberId};
 
-use super::{Class, History, Stream};
+use super::{Class, History, OUTAGES, Stream};
 use crate::core::registry::Registry;
 
 impl Registry {
@@ -33,10 +33,14 @@ impl Registry {
         {
             let mut earlier =
                 stored.iter().rev().filter(|(moment, _)| !is_in_range(moment)).filter_map(decode);
-            let is_request = |kind: &EventKind| {
-                matches!(kind, EventKind::Shards { change: ShardsChange::Requested(_), .. })
+            let keeps_holder = |kind: &EventKind| {
+                matches!(
+                    kind,
+                    EventKind::Shards { change: ShardsChange::Requested(_), .. }
+                        | EventKind::Cluster(ClusterEvent::Outage(_))
+                )
             };
-            events.extend(earlier.find(|(_, event)| !is_request(&event.kind)));
+            events.extend(earlier.find(|(_, event)| !keeps_holder(&event.kind)));
         }
         events.reverse();
         let mut gaps = history.gaps(&query.subject);
@@ -77,7 +81,7 @@ impl History {
             .flat_map(|(class, log)| log.streams.iter().map(move |(name, it)| (class, name.as_str(), it)));
         all.filter(move |(class, name, _)| match subject {
             HistorySubject::All | HistorySubject::Cluster => true,
-            _ if *class == Class::Cluster => name.is_empty(),
+            _ if *class == Class::Cluster => name.is_empty() || *name == OUTAGES,
             HistorySubject::Member(_) => true,
             HistorySubject::Service(wanted)
             | HistorySubject::Election(wanted)
@@ -131,7 +135,10 @@ fn has_class(subject: &HistorySubject, class: Class) -> bool {
 /// Returns the part of an event in the streams of `subject` that concerns it.
 fn select(mut event: HistoryEvent, subject: &HistorySubject) -> Option<HistoryEvent> {
     let is_selected = match (subject, &mut event.kind) {
-        (_, EventKind::Cluster(ClusterEvent::Recovered | ClusterEvent::Restored))
+        (
+            _,
+            EventKind::Cluster(ClusterEvent::Recovered | ClusterEvent::Restored | ClusterEvent::Outage(_)),
+        )
         | (HistorySubject::All | HistorySubject::Cluster, _) => true,
         (HistorySubject::Member(address), _) => concerns(&event, *address),
         (HistorySubject::Shards(_, Some(shard)), EventKind::Shards { shards, change, .. }) => {
@@ -156,7 +163,7 @@ fn concerns(event: &HistoryEvent, address: Address) -> bool {
     };
     let of_cause = match event.cause {
         EventCause::Member(member, _) | EventCause::Update(member, _) => Some(member),
-        EventCause::Operator | EventCause::Seeds | EventCause::Own => None,
+        EventCause::Operator | EventCause::Seeds | EventCause::Own | EventCause::Outage(..) => None,
     };
     of_kind.into_iter().chain([of_cause]).flatten().any(|member| member.address == address)
 }

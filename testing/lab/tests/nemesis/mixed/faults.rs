@@ -42,6 +42,28 @@ pub(super) enum Harm {
     CutOutgoing,
 }
 
+impl Harm {
+    pub(super) fn apply(self, cluster: &mut Cluster<'_>, host: usize) {
+        let others = (0..OPERATOR_HOST).filter(|other| *other != host);
+        match self {
+            Harm::Kill => cluster.kill(host),
+            Harm::Stop => cluster.stop(host),
+            Harm::Pause => cluster.process(host).pause(),
+            Harm::Partition => others.for_each(|other| cluster.lab.partition(host, other).unwrap()),
+            Harm::CutOutgoing => others.for_each(|other| cluster.lab.cut_outgoing(host, other).unwrap()),
+        }
+    }
+
+    /// Undoes all of the harm but the firewall rules.
+    pub(super) fn undo(self, cluster: &mut Cluster<'_>, host: usize) {
+        match self {
+            Harm::Kill | Harm::Stop => cluster.start_node(host),
+            Harm::Pause => cluster.process(host).resume(),
+            Harm::Partition | Harm::CutOutgoing => {}
+        }
+    }
+}
+
 /// A fault that the nemesis can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -240,27 +262,13 @@ impl<'a> Nemesis<'a> {
     }
 
     fn harm(&mut self, host: usize, harm: Harm) {
-        match harm {
-            Harm::Kill => self.cluster.kill(host),
-            Harm::Stop => self.cluster.stop(host),
-            Harm::Pause => self.cluster.process(host).pause(),
-            Harm::Partition => self.partition(host, &Vec::from_iter(0..OPERATOR_HOST)),
-            Harm::CutOutgoing => {
-                for other in (0..OPERATOR_HOST).filter(|other| *other != host) {
-                    self.cluster.lab.cut_outgoing(host, other).unwrap();
-                }
-            }
-        }
+        harm.apply(&mut self.cluster, host);
     }
 
     fn undo(&mut self, host: usize, harm: Harm) {
-        match harm {
-            Harm::Kill | Harm::Stop => {
-                self.cluster.start_node(host);
-                self.ids.remove(&host);
-            }
-            Harm::Pause => self.cluster.process(host).resume(),
-            Harm::Partition | Harm::CutOutgoing => {}
+        harm.undo(&mut self.cluster, host);
+        if matches!(harm, Harm::Kill | Harm::Stop) {
+            self.ids.remove(&host);
         }
     }
 

@@ -7,12 +7,14 @@
 //! - `cluster` runs the processes, and `operator` follows the manual's procedures.
 //! - `observer` collects what the nodes show and when each leader acts. `record` checks that for safety.
 //! - `convergence` checks after each fault that every node shows the truth again.
+//! - `problems` has trials of its own, for the list of problems.
 
 mod cluster;
 mod convergence;
 mod faults;
 mod observer;
 mod operator;
+mod problems;
 mod record;
 mod record_tests;
 
@@ -40,19 +42,40 @@ fn features_stay_safe_and_live_without_leases() {
     });
 }
 
+#[test]
+fn every_lasting_outage_is_listed_and_clears() {
+    with_cluster(Some("5s"), |mut cluster, mut observer| {
+        problems::check_outages(&mut cluster, &mut observer, duration_and_number().1)
+    });
+}
+
+#[test]
+fn routine_operations_list_only_the_stopped_seed() {
+    with_cluster(Some("5s"), |mut cluster, mut observer| {
+        problems::check_routine(&mut cluster, &mut observer)
+    });
+}
+
 /// Runs a cluster under faults. Applies the common checks and `check` to what it recorded.
 fn run_trial(lease: Option<&'static str>, check: fn(&Record) -> Result<(), String>) {
-    assert!(may_make_namespaces(), "network namespaces require root");
     let (seconds, number) = duration_and_number();
+    with_cluster(lease, |cluster, observer| {
+        let record = Nemesis::new(cluster, observer, number).run(Duration::from_secs(seconds));
+        println!("{}", record.summary());
+        record.check_safety().and_then(|()| record.check_coverage()).and_then(|()| check(&record)).unwrap();
+    });
+}
+
+/// Starts a cluster and its observer, and passes them to `run`. Keeps the logs if that fails.
+fn with_cluster(lease: Option<&'static str>, run: impl FnOnce(Cluster<'_>, Observer) + Send) {
+    assert!(may_make_namespaces(), "network namespaces require root");
     let mut lab = cluster::create_lab();
     let trial = || {
         // The operator's commands and the observer's threads inherit the namespace. No fault affects it.
         enter(&lab.network(cluster::OPERATOR_HOST).unwrap()).expect("entering a namespace requires root");
         let cluster = Cluster::start(&mut lab, lease);
         let observer = Observer::start(&cluster);
-        let record = Nemesis::new(cluster, observer, number).run(Duration::from_secs(seconds));
-        println!("{}", record.summary());
-        record.check_safety().and_then(|()| record.check_coverage()).and_then(|()| check(&record)).unwrap();
+        run(cluster, observer);
     };
     if let Err(failure) = std::thread::scope(|scope| scope.spawn(trial).join()) {
         println!("the logs are in {}", lab.keep_files().display());

@@ -1,9 +1,8 @@
 //! The state of one shard group, as `coterie status`, `top` and `doctor` describe it.
 
-use coterie_common::Address;
-use coterie_common::message::Failures;
-use coterie_common::shard_group::GroupSummary;
-
+use crate::Address;
+use crate::message::Failures;
+use crate::shard_group::GroupSummary;
 use crate::wording::{UNCONFIRMED, counted, listed};
 
 /// The maximum number of candidates that a description names for one problem.
@@ -13,18 +12,21 @@ const NAMED_CANDIDATES_MAX: usize = 3;
 const NAMED_SHARDS_MAX: usize = 8;
 
 /// A group, with the failures that concern it.
-pub(crate) struct GroupState {
-    pub(crate) summary: GroupSummary,
+#[derive(Debug)]
+pub struct GroupState {
+    /// The shards and the candidates.
+    pub summary: GroupSummary,
     /// The candidates that decline shards, each with the number of those shards.
-    pub(crate) failing_candidates: Vec<(Address, u32)>,
+    pub failing_candidates: Vec<(Address, u32)>,
     /// The shards that have no owner because their work fails.
-    pub(crate) failing_shards: Vec<u32>,
+    pub failing_shards: Vec<u32>,
     /// The unreachable candidates that own shards, each with the number of those shards.
-    pub(crate) unreachable_owners: Vec<(Address, u32)>,
+    pub unreachable_owners: Vec<(Address, u32)>,
 }
 
 impl GroupState {
-    pub(crate) fn new(summary: GroupSummary, failures: &Failures) -> Self {
+    /// Picks the failures that concern the group.
+    pub fn new(summary: GroupSummary, failures: &Failures) -> Self {
         let own = failures.of_group(&summary.name);
         let failing = own.iter().flat_map(|it| &it.candidates);
         let owners = summary.candidates.iter().filter(|it| it.owned > 0);
@@ -38,7 +40,7 @@ impl GroupState {
     }
 
     /// Returns the first cause of an outage, as the object of "has".
-    pub(crate) fn outage(&self) -> Option<&'static str> {
+    pub fn outage(&self) -> Option<&'static str> {
         if self.summary.unowned > 0 {
             Some("shards without an owner")
         } else if !self.unreachable_owners.is_empty() {
@@ -49,12 +51,12 @@ impl GroupState {
     }
 
     /// Returns whether a candidate declines a shard. That alone is no outage, because another candidate may own the shard.
-    pub(crate) fn has_failing_candidate(&self) -> bool {
+    pub fn has_failing_candidate(&self) -> bool {
         !self.failing_candidates.is_empty()
     }
 
     /// Describes the outage, or else the owners, and then the failures. `is_confirmed` is false without a quorum.
-    pub(crate) fn describe(&self, is_confirmed: bool) -> String {
+    pub fn describe(&self, is_confirmed: bool) -> String {
         let GroupSummary { shards, unowned, .. } = self.summary;
         let state = self.describe_outage().or_else(|| is_confirmed.then(|| self.describe_owners()));
         let parts = [
@@ -109,9 +111,9 @@ fn name_candidates(noun: &str, candidates: &[(Address, u32)]) -> Option<String> 
 mod tests {
     use std::time::Duration;
 
-    use coterie_common::message::GroupFailures;
-    use coterie_common::shard_group::{CandidateId, CandidateSummary};
-    use coterie_common::{Epoch, Incarnation, MemberId};
+    use crate::message::GroupFailures;
+    use crate::shard_group::{CandidateId, CandidateSummary};
+    use crate::{Epoch, Incarnation, MemberId};
 
     use super::*;
 

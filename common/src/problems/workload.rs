@@ -1,62 +1,83 @@
-//! The availability of services, elections and shard groups, as `coterie status`, `top` and `doctor` show it.
+//! The availability of services, elections and shard groups. These rules decide what an outage is.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use coterie_common::message::{Failures, Outages, SeedStatus};
-use coterie_common::shard_group::GroupSummary;
-use coterie_common::{Address, Availability, Catalog, Leaders};
-
-use crate::group_state::GroupState;
-use crate::seed_client::staleness_warning;
+use super::group_state::GroupState;
+use super::kinds::{
+    CANDIDATE_FAILING, ELECTION_BLOCKED, MEMBER_UNREACHABLE, SERVICE_UNAVAILABLE, SHARDS_BLOCKED,
+};
+use crate::message::{Failures, Outages};
+use crate::message::{Problem, Severity};
+use crate::shard_group::GroupSummary;
 use crate::wording::{UNCONFIRMED, describe_unreachable};
+use crate::{Address, Availability, Catalog, Leaders};
 
 /// The maximum number of services, of elections and of shard groups in the text of `status` and `doctor`.
 const LISTED_MAX: usize = 20;
 
 /// The services, the elections and the shard groups of a cluster. Each list has its outages first.
-pub(crate) struct Workload {
-    catalog: Catalog,
-    lost_services: Vec<String>,
+#[derive(Debug)]
+pub struct Workload {
+    /// The numbers of available and of all instances, by service.
+    services: BTreeMap<String, (usize, usize)>,
     /// The members that the seeds cannot reach, and whose removal waits for a lease or pause tolerance.
-    pub(crate) unreachable: Vec<Address>,
+    pub unreachable: Vec<Address>,
     /// The elections whose last candidate has failed.
-    pub(crate) stopped_elections: Vec<String>,
-    pub(crate) elections: Vec<ElectionState>,
-    pub(crate) groups: Vec<GroupState>,
+    pub stopped_elections: Vec<String>,
+    /// The elections that have a candidate.
+    pub elections: Vec<ElectionState>,
+    /// The shard groups.
+    pub groups: Vec<GroupState>,
     /// Whether the seed that served the leaders and the groups is in sync with a quorum.
-    pub(crate) is_confirmed: bool,
+    pub is_confirmed: bool,
 }
 
 /// The state of one election that has a candidate.
-pub(crate) struct ElectionState {
-    pub(crate) election: String,
-    pub(crate) leader: Address,
+#[derive(Debug)]
+pub struct ElectionState {
+    /// The name.
+    pub election: String,
+    /// The first candidate.
+    pub leader: Address,
     /// False if the leader is unreachable, or needs a lease and has none.
-    pub(crate) is_active: bool,
-    pub(crate) is_unreachable: bool,
+    pub is_active: bool,
+    /// Whether the seeds have marked that candidate.
+    pub is_unreachable: bool,
 }
 
 /// One line about a service, an election, a shard group or the unreachable members.
-pub(crate) struct Line {
-    pub(crate) is_outage: bool,
+#[derive(Debug)]
+pub struct Line {
+    /// Whether work is not being done.
+    pub is_outage: bool,
     /// Whether the line is about unreachable members or failing candidates, whose work others may have taken over.
-    pub(crate) is_warning: bool,
+    pub is_warning: bool,
     /// Whether the line is about leaders or owners that no quorum confirms.
-    pub(crate) is_unconfirmed: bool,
-    pub(crate) text: String,
+    pub is_unconfirmed: bool,
+    /// The subject and its state.
+    pub text: String,
+    problem: Option<Problem>,
 }
 
 impl Line {
-    fn new(is_outage: bool, text: String) -> Self {
-        Line { is_outage, is_warning: false, is_unconfirmed: false, text }
+    fn new(text: String, problem: Option<Problem>) -> Self {
+        let [is_outage, is_warning] = [Severity::Outage, Severity::Warning]
+            .map(|severity| problem.as_ref().is_some_and(|it| it.severity == severity));
+        Line {
+            is_outage,
+            is_warning,
+            is_unconfirmed: false,
+            problem: problem.map(|it| it.with_detail(&text)),
+            text,
+        }
     }
 }
 
 impl Workload {
     /// Combines one seed's catalog, leaders, groups and failures with the `reports` of the seeds that answered. A leader
     /// counts as active if it is not unreachable, and a majority of those seeds has granted it a lease.
-    pub(crate) fn new(
-        catalog: Catalog,
+    pub fn new(
+        catalog: &Catalog,
         leaders: &Leaders,
         groups: Vec<GroupSummary>,
         failures: &Failures,
@@ -79,12 +100,15 @@ impl Workload {
         });
         let mut elections: Vec<ElectionState> = states.collect();
         elections.sort_by_key(|state| state.is_active);
-        let lost: BTreeSet<&String> = reports.iter().flat_map(|it| &it.lost_services).collect();
+        let lost: Vec<String> = reports.iter().flat_map(|it| it.lost_services.clone()).collect();
         // The failures are read after the leaders, so a leader may have failed in between.
         let stopped = failures.stopped_elections.iter().filter(|name| !leaders.elections.contains_key(*name));
         Workload {
-            catalog,
-            lost_services: lost.into_iter().cloned().collect(),
+            services: catalog
+                .availability(&lost)
+                .iter()
+                .map(|it| (it.service.to_owned(), (it.available, it.total)))
+                .collect(),
             unreachable: failures.unreachable.iter().map(|member| member.address).collect(),
             stopped_elections: stopped.cloned().collect(),
             elections,
@@ -93,58 +117,105 @@ impl Workload {
         }
     }
 
-    pub(crate) fn services(&self) -> Vec<Availability<'_>> {
-        self.catalog.availability(&self.lost_services)
+    /// Replaces the catalog's counts, for a caller that has no catalog.
+    #[must_use]
+    pub fn with_services(mut self, counts: impl Iterator<Item = (String, (usize, usize))>) -> Self {
+        self.services.extend(counts);
+        self
+    }
+
+    /// Returns the services, with the outages first.
+    pub fn services(&self) -> Vec<Availability<'_>> {
+        let mut all: Vec<_> = self
+            .services
+            .iter()
+            .map(|(service, &(available, total))| Availability { service, available, total })
+            .collect();
+        all.sort_by_key(|it| (it.total > 0, it.available > 0, it.available == it.total));
+        all
     }
 
     /// Describes the unreachable members, the services, the elections and the groups. `grantors` names the seeds whose
     /// grants a leader lacks.
-    pub(crate) fn describe(&self, grantors: &str) -> Vec<Line> {
-        let unreachable = describe_unreachable(&self.unreachable)
-            .map(|text| Line { is_warning: true, ..Line::new(false, text) });
-        let services = self.services().into_iter().map(|Availability { service, available, total }| {
+    pub fn describe(&self, grantors: &str) -> Vec<Line> {
+        let mut lines = Vec::from_iter(self.unreachable_line());
+        lines.extend(limited(self.service_lines().collect(), "services", "services"));
+        lines.extend(limited(self.election_lines(grantors).collect(), "elections", "elections"));
+        lines.extend(limited(self.group_lines().collect(), "shard groups", "shards"));
+        lines
+    }
+
+    /// Returns the problem of each line that has one.
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        let work = self
+            .service_lines()
+            .chain(self.election_lines("a majority of the seeds"))
+            .chain(self.group_lines());
+        work.chain(self.unreachable_line()).filter_map(|line| line.problem)
+    }
+
+    fn unreachable_line(&self) -> Option<Line> {
+        let text = describe_unreachable(&self.unreachable)?;
+        let summary = text.split(';').next().unwrap_or_default();
+        let problem = Problem::new(&MEMBER_UNREACHABLE, "", summary).affecting(&self.unreachable);
+        Some(Line::new(text, Some(problem)))
+    }
+
+    fn service_lines(&self) -> impl Iterator<Item = Line> {
+        self.services().into_iter().map(|Availability { service, available, total }| {
             let text = match total {
                 0 => format!("service {service}: its last instance has died"),
                 _ => format!("service {service}: {available} of {total} instances available"),
             };
-            Line::new(available == 0, text)
-        });
-        let stopped = self.stopped_elections.iter().map(|election| {
-            Line::new(true, format!("election {election}: stopped, because its last candidate has failed"))
-        });
-        let elections =
-            self.elections.iter().map(|ElectionState { election, leader, is_active, is_unreachable }| {
-                let text = if !self.is_confirmed {
-                    format!("election {election}: {leader} is {UNCONFIRMED}")
-                } else if *is_active {
-                    format!("election {election}: {leader} leads")
-                } else if *is_unreachable {
-                    format!("election {election}: {leader} is first, but is unreachable")
-                } else {
-                    format!("election {election}: {leader} is first, but has no lease from {grantors}")
-                };
-                Line {
-                    is_unconfirmed: !self.is_confirmed,
-                    ..Line::new(self.is_confirmed && !is_active, text)
-                }
-            });
-        let groups = self.groups.iter().map(|group| Line {
-            is_outage: group.outage().is_some(),
-            is_warning: group.has_failing_candidate(),
-            is_unconfirmed: !self.is_confirmed,
-            text: format!("shard group {}: {}", group.summary.name, group.describe(self.is_confirmed)),
-        });
-        let mut lines = Vec::from_iter(unreachable);
-        lines.extend(limited(services.collect(), "services", "services"));
-        lines.extend(limited(stopped.chain(elections).collect(), "elections", "elections"));
-        lines.extend(limited(groups.collect(), "shard groups", "shards"));
-        lines
+            let problem = || {
+                Problem::new(
+                    &SERVICE_UNAVAILABLE,
+                    service,
+                    format!("service {service} has no available instance"),
+                )
+            };
+            Line::new(text, (available == 0).then(problem))
+        })
     }
-}
 
-/// Returns a warning if the seed is out of sync with the cluster. `holders` is `leaders` or `owners`.
-pub(crate) fn unconfirmed_warning(status: &SeedStatus, holders: &str) -> Option<String> {
-    staleness_warning(status).map(|warning| format!("{warning}; {holders} are {UNCONFIRMED}"))
+    fn election_lines(&self, grantors: &str) -> impl Iterator<Item = Line> {
+        let line = |name: &str, state: String, outage: Option<&str>| {
+            let problem =
+                outage.map(|it| Problem::new(&ELECTION_BLOCKED, name, format!("election {name} has {it}")));
+            Line::new(format!("election {name}: {state}"), problem)
+        };
+        let stopped = self.stopped_elections.iter();
+        let stopped = stopped.map(move |name| {
+            line(name, "stopped, because its last candidate has failed".to_owned(), Some("stopped"))
+        });
+        stopped.chain(self.elections.iter().map(
+            move |ElectionState { election, leader, is_active, is_unreachable }| {
+                let (state, outage) = if !self.is_confirmed {
+                    (format!("{leader} is {UNCONFIRMED}"), None)
+                } else if *is_active {
+                    (format!("{leader} leads"), None)
+                } else if *is_unreachable {
+                    (format!("{leader} is first, but is unreachable"), Some("an unreachable leader"))
+                } else {
+                    (format!("{leader} is first, but has no lease from {grantors}"), Some("no acting leader"))
+                };
+                Line { is_unconfirmed: !self.is_confirmed, ..line(election, state, outage) }
+            },
+        ))
+    }
+
+    fn group_lines(&self) -> impl Iterator<Item = Line> {
+        self.groups.iter().map(|group| {
+            let name = &group.summary.name;
+            let failing =
+                group.has_failing_candidate().then_some((&CANDIDATE_FAILING, "a failing candidate"));
+            let found = group.outage().map(|outage| (&SHARDS_BLOCKED, outage)).or(failing);
+            let problem =
+                found.map(|(kind, what)| Problem::new(kind, name, format!("shard group {name} has {what}")));
+            let text = format!("shard group {name}: {}", group.describe(self.is_confirmed));
+            Line { is_unconfirmed: !self.is_confirmed, ..Line::new(text, problem) }
+        })
+    }
 }
 
 /// Replaces the lines beyond the limit with their count. `command` lists them all.
@@ -156,7 +227,7 @@ fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
         let state = if is_unconfirmed { UNCONFIRMED.to_owned() } else { format!("{outages} in an outage") };
         let text = format!("{} more {kind}, {state}; see `coterie {command}`", rest.len());
         let is_warning = rest.iter().any(|line| line.is_warning);
-        lines.push(Line { is_outage: outages > 0, is_warning, is_unconfirmed, text });
+        lines.push(Line { is_outage: outages > 0, is_warning, is_unconfirmed, text, problem: None });
     }
     lines
 }
@@ -165,8 +236,8 @@ fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
 mod tests {
     use std::time::Duration;
 
-    use coterie_common::shard_group::{CandidateId, CandidateSummary};
-    use coterie_common::{Advertisement, Campaign, Epoch, Incarnation, MemberId, Service};
+    use crate::shard_group::{CandidateId, CandidateSummary};
+    use crate::{Advertisement, Campaign, Epoch, Incarnation, MemberId, Service};
 
     use super::*;
 
@@ -181,8 +252,14 @@ mod tests {
         for (denials, seeds, expected) in [(0, 0, true), (1, 3, true), (1, 2, false), (2, 3, false)] {
             let mut reports = vec![Outages::default(); seeds];
             reports[..denials].iter_mut().for_each(|it| it.leaders_without_grant.push("jobs".to_owned()));
-            let workload =
-                Workload::new(Catalog::default(), &leaders, Vec::new(), &Failures::default(), &reports, true);
+            let workload = Workload::new(
+                &Catalog::default(),
+                &leaders,
+                Vec::new(),
+                &Failures::default(),
+                &reports,
+                true,
+            );
             assert_eq!(workload.elections[0].is_active, expected, "{denials} of {seeds}");
         }
     }
@@ -195,7 +272,7 @@ mod tests {
             let stopped_elections = ["jobs", "mail"].map(str::to_owned).into();
             let failures =
                 Failures { unreachable: vec![unreachable], stopped_elections, shard_groups: Vec::new() };
-            let work = Workload::new(Catalog::default(), &leaders, Vec::new(), &failures, &[], is_confirmed);
+            let work = Workload::new(&Catalog::default(), &leaders, Vec::new(), &failures, &[], is_confirmed);
             Vec::from_iter(work.describe("").into_iter().map(|it| (it.is_outage, it.is_warning, it.text)))
         };
         let expected = |is_outage, text: &str| {
@@ -230,7 +307,7 @@ mod tests {
         });
         let report = Outages { leaders_without_grant: vec!["e0".to_owned()], lost_services: Vec::new() };
         let lines = Workload::new(
-            Catalog::default(),
+            &Catalog::default(),
             &leaders,
             groups.into(),
             &Failures::default(),
@@ -273,7 +350,7 @@ mod tests {
         };
         let groups = vec![group("a", 0, 29), group("b", 0, 30), group("c", 3, 0), group("d", 3, 31)];
         let lines =
-            Workload::new(Catalog::default(), &Leaders::default(), groups, &Failures::default(), &[], true)
+            Workload::new(&Catalog::default(), &Leaders::default(), groups, &Failures::default(), &[], true)
                 .describe("");
         assert_eq!(
             Vec::from_iter(lines.iter().map(|line| (line.is_outage, line.text.as_str()))),
@@ -294,7 +371,7 @@ mod tests {
         let services = (10..35).map(|port| (format!("s{port}"), Service { port, is_healthy: port != 34 }));
         let mut catalog = Catalog::default();
         catalog.set(member(), Some(Advertisement { services: services.collect(), is_draining: false }));
-        let lines = Workload::new(catalog, &Leaders::default(), Vec::new(), &Failures::default(), &[], true)
+        let lines = Workload::new(&catalog, &Leaders::default(), Vec::new(), &Failures::default(), &[], true)
             .describe("");
         assert_eq!(lines[0].text, "service s34: 0 of 1 instances available");
         assert_eq!(lines[LISTED_MAX].text, "5 more services, 0 in an outage; see `coterie services`");

@@ -1,19 +1,21 @@
-//! The phrases that several commands share.
+//! The phrases that the commands, the history and the list of problems share.
+
+use std::time::Duration;
 
 /// The state of a leader or an owner while no quorum is known. Its work may have stopped or may continue, because seeds
 /// that are only cut off from each other still renew leases.
-pub(crate) const UNCONFIRMED: &str = "unconfirmed without a quorum";
+pub const UNCONFIRMED: &str = "unconfirmed without a quorum";
 
 /// The maximum number of unreachable members that a line names.
 const NAMED_MEMBERS_MAX: usize = 3;
 
 /// Returns `count` with `noun` in the singular or the plural.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Joins the first `max` of `items`, and counts the rest.
-pub(crate) fn listed(items: &[impl ToString], max: usize) -> String {
+pub fn listed(items: &[impl ToString], max: usize) -> String {
     let named = items.iter().take(max).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match items.len().saturating_sub(max) {
         0 => named,
@@ -22,7 +24,7 @@ pub(crate) fn listed(items: &[impl ToString], max: usize) -> String {
 }
 
 /// Returns a line about the unreachable `members`, or `None` if there are none.
-pub(crate) fn describe_unreachable(members: &[impl ToString]) -> Option<String> {
+pub fn describe_unreachable(members: &[impl ToString]) -> Option<String> {
     let named = listed(members, NAMED_MEMBERS_MAX);
     match members.len() {
         0 => None,
@@ -36,6 +38,15 @@ pub(crate) fn describe_unreachable(members: &[impl ToString]) -> Option<String> 
 }
 
 /// Returns `word` after a space if `applies` is set, and otherwise an empty string.
-pub(crate) fn mark(applies: bool, word: &str) -> String {
+pub fn mark(applies: bool, word: &str) -> String {
     if applies { format!(" {word}") } else { String::new() }
+}
+
+/// Formats `time` in one unit, such as `17 s` or `3 min`.
+pub fn rough_duration(time: Duration) -> String {
+    match time.as_millis().saturating_add(500) / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
 }

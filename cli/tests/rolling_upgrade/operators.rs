@@ -1,0 +1,45 @@
+//! The checks of operators' tokens, the history and the list of problems beside nodes and commands of 0.3.0.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::common::http::{http_address, json};
+use crate::common::wait_until;
+use crate::{Mixed, text};
+
+impl Mixed {
+    /// Runs a command of `program`. Returns whether it has succeeded, and its output.
+    fn run(&self, program: &Path, args: &str) -> (bool, String) {
+        let output = Command::new(program).args(args.split(' ')).current_dir(self.cluster.path()).output().unwrap();
+        (output.status.success(), text(&output))
+    }
+
+    /// Checks that an operator's token gives no rights at an old program, and that old commands read what it has done.
+    pub(crate) fn check_operator_token(&self, old_peer: usize) {
+        let succeed = |program, args: &str| {
+            let (is_done, text) = self.run(program, args);
+            assert!(is_done, "{args}: {text}");
+            text
+        };
+        succeed(&self.new, "token --name alice --drain --backup --to alice.token");
+        succeed(&self.new, "backup save alice.backup --token-file alice.token");
+        let (is_done, text) = self.run(&self.old, &format!("peer {}:0 --token-file alice.token", self.cluster.ip));
+        assert!(!is_done && text.contains("token"), "{text}");
+        let drain = format!("drain {} --token-file alice.token", self.cluster.address(old_peer));
+        let (is_done, text) = self.run(&self.new, &drain);
+        assert!(!is_done && text.contains("0.4.0"), "{text}");
+        assert!(!succeed(&self.old, "members").contains("draining"));
+
+        wait_until("the backup in the history", || succeed(&self.new, "explain --cluster").contains("backup"));
+        assert!(succeed(&self.old, "explain --cluster").contains("version"));
+        assert!(succeed(&self.old, "tokens").contains("join"));
+    }
+
+    /// Waits until a new seed lists only notes, although older nodes send it no reports.
+    pub(crate) fn wait_for_no_problem(&self, seed: usize) {
+        wait_until("a list without warnings", || {
+            let list = json(http_address(&self.cluster, seed), "/v1/problems");
+            list["problems"].as_array().unwrap().iter().all(|problem| problem["severity"] == "note")
+        });
+    }
+}

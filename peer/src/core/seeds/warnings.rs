@@ -1,0 +1,44 @@
+//! Reports this peer's health warnings to one seed, when they change.
+
+use coterie_common::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
+use coterie_common::message::{ProblemMessage, SessionMessage};
+use coterie_common::short_line::short_line;
+use coterie_common::{Message, Version};
+
+use super::{SeedSessions, SeedSlot};
+use crate::core::context::Context;
+
+/// The warnings whose reason only names an election or a shard group.
+const WITH_REASON: [&str; 2] = ["a leader keeps failing", "a worker of a shard group keeps failing"];
+
+/// Returns the part of a warning that every reader may see. A reason may quote a file, and a hook's command a secret.
+fn public_text((subject, reason): (&str, &str)) -> String {
+    let text = match subject.split_once(' ') {
+        Some((hook, _)) if hook.starts_with("--") => format!("{hook} is failing"),
+        _ if WITH_REASON.contains(&subject) => format!("{subject}: {reason}"),
+        _ => subject.to_owned(),
+    };
+    short_line(&text, REPORTED_WARNING_BYTES_MAX)
+}
+
+impl SeedSessions {
+    /// Sends the warnings on the first suitable session, and withdraws them from the others.
+    pub(crate) fn poll_warnings(&mut self, cx: &mut Context) {
+        let has_sent = |seed: SeedSlot| !self.slots.get(seed).sent_warnings.is_empty();
+        if cx.warnings.logged().next().is_none() && !self.introduced().any(has_sent) {
+            return;
+        }
+        let mut current: Vec<_> = cx.warnings.logged().take(REPORTED_WARNINGS_MAX).map(public_text).collect();
+        for seed in self.supporting(Version::SEVENTH) {
+            let texts = std::mem::take(&mut current);
+            if self.slots.get(seed).sent_warnings != texts {
+                self.slots.get_mut(seed).sent_warnings.clone_from(&texts);
+                self.send(
+                    cx,
+                    seed,
+                    Message::Session(SessionMessage::Problems(ProblemMessage::Warnings(texts))),
+                );
+            }
+        }
+    }
+}

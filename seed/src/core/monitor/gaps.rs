@@ -1,0 +1,139 @@
+//! Measures the outages of all seeds.
+//!
+//! A seed that was not ready may only have been cut off. A leader that becomes ready therefore asks the others how long
+//! their own gap has lasted. Any majority includes a seed of the last working one, so the shortest gap is the cluster's.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::Instant;
+use coterie_common::message::SeedId;
+
+/// The shortest gap that counts as an outage. An ordinary election takes less.
+const OUTAGE_MIN: Duration = Duration::from_millis(1_500);
+
+/// How long a seed must be ready before its gap is over. A seed that resumes from a pause seems ready for 3 s at most.
+const SETTLE_TIME: Duration = Duration::from_secs(4);
+
+/// How long the leader waits for the seeds beyond a majority.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// The time since a seed stopped being ready.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Gap {
+    pub(crate) duration: Duration,
+    pub(crate) has_restarted: bool,
+}
+
+/// This seed's readiness over time, and its question as the leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gaps {
+    /// How long before the start of the process this seed was last ready.
+    pub(crate) downtime: Duration,
+    last_ready: Option<Instant>,
+    /// The last gap: when the seed was ready before it, if it was in this process, and when it ended.
+    last_gap: Option<(Option<Instant>, Instant)>,
+    /// When the leader asked, and the answers.
+    survey: Option<(Instant, BTreeMap<SeedId, Gap>)>,
+    /// The last term in which this seed has recorded its leadership, or has seen the bootstrap.
+    pub(crate) noted_term: u64,
+}
+
+impl Gaps {
+    /// Records that the seed is ready. Returns whether that ends a gap.
+    pub(crate) fn record_ready(&mut self, now: Instant) -> bool {
+        let ends_gap = self.is_open(now);
+        if ends_gap {
+            self.last_gap = self.start_of_gap(now).map(|start| (start, now));
+        }
+        self.last_ready = Some(now);
+        ends_gap
+    }
+
+    fn is_open(&self, now: Instant) -> bool {
+        self.last_ready.is_none_or(|at| now.since(at) >= OUTAGE_MIN)
+    }
+
+    #[expect(clippy::option_option, reason = "the inner value is that of `last_ready`")]
+    fn start_of_gap(&self, now: Instant) -> Option<Option<Instant>> {
+        let unsettled = self.last_gap.filter(|(_, end)| self.last_ready < Some(*end + SETTLE_TIME));
+        unsettled.map(|(start, _)| start).or(self.is_open(now).then_some(self.last_ready))
+    }
+
+    /// Returns this seed's answer to the leader.
+    pub(crate) fn own(&self, now: Instant) -> Gap {
+        match self.start_of_gap(now) {
+            None => Gap::default(),
+            Some(Some(start)) => Gap { duration: now.since(start), has_restarted: false },
+            Some(None) => {
+                Gap { duration: self.downtime.saturating_add(now.since(Instant::START)), has_restarted: true }
+            }
+        }
+    }
+
+    /// Ends the gap, because this seed has applied a new entry that covers it.
+    pub(crate) fn close(&mut self, now: Instant) {
+        (self.last_ready, self.last_gap, self.survey) = (Some(now), None, None);
+    }
+
+    /// Starts a survey if this seed has a gap. Returns the number of its request.
+    pub(crate) fn begin_survey(&mut self, now: Instant, me: SeedId) -> Option<u64> {
+        let own = Some(self.own(now)).filter(|gap| *gap != Gap::default())?;
+        self.survey = Some((now, [(me, own)].into()));
+        Some(now.as_nanos())
+    }
+
+    pub(crate) fn handle_answer(
+        &mut self,
+        seed: SeedId,
+        number: u64,
+        duration: Duration,
+        has_restarted: bool,
+    ) {
+        if let Some((_, answers)) = self.survey.as_mut().filter(|(at, _)| at.as_nanos() == number) {
+            answers.insert(seed, Gap { duration, has_restarted });
+        }
+    }
+
+    /// Ends the survey when `expected` seeds have answered, or its time is over. Returns its start and its answers if
+    /// each shows a gap.
+    pub(crate) fn poll_survey(
+        &mut self,
+        now: Instant,
+        expected: usize,
+    ) -> Option<(Instant, BTreeMap<SeedId, Gap>)> {
+        let ended =
+            self.survey.take_if(|(at, answers)| answers.len() >= expected || now >= *at + ANSWER_TIME);
+        ended.filter(|(_, answers)| answers.values().all(|gap| *gap != Gap::default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::START + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn gap_spans_a_restart_and_a_moment_of_readiness() {
+        let mut gaps = Gaps { downtime: Duration::from_secs(10), ..Gaps::default() };
+        assert!(gaps.record_ready(at(1)));
+        assert_eq!(gaps.own(at(2)), Gap { duration: Duration::from_secs(12), has_restarted: true });
+        assert!((2..=9).all(|second| !gaps.record_ready(at(second))));
+        assert_eq!(gaps.own(at(10)), Gap::default());
+        assert!(gaps.record_ready(at(30)) && gaps.record_ready(at(33)));
+        assert_eq!(gaps.own(at(33)), Gap { duration: Duration::from_secs(24), has_restarted: false });
+    }
+
+    #[test]
+    fn one_seed_that_was_ready_disproves_an_outage() {
+        for (seconds, is_outage) in [(0, false), (5, true)] {
+            let mut gaps = Gaps::default();
+            let number = gaps.begin_survey(at(60), SeedId(0)).unwrap();
+            gaps.handle_answer(SeedId(1), number, Duration::from_secs(seconds), false);
+            assert_eq!(gaps.poll_survey(at(60), 2).is_some(), is_outage);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The rules that turn the seeds' reports and the registry into problems. `Workload` has those for outages of the work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coterie_common::history::SeedOutage;
+use coterie_common::message::{Affected, Problem, SeedReport};
+use coterie_common::problems::kinds::{self, Kind};
+use coterie_common::wording::{counted, rough_duration};
+use coterie_common::{Address, Tags, Timestamp, format_tags, majority};
+
+use crate::core::registry::{InstanceCounts, Registry};
+
+/// The setting of the lease, and its value on a seed that grants none.
+pub(crate) const LEASE: &str = "--lease";
+pub(crate) const NO_LEASE: &str = "none";
+
+/// This many deaths, each within the given time of the next, count as one loss.
+const DEATHS_MIN: usize = 3;
+const DEATHS_WITHIN: Duration = Duration::from_secs(60);
+
+/// How long a loss of members and an outage of the seeds stay in the list.
+const KEPT_FOR: Duration = Duration::from_secs(3_600);
+
+/// One seed, as the answering seed sees it.
+pub(crate) struct SeedState<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) is_voter: bool,
+    pub(crate) is_available: bool,
+    /// `None` if the seed is unavailable, or runs an older release.
+    pub(crate) report: Option<&'a SeedReport>,
+}
+
+/// Returns the problems of the seeds themselves. `listed` is the length of the answering seed's list.
+pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
+    let reports = || seeds.iter().filter_map(|seed| Some((seed.name, seed.report?)));
+    let mut warnings: Vec<_> =
+        reports().flat_map(|(name, it)| it.warnings.iter().map(move |text| (name, text))).collect();
+    let mut problems = Vec::new();
+    for SeedState { name, .. } in seeds.iter().filter(|seed| !seed.is_available) {
+        let (summary, subject) =
+            (format!("seed {name} does not answer"), format!("seed {name} is not connected"));
+        // Every other seed has this warning, and one cause is enough.
+        let cause = warnings.extract_if(.., |(_, text)| text.starts_with(&subject)).last();
+        problems.push(
+            Problem::new(&kinds::SEED_UNAVAILABLE, name, &summary)
+                .with_detail(cause.map_or(&summary, |it| it.1)),
+        );
+    }
+    problems.extend(warnings.into_iter().map(|(seed, warning)| Problem::of_seed_warning(seed, warning)));
+    let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
+    for (name, report) in reports() {
+        report.settings.iter().for_each(|(option, value)| {
+            settings.entry(option).or_default().entry(value).or_default().push(name)
+        });
+    }
+    for (option, values) in settings.iter().filter(|(_, values)| values.len() > 1) {
+        let summary = format!("the seeds differ in {option}");
+        let each: Vec<_> =
+            values.iter().map(|(value, names)| format!("{value} on {}", names.join(", "))).collect();
+        let fewest = values.values().min_by_key(|names| names.len()).map_or(&[][..], Vec::as_slice);
+        let problem = Problem::new(&kinds::SETTINGS_DIFFER, option, &summary).affecting(fewest);
+        problems.push(problem.with_detail(&format!("{summary}: {}", each.join("; "))));
+    }
+    let without_lease =
+        settings.get(LEASE).filter(|values| values.len() > 1).and_then(|values| values.get(NO_LEASE));
+    problems.extend(of_fault_tolerance(seeds, listed, without_lease.map_or(&[], Vec::as_slice)));
+    problems
+}
+
+fn of_fault_tolerance(seeds: &[SeedState<'_>], listed: usize, without_lease: &[&str]) -> Option<Problem> {
+    let voters = seeds.iter().filter(|seed| seed.is_voter);
+    let available = voters.clone().filter(|seed| seed.is_available);
+    let granting = available.clone().filter(|seed| !without_lease.contains(&seed.name)).count();
+    let (voters, available) = (voters.count(), available.count());
+    let cause = if voters == 1 && listed == 1 {
+        return Some(Problem::new(
+            &kinds::SINGLE_SEED,
+            "",
+            "the cluster has one seed, so it depends on that seed's host",
+        ));
+    } else if available == majority(voters) {
+        format!("a quorum needs {available} of {}, and no more are available", counted(voters, "voting seed"))
+    } else if granting == majority(voters) {
+        format!("a lease needs {granting} of {voters} seeds, and no more grant one")
+    } else {
+        return None;
+    };
+    let summary = "the cluster would not survive the loss of one more seed";
+    Some(Problem::new(&kinds::NO_FAULT_TOLERANCE, "", summary).with_detail(&format!("{summary}: {cause}")))
+}
+
+/// Builds a problem from the singular and the plural of its phrase. The summary counts several members, and the detail
+/// names them.
+fn of_members(kind: &Kind, key: &str, affected: &Affected, [one, several]: [&str; 2], text: &str) -> Problem {
+    let names = affected.first.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let problem = if affected.count == 1 {
+        Problem::new(kind, key, format!("{names} {one}{text}"))
+    } else {
+        let summary = format!("{} {several}{text}", affected.count);
+        let more = if affected.count > affected.first.len() as u64 { " and others" } else { "" };
+        Problem::new(kind, key, &summary).with_detail(&format!("{summary} ({names}{more})"))
+    };
+    Problem { count: affected.count, ..problem.affecting(&affected.first) }
+}
+
+/// Returns the members' warnings and the failing joins.
+pub(crate) fn of_reports(reports: &[&SeedReport]) -> Vec<Problem> {
+    let merged = |select: fn(&SeedReport) -> &BTreeMap<String, Affected>,
+                  kind: &'static Kind,
+                  phrase: [&'static str; 2]| {
+        let mut all = BTreeMap::<&str, Affected>::new();
+        reports
+            .iter()
+            .flat_map(|it| select(it))
+            .for_each(|(text, members)| all.entry(text).or_default().merge(members));
+        all.into_iter().map(move |(text, members)| of_members(kind, text, &members, phrase, text))
+    };
+    let current = merged(|it| &it.member_warnings, &kinds::MEMBER_WARNING, ["warns: ", "members warn: "]);
+    let phrase = ["is gone, and had the warning: ", "members are gone, and had the warning: "];
+    let former = merged(|it| &it.former_warnings, &kinds::FORMER_WARNING, phrase);
+    // A joiner tries several seeds, so the counts overlap. The highest one is kept.
+    let mut joins: Vec<_> = reports.iter().flat_map(|it| &it.failing_joins).collect();
+    joins.sort_by_key(|(_, (_, joiners))| joiners.count);
+    let joins = BTreeMap::from_iter(joins).into_iter().map(|(reason, (text, joiners))| {
+        let phrase = ["keeps failing to join: ", "processes keep failing to join: "];
+        of_members(&kinds::JOINS_FAILING, reason, joiners, phrase, text)
+    });
+    let mut problems: Vec<_> = current.chain(former).chain(joins).collect();
+    problems.sort_by_key(|it| std::cmp::Reverse(it.count));
+    problems
+}
+
+/// Describes a service's loss of instances.
+pub(crate) fn of_loss(name: &str, (baseline, since): (u64, Timestamp), counts: InstanceCounts) -> Problem {
+    let lost = match counts.remaining() {
+        0 if baseline == 1 => "its only instance".to_owned(),
+        0 => format!("all {baseline} instances"),
+        remaining => format!("{} of {baseline} instances", baseline.saturating_sub(remaining)),
+    };
+    let summary = format!("service {name} has lost {lost}");
+    let (gone, unhealthy) =
+        (baseline.saturating_sub(counts.total as u64), counts.total as u64 - counts.remaining());
+    let detail = format!("{summary}: {gone} gone, {unhealthy} unhealthy, {} available", counts.available);
+    Problem { since: Some(since), ..Problem::new(&kinds::INSTANCES_LOST, name, summary).with_detail(&detail) }
+}
+
+/// Returns each series of deaths whose members are still missing, with the tags that set them apart.
+pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
+    let deaths = registry.deaths().map(|it| (it.record.stages.proposed, it.record.dead, it.epoch));
+    let deaths: Vec<_> = deaths
+        .filter(|(at, dead, _)| now.since(*at) < KEPT_FOR && registry.at(dead.address).is_none())
+        .collect();
+    let mut problems = Vec::new();
+    for series in deaths.chunk_by(|first, second| second.0.since(first.0) < DEATHS_WITHIN) {
+        let (since, _, epoch) = series[0];
+        let dead: BTreeMap<Address, _> = series.iter().map(|(_, dead, _)| (dead.address, *dead)).collect();
+        // An orchestrator replaces members at new addresses.
+        let joined = || registry.members().filter(|it| it.id.incarnation.0 > epoch.0).count();
+        if dead.len() < DEATHS_MIN || joined() >= dead.len() {
+            continue;
+        }
+        let mut tags =
+            registry.former_tags().filter(|(id, _)| dead.get(&id.address) == Some(id)).map(|(_, tags)| tags);
+        let mut shared: Tags = tags.next().cloned().unwrap_or_default();
+        tags.for_each(|own| shared.retain(|key, value| own.get(key) == Some(value)));
+        shared.retain(|key, value| registry.members().any(|it| it.tags.get(key) != Some(value)));
+        let with = if shared.is_empty() { String::new() } else { format!(" with{}", format_tags(&shared)) };
+        let mut members = Affected::default();
+        dead.into_keys().for_each(|address| members.add(address));
+        let text = format!("{with} have died or were cut off");
+        let problem = of_members(&kinds::MEMBERS_LOST, &epoch.to_string(), &members, ["", "members"], &text);
+        problems.push(Problem { since: Some(since), ..problem });
+    }
+    problems
+}
+
+/// Returns the notes about drains, one for each reason.
+pub(crate) fn of_drains(registry: &Registry) -> impl Iterator<Item = Problem> {
+    let mut all = BTreeMap::new();
+    for (member, cause) in registry.drains() {
+        let (since, members) = all.entry(cause.reason()).or_insert((cause.since, Affected::default()));
+        *since = cause.since.min(*since);
+        members.add(member.address);
+    }
+    all.into_iter().map(|(reason, (since, members))| {
+        let text = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Problem {
+            since: Some(since),
+            ..of_members(&kinds::DRAIN, &text, &members, ["is drained", "members are drained"], &text)
+        }
+    })
+}
+
+/// Returns the note about the seeds' last outage, while that is recent.
+pub(crate) fn of_past_outage(outage: &SeedOutage, now: Timestamp) -> Option<Problem> {
+    let [length, age] = [outage.until.since(outage.from), now.since(outage.until)];
+    let summary =
+        format!("the seeds had no quorum for {}, until {} ago", rough_duration(length), rough_duration(age));
+    (age < KEPT_FOR)
+        .then(|| Problem { since: Some(outage.from), ..Problem::new(&kinds::PAST_OUTAGE, "", summary) })
+}
