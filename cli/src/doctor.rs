@@ -153,8 +153,9 @@ fn print_work(work: Option<&Workload>, list: &ProblemList) -> Result<(), Failure
     for line in work.iter().flat_map(|work| work.describe("a majority of the seeds")) {
         let names_it =
             |it: &Problem| line.text.starts_with(&format!("{} {}:", it.subject.replace('_', " "), it.key));
-        if !line.is_outage && !line.is_warning && !list.problems.iter().any(names_it) {
-            print(&format!("{}  {}", if line.is_unconfirmed { "WARN" } else { "ok  " }, line.text))?;
+        if !list.problems.iter().any(|it| names_it(it) || it.detail == line.text) {
+            let is_bad = line.is_outage || line.is_warning || line.is_unconfirmed;
+            print(&format!("{}  {}", if is_bad { "WARN" } else { "ok  " }, line.text))?;
         }
     }
     Ok(())

@@ -7,8 +7,9 @@ use coterie_common::clock::{Clock, wall};
 use coterie_common::message::{Roster, SeedStatus};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::net::problems::fetch_problems;
 use coterie_common::net::process::stop_signal;
-use coterie_common::problems::{ProblemList, Workload};
+use coterie_common::problems::{ProblemList, Workload, kinds};
 use coterie_common::wording::{UNCONFIRMED, describe_unreachable, mark};
 use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
@@ -113,7 +114,7 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
             (index, name, answer)
         });
     }
-    let problems = seed.problems().await?;
+    let mut problems = seed.problems().await?;
     let mut seeds = queries.join_all().await;
     seeds.sort_by_key(|(index, ..)| *index);
     let reports: Vec<_> =
@@ -127,6 +128,9 @@ async fn fetch_overview(seed: &AnySeed, clock: &Clock) -> Result<Overview, Failu
         && let Ok(current) = observe_with_groups(&mut session).await
     {
         (snapshot, groups) = current;
+        if problems.count(&kinds::NO_QUORUM) > 0 {
+            problems = fetch_problems(&seed.auth_for(name)?, vec![name.clone()]).await;
+        }
     }
     let Snapshot { roster, catalog, leaders, failures, status, .. } = snapshot;
     let work = Workload::new(&catalog, &leaders, groups, &failures, &reports, status.stale_for.is_none());

@@ -16,6 +16,12 @@ pub const WARN_AFTER: Knob<Duration> = Knob::new("WARN_AFTER", Duration::from_se
 /// The subject of the warning about an expiring certificate.
 pub const CERTIFICATE_WARNING: &str = "the HTTPS certificate needs renewal";
 
+/// Returns the warning of a failing hook without its command, which may hold a secret. Returns `None` for other warnings.
+pub fn without_hook_command(warning: &str) -> Option<String> {
+    let (option, _) = warning.trim_start_matches("reloading ").split_once(' ')?;
+    (option.starts_with("--") && warning.contains(" is failing")).then(|| format!("{option} is failing"))
+}
+
 /// A node's health warnings, by subject.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {

@@ -219,7 +219,7 @@ groups:
       - alert: CoterieProblem
         expr: |
           max by (job, kind) (
-            coterie_problems{kind=~"instances_lost|joins_failing|member_warning|no_fault_tolerance|settings_differ"}
+            coterie_problems{kind=~"instances_lost|joins_failing|member_warning|members_lost|no_fault_tolerance|no_leases|settings_differ"}
             and on (job, instance) coterie_ready == 1
           ) > 0
         for: 10m

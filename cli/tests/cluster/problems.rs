@@ -124,6 +124,7 @@ fn seed_without_a_lease_removes_the_fault_tolerance() {
     }
     cluster.stop(1);
     wait_for(&cluster, 0, "election_blocked", "has no lease");
+    wait_for(&cluster, 0, "no_leases", &cluster.address(2).to_string());
 }
 
 #[test]
@@ -151,6 +152,10 @@ fn lost_zone_is_named_until_its_members_are_replaced() {
     cluster.cluster.layout.peer_args.pop();
     cluster.add_peer();
     (1..=3).for_each(|peer| cluster.kill(peer));
+    for _ in 0..3 {
+        let passing = cluster.add_peer();
+        cluster.stop(passing - 1);
+    }
     wait_for(&cluster, 0, "members_lost", "3 members with zone=b have");
     (0..3).for_each(|_| _ = cluster.add_peer());
     wait_until_clear(&cluster, 0);
@@ -164,6 +169,17 @@ fn older_seed_still_yields_the_outages_of_the_work() {
     assert!(wait_for(&cluster, 1, "service_unavailable", "0 of 2")["since"].is_null());
     cluster.kill(0);
     wait_for(&cluster, 1, "no_seed", "refused the connection");
+}
+
+#[test]
+fn restarted_older_seed_hides_no_outage() {
+    let mut cluster = form(3, 1, "--max-cluster-version=6", &["--service=db:80"]);
+    wait_until("the service", || coterie(&cluster, &["services"]).1.contains("db"));
+    cluster.kill(3);
+    (0..3).for_each(|seed| drop(wait_for(&cluster, seed, "service_unavailable", "db")));
+    cluster.stop(0);
+    start_and_wait(&mut cluster, &[0]);
+    wait_until("the outage", || coterie(&cluster, &["doctor"]).1.contains("OUTAGE: service db"));
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use coterie_common::codec::{decode, encode};
 use coterie_common::frame::Frames;
-use coterie_common::message::SessionMessage;
+use coterie_common::message::{Problem, ProblemMessage, SessionMessage};
+use coterie_common::problems::kinds;
 use coterie_common::{Address, Message, Wire};
 
 use crate::common::{ClusterLogs, TestCluster, run, succeed, wait_until};
@@ -98,7 +99,7 @@ fn leaders_and_owners_are_unconfirmed_without_a_quorum() {
     wait_for_text("doctor", &confirmed);
 }
 
-/// Copies the messages of `seed` to `client`, and marks each status as out of sync.
+/// Copies the messages of `seed` to `client`, and marks each status and each list of problems as out of sync.
 fn copy_as_stale(mut seed: TcpStream, mut client: TcpStream) -> io::Result<()> {
     let (sender, mut frames, mut bytes) = (Address::from(seed.peer_addr()?), Frames::default(), [0; 4096]);
     while let count @ 1.. = seed.read(&mut bytes)? {
@@ -107,6 +108,9 @@ fn copy_as_stale(mut seed: TcpStream, mut client: TcpStream) -> io::Result<()> {
             let Some(mut message) = decode(&frame).unwrap().message else { continue };
             if let Message::Session(SessionMessage::Status(status)) = &mut message {
                 status.stale_for = Some(Duration::from_secs(9));
+            }
+            if let Message::Session(SessionMessage::Problems(ProblemMessage::List(list))) = &mut message {
+                list.problems.insert(0, Problem::new(&kinds::NO_QUORUM, "", "no quorum"));
             }
             client.write_all(&encode(&message, Wire::Native, sender))?;
         }

@@ -10,7 +10,8 @@ use crate::{Mixed, text};
 impl Mixed {
     /// Runs a command of `program`. Returns whether it has succeeded, and its output.
     fn run(&self, program: &Path, args: &str) -> (bool, String) {
-        let output = Command::new(program).args(args.split(' ')).current_dir(self.cluster.path()).output().unwrap();
+        let output =
+            Command::new(program).args(args.split(' ')).current_dir(self.cluster.path()).output().unwrap();
         (output.status.success(), text(&output))
     }
 
@@ -21,16 +22,20 @@ impl Mixed {
             assert!(is_done, "{args}: {text}");
             text
         };
-        succeed(&self.new, "token --name alice --drain --backup --to alice.token");
+        let key = format!("seed_{}_{}.key", self.cluster.ip, self.cluster.address(0).port());
+        succeed(&self.new, &format!("token --key-file {key} --name alice --drain --backup --to alice.token"));
         succeed(&self.new, "backup save alice.backup --token-file alice.token");
-        let (is_done, text) = self.run(&self.old, &format!("peer {}:0 --token-file alice.token", self.cluster.ip));
+        let (is_done, text) =
+            self.run(&self.old, &format!("peer {}:0 --token-file alice.token", self.cluster.ip));
         assert!(!is_done && text.contains("token"), "{text}");
         let drain = format!("drain {} --token-file alice.token", self.cluster.address(old_peer));
         let (is_done, text) = self.run(&self.new, &drain);
         assert!(!is_done && text.contains("0.4.0"), "{text}");
         assert!(!succeed(&self.old, "members").contains("draining"));
 
-        wait_until("the backup in the history", || succeed(&self.new, "explain --cluster").contains("backup"));
+        wait_until("the backup in the history", || {
+            succeed(&self.new, "explain --cluster").contains("backup")
+        });
         assert!(succeed(&self.old, "explain --cluster").contains("version"));
         assert!(succeed(&self.old, "tokens").contains("join"));
     }

@@ -234,8 +234,8 @@ pub enum EventCause {
     Update(MemberId, UpdateKind),
 
     // ---- version 7 ----
-    /// The seeds' outage between these times has ended a lease. It is not stored, but found for each query.
-    Outage(Timestamp, Timestamp),
+    /// The seeds' outage between these times has ended the member's lease. It is not stored, but found for each query.
+    Outage(MemberId, Timestamp, Timestamp),
 }
 
 /// What a member's update has done.

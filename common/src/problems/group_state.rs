@@ -30,7 +30,7 @@ impl GroupState {
         let own = failures.of_group(&summary.name);
         let failing = own.iter().flat_map(|it| &it.candidates);
         let owners = summary.candidates.iter().filter(|it| it.owned > 0);
-        let unreachable = owners.filter(|it| failures.unreachable.contains(&it.id.member));
+        let unreachable = owners.filter(|it| failures.unreachable.binary_search(&it.id.member).is_ok());
         GroupState {
             failing_candidates: failing.map(|(id, shards)| (id.member.address, *shards)).collect(),
             failing_shards: own.map(|it| it.unowned.clone()).unwrap_or_default(),

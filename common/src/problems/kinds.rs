@@ -16,9 +16,10 @@ pub struct Kind {
 }
 
 /// Every kind, in the order of the list.
-pub const ALL: [&Kind; 20] = [
+pub const ALL: [&Kind; 21] = [
     &NO_SEED,
     &NO_QUORUM,
+    &NO_LEASES,
     &SERVICE_UNAVAILABLE,
     &ELECTION_BLOCKED,
     &SHARDS_BLOCKED,
@@ -44,7 +45,8 @@ pub const NO_SEED: Kind = Kind {
     name: "no_seed",
     severity: Outage,
     subject: "cluster",
-    next_step: "Check that the seeds run and that this host reaches them. `coterie doctor` tests each seed.",
+    next_step: "If the seeds rejected this client, check its credential. Otherwise check that they run, and \
+                that this host reaches them.",
 };
 
 /// The answering seed has no quorum, or has had no leader for 5 s.
@@ -54,6 +56,14 @@ pub const NO_QUORUM: Kind = Kind {
     subject: "cluster",
     next_step: "Start or reconnect the seeds that do not answer. If their disks are lost, follow \
                 docs/operate/recovery.md.",
+};
+
+/// Some seeds have `--lease`, but those that answer are not a majority.
+pub const NO_LEASES: Kind = Kind {
+    name: "no_leases",
+    severity: Outage,
+    subject: "seed",
+    next_step: "Start the seeds that are down. Then restart each seed that lacks --lease with that option.",
 };
 
 /// A service has no available instance.
@@ -82,7 +92,7 @@ pub const SHARDS_BLOCKED: Kind = Kind {
     next_step: "`coterie shards NAME` shows the candidates. Check their errors, or start another.",
 };
 
-/// At least three members have died within a minute, and have not returned.
+/// At least three members have died, each within a minute of the last, and have not returned.
 pub const MEMBERS_LOST: Kind = Kind {
     name: "members_lost",
     severity: Warning,

@@ -3,7 +3,7 @@
 use super::kinds::{self, Kind};
 use crate::message::{Affected, Problem, ProblemList, SeedStatus, Severity};
 use crate::short_line::short_line;
-use crate::warnings::WARN_AFTER;
+use crate::warnings::{WARN_AFTER, without_hook_command};
 use crate::wording::rough_duration;
 use crate::{Extensions, Timestamp, majority};
 
@@ -77,6 +77,7 @@ impl Problem {
 
     /// Returns the problem for a health warning of `seed`.
     pub fn of_seed_warning(seed: &str, warning: &str) -> Self {
+        let warning = without_hook_command(warning).unwrap_or_else(|| warning.to_owned());
         let summary = format!("seed {seed}: {}", warning.split(": ").next().unwrap_or_default());
         let problem = Problem::new(&kinds::SEED_WARNING, &summary, &summary);
         problem.with_detail(&format!("seed {seed}: {warning}")).affecting(&[seed])
@@ -119,6 +120,19 @@ impl ProblemList {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warning_of_a_hook_has_only_its_option() {
+        let detail = |warning| Problem::of_seed_warning("s1", warning).detail;
+        assert_eq!(
+            detail("--on-event curl -H 'Key: secret' is failing: exit 1"),
+            "seed s1: --on-event is failing"
+        );
+        assert_eq!(
+            detail("reloading --template for a.txt is failing: line 1"),
+            "seed s1: --template is failing"
+        );
+    }
 
     #[test]
     fn flood_of_one_kind_hides_no_other() {

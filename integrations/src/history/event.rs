@@ -194,7 +194,7 @@ fn describe_actor(Actor { address, key, seed, token }: Actor, is_operator: bool)
 fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
     let (member, (kind, text)) = match cause {
         EventCause::Operator => (None, ("operator", "an operator's request".to_owned())),
-        EventCause::Outage(from, until) => {
+        EventCause::Outage(member, from, until) => {
             let length = rough_duration(until.since(from));
             let text = format!(
                 "the seeds had no quorum for {length} from {from}, so the lease ended and the work stopped"
@@ -202,6 +202,7 @@ fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
             return CauseJson {
                 kind: "quorum_lost",
                 text,
+                member: Some(member.into()),
                 from: Some(from.to_string()),
                 ..CauseJson::default()
             };

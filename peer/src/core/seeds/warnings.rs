@@ -3,6 +3,7 @@
 use coterie_common::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
 use coterie_common::message::{ProblemMessage, SessionMessage};
 use coterie_common::short_line::short_line;
+use coterie_common::warnings::without_hook_command;
 use coterie_common::{Message, Version};
 
 use super::{SeedSessions, SeedSlot};
@@ -13,8 +14,8 @@ const WITH_REASON: [&str; 2] = ["a leader keeps failing", "a worker of a shard g
 
 /// Returns the part of a warning that every reader may see. A reason may quote a file, and a hook's command a secret.
 fn public_text((subject, reason): (&str, &str)) -> String {
-    let text = match subject.split_once(' ') {
-        Some((hook, _)) if hook.starts_with("--") => format!("{hook} is failing"),
+    let text = match without_hook_command(subject) {
+        Some(text) => text,
         _ if WITH_REASON.contains(&subject) => format!("{subject}: {reason}"),
         _ => subject.to_owned(),
     };

@@ -72,7 +72,12 @@ impl Losses {
                 lost.entry(name).or_insert(loss);
             }
         }
-        lost.retain(|name, (baseline, since)| is_lost(name, *baseline) && now.since(*since) < KEPT_FOR);
+        lost.retain(|_, (baseline, since)| *baseline > 0 && now.since(*since) < KEPT_FOR);
+        // A partial recovery must not lower the baseline.
+        for (name, (baseline, _)) in lost.extract_if(.., |name, (baseline, _)| !is_lost(name, *baseline)) {
+            let [_, peak] = peaks.entry(name).or_default();
+            *peak = usize::try_from(baseline).unwrap_or(usize::MAX).max(*peak);
+        }
     }
 
     /// Returns the losses that have lasted.
@@ -105,6 +110,7 @@ mod tests {
     fn loss_of_most_instances_is_listed_until_it_ends() {
         assert_eq!(seconds_listed(&[(7, 0, 5), (2, 0, 30), (4, 0, 30)]), 20);
         assert_eq!(seconds_listed(&[(7, 0, 5), (5, 0, 100), (3, 0, 30)]), 20);
+        assert_eq!(seconds_listed(&[(7, 0, 5), (3, 0, 3), (4, 0, 3), (2, 0, 30)]), 20);
         assert_eq!(seconds_listed(&[(3, 0, 5), (0, 3, 5), (0, 0, 9_000)]), 3_590);
     }
 

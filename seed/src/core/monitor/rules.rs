@@ -7,7 +7,7 @@ use coterie_common::history::SeedOutage;
 use coterie_common::message::{Affected, Problem, SeedReport};
 use coterie_common::problems::kinds::{self, Kind};
 use coterie_common::wording::{counted, rough_duration};
-use coterie_common::{Address, Tags, Timestamp, format_tags, majority};
+use coterie_common::{Address, Epoch, Tags, Timestamp, format_tags, majority};
 
 use crate::core::registry::{InstanceCounts, Registry};
 
@@ -51,7 +51,7 @@ pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
     let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
     for (name, report) in reports() {
         report.settings.iter().for_each(|(option, value)| {
-            settings.entry(option).or_default().entry(value).or_default().push(name)
+            settings.entry(option).or_default().entry(value).or_default().push(name);
         });
     }
     for (option, values) in settings.iter().filter(|(_, values)| values.len() > 1) {
@@ -79,6 +79,14 @@ fn of_fault_tolerance(seeds: &[SeedState<'_>], listed: usize, without_lease: &[&
             "",
             "the cluster has one seed, so it depends on that seed's host",
         ));
+    } else if granting < majority(voters) && available >= majority(voters) {
+        let summary = "too few seeds grant leases, so no leader or shard owner can work";
+        let (needed, names) = (majority(voters), without_lease.join(", "));
+        let detail =
+            format!("{summary}: a lease needs {needed} of {voters} seeds, and {LEASE} is missing on {names}");
+        return Some(
+            Problem::new(&kinds::NO_LEASES, "", summary).with_detail(&detail).affecting(without_lease),
+        );
     } else if available == majority(voters) {
         format!("a quorum needs {available} of {}, and no more are available", counted(voters, "voting seed"))
     } else if granting == majority(voters) {
@@ -155,9 +163,7 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
     for series in deaths.chunk_by(|first, second| second.0.since(first.0) < DEATHS_WITHIN) {
         let (since, _, epoch) = series[0];
         let dead: BTreeMap<Address, _> = series.iter().map(|(_, dead, _)| (dead.address, *dead)).collect();
-        // An orchestrator replaces members at new addresses.
-        let joined = || registry.members().filter(|it| it.id.incarnation.0 > epoch.0).count();
-        if dead.len() < DEATHS_MIN || joined() >= dead.len() {
+        if dead.len() < DEATHS_MIN || has_regrown(registry, epoch, series[series.len() - 1].2) {
             continue;
         }
         let mut tags =
@@ -173,6 +179,20 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
         problems.push(Problem { since: Some(since), ..problem });
     }
     problems
+}
+
+/// Returns whether the cluster has been as large after the epoch `last` as it was before `first`. An orchestrator replaces
+/// members at new addresses, and the restart of another member replaces none.
+fn has_regrown(registry: &Registry, first: Epoch, last: Epoch) -> bool {
+    let all = registry.members().map(|it| it.id).chain(registry.ended().map(|it| it.id));
+    let changes = all.map(|id| (id.incarnation.0, 1)).chain(registry.ended().map(|it| (it.epoch.0, -1)));
+    let mut changes: Vec<(u64, i32)> = changes.filter(|(epoch, _)| *epoch >= first.0).collect();
+    changes.sort_unstable();
+    let mut growth = 0;
+    changes.into_iter().any(|(epoch, change)| {
+        growth += change;
+        epoch > last.0 && growth >= 0
+    })
 }
 
 /// Returns the notes about drains, one for each reason.

@@ -232,7 +232,7 @@ impl Registry {
         for (_, record) in self.records.instances().all() {
             let is_draining =
                 self.services_of(record.member).is_some_and(|(_, it)| it.advertisement.is_draining);
-            for it in record.instances.iter() {
+            for it in &record.instances {
                 add(&it.service, record.member, it.is_available(), is_draining || it.is_draining);
             }
         }

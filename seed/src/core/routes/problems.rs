@@ -38,14 +38,14 @@ impl Seed {
     pub(super) fn handle_problem_message(&mut self, id: SessionId, message: &ProblemMessage) {
         match (message, self.sessions.member_on(id)) {
             (ProblemMessage::Warnings(texts), Some(member)) => {
-                self.monitor.members.set(self.cx.now, id, member.address, texts)
+                self.monitor.members.set(self.cx.now, id, member.address, texts);
             }
             (ProblemMessage::Request, _) => {
                 let list = ProblemMessage::List(Box::new(self.problems()));
                 self.sessions.send(&mut self.cx, id, SessionMessage::Problems(list));
             }
             (ProblemMessage::Warnings(_) | ProblemMessage::List(_), _) => {
-                self.cx.count(Counter::FramesOutOfPlace)
+                self.cx.count(Counter::FramesOutOfPlace);
             }
         }
     }

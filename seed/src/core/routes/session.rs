@@ -110,7 +110,8 @@ impl Seed {
                 self.registry.history_cost(&query.subject)
             }
             SessionMessage::Operator(_) => self.registry.drains().len() + self.registry.campaigns().len(),
-            SessionMessage::Problems(_) => self.monitor.losses.counts().len(),
+            // The seed scans the members, but encodes none.
+            SessionMessage::Problems(_) => self.registry.whole_view_cost() / 10,
             _ => self.registry.whole_view_cost(),
         };
         let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);

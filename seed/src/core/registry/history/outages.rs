@@ -31,15 +31,15 @@ impl Registry {
             };
             let is_long = outage.until.since(outage.from) >= self.lease() / 4;
             for (moment, event) in &mut part.events {
-                let may_be_lapse = match event.cause {
-                    EventCause::Update(_, UpdateKind::Failed) => {
-                        event.claim.as_ref().map_or(is_long, |it| it == Claims::LEASE_LAPSED)
+                let (member, may_be_lapse) = match event.cause {
+                    EventCause::Update(member, UpdateKind::Failed) => {
+                        (member, event.claim.as_ref().map_or(is_long, |it| it == Claims::LEASE_LAPSED))
                     }
-                    EventCause::Member(_, MemberEvent::NoLease) => is_long,
-                    _ => false,
+                    EventCause::Member(member, MemberEvent::NoLease) => (member, is_long),
+                    _ => continue,
                 };
                 if may_be_lapse && (outage.from..=outage.until.after(REPORT_TIME)).contains(&moment.at) {
-                    event.cause = EventCause::Outage(outage.from, outage.until);
+                    event.cause = EventCause::Outage(member, outage.from, outage.until);
                 }
             }
         }

@@ -162,8 +162,10 @@ fn concerns(event: &HistoryEvent, address: Address) -> bool {
         EventKind::Cluster(_) | EventKind::Shards { .. } => [None, None],
     };
     let of_cause = match event.cause {
-        EventCause::Member(member, _) | EventCause::Update(member, _) => Some(member),
-        EventCause::Operator | EventCause::Seeds | EventCause::Own | EventCause::Outage(..) => None,
+        EventCause::Member(member, _) | EventCause::Update(member, _) | EventCause::Outage(member, ..) => {
+            Some(member)
+        }
+        EventCause::Operator | EventCause::Seeds | EventCause::Own => None,
     };
     of_kind.into_iter().chain([of_cause]).flatten().any(|member| member.address == address)
 }

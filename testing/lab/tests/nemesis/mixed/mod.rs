@@ -45,14 +45,14 @@ fn features_stay_safe_and_live_without_leases() {
 #[test]
 fn every_lasting_outage_is_listed_and_clears() {
     with_cluster(Some("5s"), |mut cluster, mut observer| {
-        problems::check_outages(&mut cluster, &mut observer, duration_and_number().1)
+        problems::check_outages(&mut cluster, &mut observer, duration_and_number().1);
     });
 }
 
 #[test]
 fn routine_operations_list_only_the_stopped_seed() {
     with_cluster(Some("5s"), |mut cluster, mut observer| {
-        problems::check_routine(&mut cluster, &mut observer)
+        problems::check_routine(&mut cluster, &mut observer);
     });
 }
 
