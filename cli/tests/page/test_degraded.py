@@ -62,6 +62,15 @@ def agreement(**changes):
     return {"epoch": 14, "nodes": 5, "behind": [], "degraded": {}, **changes}
 
 
+def problem(severity, summary, subject="cluster", *names, **changes):
+    fields = {"kind": "any", "severity": severity, "since": None, "subject": subject, "names": names}
+    return fields | {"count": len(names), "summary": summary, "detail": summary, "next_step": "", **changes}
+
+
+def report(*problems, omitted=0):
+    return {"seed": S1, "omitted": omitted, "problems": problems}
+
+
 def view(*tags):
     members = zip((P1, P2), tags, (1, 2), strict=False)
     return {"epoch": 14, "members": [{"address": a, "tags": t, "incarnation": i} for a, t, i in members]}
@@ -74,6 +83,7 @@ class DegradedTest(PageCase):
             "view": view({"name": "p1"}, {"name": "p2"}),
             "seeds": seed_list(ready(S1), ready(S2), ready(S3)),
             "agreement": agreement(),
+            "problems": report(),
             "orders": {"taken": False, "names": {}},
             "epochs": [],
             "ended": [],
@@ -89,7 +99,7 @@ class DegradedTest(PageCase):
         self.browser.execute_script("answers[arguments[0]] = arguments[1]", f"/v1/{path}", body)
 
     def expect_agreement(self):
-        self.expect("#agreement", "^5 of 5 nodes at epoch 14$")
+        self.expect("#agreement", "^5 of 5 nodes agree, no problems$")
         self.assertEqual(self.headline_state(), "agreed")
 
     def test_versions_are_shown_as_text(self):
@@ -123,22 +133,27 @@ class DegradedTest(PageCase):
     def test_diverged_views_and_lost_quorum_are_both_shown(self):
         self.visit(agreement=agreement(diverged=[P1]), seeds=seed_list(down(S1), down(S2), not_ready(S3)))
         self.expect("#agreement", "^views differ")
-        self.expect("#notice", "2 of 3 seeds do not answer")
+        self.answer("problems", report(problem("outage", "2 of 3 seeds do not answer")))
+        self.expect("#agreement", "^views differ .* p1; 2 of 3 seeds do not answer$")
 
     def test_seeds_without_a_leader_count_as_answering(self):
         self.visit(seeds=seed_list(not_ready(S1), not_ready(S2), not_ready(S3), leader=None))
-        self.expect("#agreement", "^3 of 3 seeds answer, but none is ready$")
+        self.answer("problems", report(problem("outage", "no seed is ready")))
+        self.expect("#agreement", "^no seed is ready$")
+        self.expect("#notice", "^The member list cannot change without a quorum")
         self.expect("#counters", "3/3 seeds answer 0 ready$")
 
     def test_one_ready_seed_proves_a_quorum(self):
         late = [{"address": address, "epoch": None} for address in (S1, S2)]
         self.visit(seeds=seed_list(down(S1), down(S2), ready(S3)), agreement=agreement(behind=late))
-        self.expect("#agreement", f"^3 of 5 nodes at epoch 14; {S1} does not answer, {S2} does not answer$")
+        self.expect("#agreement", f"^3 of 5 nodes agree; {S1} is not connected, {S2} is not connected$")
+        self.assertTrue(self.browser.all("#notice[hidden]"))
         self.assertNotIn("is leader", self.browser.text("#counters"))
 
     def test_isolated_serving_seed_does_not_hide_the_leader(self):
         self.visit(seeds=seed_list(ready(S1), ready(S2), not_ready(S3), leader=None))
-        self.expect("#agreement", f"^5 of 5 nodes at epoch 14; {S3} is not ready$")
+        self.answer("problems", report(problem("warning", f"seed {S3} is not ready", "seed", S3)))
+        self.expect("#agreement", f"^seed {S3} is not ready$")
         self.assertEqual(self.headline_state(), "behind")
         self.expect("#counters", f"3/3 seeds answer 2 ready {S1} is leader, term 2$")
 
@@ -162,7 +177,7 @@ class DegradedTest(PageCase):
     def test_emptied_cluster_does_not_wait_for_a_first_member(self):
         seeds = seed_list(*(ready(address, members=0) for address in (S1, S2, S3)))
         self.visit(view=view(), seeds=seeds, agreement=agreement(nodes=3))
-        self.expect("#agreement", "^3 of 3 nodes at epoch 14$")
+        self.expect("#agreement", "^3 of 3 nodes agree, no problems$")
         self.expect("#notice", "^The cluster has no members")
 
     def test_long_errors_names_and_tags_stay_readable(self):

@@ -31,6 +31,8 @@ class DegreesTest(PageCase):
         up = self.enterContext(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True))
         self.addCleanup(up.terminate)
         self.browser.get(next(line for line in up.stdout if line.startswith("web page: ")).split()[-1])
+        self.expect("#degrees:not([hidden])", "^Degree distribution$")
+        self.browser.all("#degrees summary")[0].click()
         self.expect("#degrees", r"Mean 2\.0, highest 2")
         self.assertEqual(self.browser.execute_script(BARS), ["2 links: 3 members"])
         self.browser.execute_script("fetch('/v1/orders', {method: 'POST', body: 'kill p3'})")

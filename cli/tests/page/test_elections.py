@@ -6,7 +6,23 @@ import json
 
 from browser import d3, serve, wait
 from page_checks import PageCase
-from test_degraded import P1, P2, RECORD_LABELS, S1, S2, S3, STUB, agreement, down, not_ready, ready, seed_list, view
+from test_degraded import (
+    P1,
+    P2,
+    RECORD_LABELS,
+    S1,
+    S2,
+    S3,
+    STUB,
+    agreement,
+    down,
+    not_ready,
+    problem,
+    ready,
+    report,
+    seed_list,
+    view,
+)
 from test_page import AXE
 
 
@@ -31,7 +47,7 @@ class ElectionsTest(PageCase):
 
     def test_killing_the_leader_shows_the_takeover(self):
         self.browser.get(self.start_up("--peers", "3", "--election", "scheduler"))
-        self.expect("#elections", r"^Elections scheduler: p\d leads with token \d+$")
+        self.expect("#elections", r"^Elections scheduler: p\d leads with fencing token \d+ 2 candidates wait$")
         first = self.browser.text("#elections button")
         self.browser.execute_script(RECORD_LABELS)
         self.browser.execute_script("document.querySelector('#elections button').click()")
@@ -49,7 +65,8 @@ class ElectionsTest(PageCase):
 
     def test_names_are_text_and_a_vacancy_is_shown(self):
         self.visit(leaders(("jobs", P1, 1, 20, "<img src=x>"), ("mail", P2, 2, 21, None)))
-        self.expect("#elections", f"jobs: <img src=x> leads with token 20 mail: {P2} leads with token 21$")
+        leads = "leads with fencing token"
+        self.expect("#elections", f"jobs: <img src=x> {leads} 20 mail: {P2} {leads} 21$")
         self.answer("/v1/elections", leaders(("mail", P2, 2, 21, None)))
         self.expect("#elections .changed", r"^jobs: no leader <img src=x> led until \d")
         self.assertEqual(self.browser.all("#elections img"), [])
@@ -66,7 +83,7 @@ class ElectionsTest(PageCase):
         # `None` stands for a peer that reaches no seed.
         for seeds in (seed_list(not_ready(S1), down(S2), down(S3), leader=None), None):
             self.answer("/v1/seeds", seed_list(ready(S1), ready(S2), down(S3)))
-            self.expect("#elections", "jobs: p1 leads with token 20$")
+            self.expect("#elections", "jobs: p1 leads with fencing token 20$")
             self.expect("#shards", "mail: 4 shards p1: 4$")
             wait("the leader's label", lambda: self.browser.execute_script(script))
             self.answer("/v1/seeds", seeds)
@@ -87,7 +104,8 @@ class ElectionsTest(PageCase):
         self.answer("/v1/shard-groups", {"groups": [group | {"candidates": [owner, failing]}]})
         self.answer("/v1/seeds", seeds | {"unreachable": [P1], "stopped_elections": ["cron"]})
         self.browser.execute_script(RECORD_LABELS)
-        self.expect("#agreement", "^election cron has stopped, election jobs has an unreachable leader and 1 more$")
+        self.answer("/v1/problems", report(problem("outage", "election cron has stopped", "election", "cron")))
+        self.expect("#agreement", "^election cron has stopped$")
         self.expect("#elections", "cron: stopped, because its last .* jobs: p1 is first, but is unreachable$")
         self.expect("#shards", "1 without an owner; unreachable owner p1; failing shard 3; failing candidate <img")
         self.expect_tab("members", f"{P1} .* unreachable; its removal waits for its lease or pause tolerance {P2}")
@@ -100,9 +118,11 @@ class ElectionsTest(PageCase):
         lent = group | {"unowned": 0, "failing_shards": [], "candidates": candidates}
         self.answer("/v1/shard-groups", {"groups": [lent]})
         self.answer("/v1/seeds", seeds | {"unreachable": [P2]})
-        self.expect("#agreement", f"; shard group mail has a failing candidate, {P2} is unreachable$")
+        self.answer("/v1/problems", report(problem("warning", f"member {P2} is unreachable", "member", P2)))
+        self.expect("#agreement", f"^member {P2} is unreachable$")
+        self.expect("#shards", "mail: 4 shards; failing candidate <img")
         self.assertEqual(self.headline_state(), "behind")
-        self.expect("#elections", "^Elections jobs: p1 leads with token 20$")
+        self.expect("#elections", "^Elections jobs: p1 leads with fencing token 20$")
 
     def test_many_long_names_leave_room_for_the_panel(self):
         self.visit(leaders(*((f"{number:063}", P1, 1, 2**53 - 1, "n" * 200) for number in range(256))))

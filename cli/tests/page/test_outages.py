@@ -9,8 +9,9 @@ from pathlib import Path
 from page_checks import PageCase
 from programs import HOST, request, wait_for
 
-NO_QUORUM = "^2 of 3 seeds do not answer: this node cannot reach a quorum$"
-NO_SEED = "^unknown: this node cannot reach any seed$"
+NO_QUORUM = r"^no quorum: seed \S+ reaches 1 of 3 seeds; seed \S+ does not answer; "
+NO_SEED = "^no seed answers$"
+NO_TOLERANCE = "the cluster would not survive the loss of one more seed"
 
 
 class Node:
@@ -43,7 +44,7 @@ class OutageTest(PageCase):
         self.expect_healthy()
 
     def expect_healthy(self):
-        self.expect("#agreement", r"^5 of 5 nodes at epoch \d+$")
+        self.expect("#agreement", "^5 of 5 nodes agree, no problems$")
         self.expect("#counters", r"^2 members 0 suspected \d+ died 0 left 3/3 seeds.* is leader")
 
     def before_and_after_reload(self):
@@ -56,7 +57,7 @@ class OutageTest(PageCase):
         self.start_cluster(self.seeds[2])
         self.seeds[0].process.kill()
         for page in self.before_and_after_reload():
-            self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
+            self.expect("#agreement", f"^seed {self.seeds[0].address} does not answer; {NO_TOLERANCE}$")
             self.expect("#counters", "2/3 seeds answer .* is leader")
             self.assert_readable(f"one-down-{page}")
 
@@ -90,7 +91,7 @@ class OutageTest(PageCase):
         self.start_cluster(self.seeds[2])
         self.seeds[0].process.pause()
         for page in self.before_and_after_reload():
-            self.expect("#agreement", rf"^4 of 5 nodes at epoch \d+; {self.seeds[0].address} does not answer$")
+            self.expect("#agreement", f"^seed {self.seeds[0].address} does not answer; {NO_TOLERANCE}$")
             self.assert_readable(f"one-paused-{page}")
         self.seeds[1].process.pause()
         self.expect("#agreement", NO_QUORUM)
@@ -110,7 +111,8 @@ class OutageTest(PageCase):
             new MutationObserver(() => headlines.add(headline.textContent))
               .observe(headline, { subtree: true, childList: true });
         """)
-        self.expect("#agreement", "^unknown: ")
+        self.expect("#agreement", NO_SEED)
+        self.expect_tab("seeds", "^Cannot get the state of the seeds: ")
         self.assertNotIn("no answer since", self.browser.execute_script("return [...headlines].join()"))
         self.expect("#agreement", NO_SEED)
         self.assert_readable("all-paused")
@@ -142,7 +144,7 @@ class OutageTest(PageCase):
     def test_seed_waits_for_the_cluster_to_form(self):
         self.seeds[0].start()
         self.visit(self.seeds[0])
-        self.expect("#agreement", "^waiting for a cluster")
+        self.expect("#agreement", f"^no quorum: seed {self.seeds[0].address} is not in a cluster yet")
         self.expect("#counters", r"^\? members \? suspected \? died \? left$")
         self.expect_tab("seeds", f"not in a cluster yet .*waiting for .*{self.seeds[1].address}")
         self.assert_readable("forming")

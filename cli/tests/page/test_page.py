@@ -120,7 +120,7 @@ class PageTest(unittest.TestCase):
 
     def test_a_death_is_seen_and_explained_and_the_past_is_still_there(self):
         browser = self.browser
-        wait("all agree", lambda: "9 of 9 nodes at epoch" in browser.text("#agreement"))
+        wait("all agree", lambda: "9 of 9 nodes agree" in browser.text("#agreement"))
         browser.picture("page")
         before = self.ask("v1/view")["epoch"]
 
@@ -211,17 +211,17 @@ class PageTest(unittest.TestCase):
             order("resume")
             wait("the order is lost", lambda: "does not answer" in browser.text("#outcome"))
             tell(begin)
-            wait("it goes on", lambda: "9 of 9 nodes at epoch" in browser.text("#agreement"))
+            wait("it goes on", lambda: "9 of 9 nodes agree" in browser.text("#agreement"))
 
     def test_a_node_that_reaches_no_seed_does_not_say_that_all_agree(self):
         """It kept the last good answer, and a green light."""
         address = re.search(r"http=([\d.:]+)", self.start_peer("--http", "0"))[1]
         self.browser.get(f"http://{address}/")
-        wait("all agree", lambda: "10 of 10 nodes at epoch" in self.browser.text("#agreement"))
+        wait("all agree", lambda: "10 of 10 nodes agree" in self.browser.text("#agreement"))
         for node in self.records():
             if node["role"] == "seed":
                 os.kill(node["pid"], signal.SIGKILL)
-        wait("it says so", lambda: "unknown: " in self.browser.text("#agreement"))
+        wait("it says so", lambda: self.browser.text("#agreement") == "no seed answers")
 
     def test_everybody_can_read_it(self):
         browser = self.browser

@@ -18,7 +18,7 @@ from selenium.webdriver.common.keys import Keys
 
 MANUAL = (Path(__file__).parents[3] / "docs/operate/proxies.md").read_text()
 
-AGREED = "^3 of 3 nodes at epoch"
+AGREED = "^3 of 3 nodes agree, no problems$"
 
 NGINX_FRAME = """
 daemon off; master_process off; pid nginx.pid; error_log stderr;
@@ -217,11 +217,30 @@ class ProxyTest(PageCase):
         self.start_seed(*options)
         self.visit(f"https://{https}/")
         wait("the prompt for the token", lambda: self.browser.all("#login[open]"))
+        self.expect("#agreement", "^this node requires a token$")
+        for tab in ("events", "seeds"):
+            self.open_tab(tab)
+            self.assertNotRegex(self.browser.text("body"), "does not answer|no answer")
+        self.expect_view("problems", "^The present state is unknown while this node requires a token")
         self.browser.all("#login input")[0].send_keys(Keys.ESCAPE)
         self.expect("#agreement", "^this node requires a token")
         self.browser.refresh()
         self.enter_token("secret")
         self.expect("#agreement", "^waiting for the first member")
+
+    def test_named_read_only_token_opens_the_views(self):
+        self.programs.run(PROGRAM, "keygen")
+        [key] = self.programs.directory.glob("*.key")
+        self.programs.run(PROGRAM, "token", "--key-file", key, "--read-only", "--name", "x", "--to", "x.token")
+        self.programs.write("http.token", "secret\n")
+        https = f"127.0.0.1:{self.programs.port()}"
+        self.start_seed("--http", https, "--http-cert", self.pem, "--http-key", self.pem, "--http-token", "http.token")
+        self.visit(f"https://{https}/")
+        self.expect("#login[open] p", "named read-only token")
+        self.browser.picture("login")
+        self.enter_token((self.programs.directory / "x.token").read_text().strip())
+        self.expect_view("seeds", f"{self.front} leader")
+        self.expect_view("problems", "^no outage or warning 1 note$", "#summary")
 
     def test_page_with_the_read_token_explains_a_rejected_command(self):
         self.programs.run(PROGRAM, "keygen")

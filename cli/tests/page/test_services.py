@@ -8,7 +8,7 @@ from browser import d3, serve, wait
 from page_checks import PageCase
 from processes import PROGRAM, run
 from programs import request
-from test_degraded import P1, P2, S1, S2, S3, STUB, ready, seed_list, view
+from test_degraded import P1, P2, S1, S2, S3, STUB, problem, ready, report, seed_list, view
 from test_page import AXE
 
 
@@ -28,7 +28,7 @@ class ServicesTest(PageCase):
         peer, http = self.visit_peer(*services, *check)
         self.open_tab("members")
         self.expect("td.services", "^admin:9000 healthy web:8000 healthy$")
-        self.expect("#agreement", "^2 of 2 nodes at epoch")
+        self.expect("#agreement", "^2 of 2 nodes agree, no problems$")
         self.expect_view("services", "admin 1 of 1 available web 1 of 1 available$")
         self.assert_view_readable("services-healthy")
         (self.programs.directory / "broken").touch()
@@ -91,15 +91,19 @@ class ServicesTest(PageCase):
         seeds = seed_list(ready(S1, **blocked), ready(S2, lost_services=["web"], **blocked), ready(S3))
         elections = [{"election": "jobs", "leader": {"address": P1, "incarnation": 1, "token": 9, "name": None}}]
         self.visit({"/v1/view": view({}, {}), "/v1/seeds": seeds, "/v1/elections": {"elections": elections}})
-        self.expect("#agreement", "^service web has no available instance, election jobs has no acting leader$")
+        outages = ("service web has no available instance", "election jobs has no acting leader")
+        answer_problems = "answers['/v1/problems'] = arguments[0]"
+        self.browser.execute_script(answer_problems, report(*(problem("outage", it) for it in outages)))
+        self.expect("#agreement", "^service web has no available instance; election jobs has no acting leader$")
         self.expect("#elections", f"jobs: {P1} is first, but has no lease$")
         self.expect_view("services", "web no instance its last instance has died$")
         self.assert_view_readable("seed-outages")
-        self.expect_view("elections", f"jobs {P1} is first, but has no lease token 9$")
+        self.expect_view("elections", f"jobs {P1} is first, but has no lease fencing token 9$")
         self.open_view("")
+        self.browser.execute_script(answer_problems, report())
         seeds = seed_list(ready(S1, **blocked), ready(S2), ready(S3))
         self.browser.execute_script("answers['/v1/seeds'] = arguments[0]", seeds)
-        self.expect("#elections", "leads with token 9$")
+        self.expect("#elections", "leads with fencing token 9$")
         self.assertNotEqual(self.headline_state(), "outage")
 
     def visit(self, answers):

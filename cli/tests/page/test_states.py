@@ -54,6 +54,7 @@ class StatesTest(unittest.TestCase):
     def open(self, **told):
         """The page of a node that tells this."""
         usual = {"/health": "ok", "orders": {"taken": False, "names": {}}, "epochs": [], "ended": [], "overlay": {}, "seeds": seeds(True, True, True)}
+        usual["problems"] = {"problems": []}
         node = NODE.replace("TOLD", json.dumps({**usual, **told}))
         browser = self.enterContext(Browser())
         browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": f"{d3()}\n{node}"})
@@ -74,15 +75,16 @@ class StatesTest(unittest.TestCase):
 
     def test_where_most_seeds_are_gone_the_first_line_says_what_that_means(self):
         view = {"epoch": 14, "members": [member(1)]}
-        browser = self.open(view=view, seeds=seeds(True, False, False))
         said = "2 of 3 seeds do not answer: this node cannot reach a quorum"
+        problem = {"severity": "outage", "subject": "cluster", "names": [], "summary": said}
+        browser = self.open(view=view, seeds=seeds(True, False, False), problems={"problems": [problem]})
         wait("it says so", lambda: browser.text("#agreement") == said)
 
     def test_who_is_behind_is_named(self):
         late = [{"address": member(7)["address"], "epoch": 12}, {"address": member(8)["address"], "epoch": None}]
         view = {"epoch": 14, "members": [member(number) for number in range(1, 10)]}
         browser = self.open(view=view, agreement={"epoch": 14, "nodes": 12, "behind": late, "degraded": {member(3)["address"]: 4}})
-        said = "10 of 12 nodes at epoch 14; p7 is at epoch 12, p8 is not connected"
+        said = "10 of 12 nodes agree; p7 has an older member list, p8 is not connected"
         wait("it says so", lambda: browser.text("#agreement") == said)
         browser.find_element(By.ID, "tab-members").click()
         states = [row.text.split()[-1] for row in browser.all("tbody tr")]

@@ -97,7 +97,7 @@ class ViewsTest(PageCase):
         [reason] = [it["reason"] for it in self.get("services/web?healthy=false")["instances"]]
         self.expect(ROWS, f"web-b unhealthy {re.escape(reason)} ")
         self.expect("#history", rf'is unhealthy \("{re.escape(reason)}"\) web-b ')
-        self.expect(".group:nth-child(2) tbody", r"web-c lost \d\d:\d\d:\d\d web-c died .* evidence")
+        self.expect(".group:nth-child(2) tbody", r"web-c lost \d\d:\d\d:\d\d web-c died: .* evidence")
         self.assert_view_readable("service")
 
         self.browser.find_element(By.LINK_TEXT, "evidence").click()
@@ -111,6 +111,22 @@ class ViewsTest(PageCase):
         # The instance that returns at the same address is no loss any more.
         self.nodes["web-c"].start()
         self.expect("#summary", "^2 of 3 available, 1 unhealthy$")
+
+    def test_dead_member_keeps_its_row_and_its_page(self):
+        self.start_seed()
+        for zone in "ab":
+            self.start_peer(f"host-{zone}", zone, "--service", "web:8000", "--campaign", "cron")
+        self.visit("members?by=tag.zone")
+        self.expect(ROWS, r"^host-a \S+ alive web leader of cron zone=a$")
+        self.nodes["host-a"].kill()
+        self.expect("#content", r"^zone=a 0 members, 1 lost .* died: its port refuses connections .* leader of cron")
+        self.assert_view_readable("members")
+        self.browser.find_element(By.LINK_TEXT, "host-a").click()
+        self.browser.refresh()
+        self.expect("#heading", "^Members host-a died: its port refuses connections")
+        self.expect("#history li.died", "host-a died.* 2 related events: service web; election cron$")
+        self.assert_view_readable("member")
+        self.expect_view("", "^Services web: 1 of 1 available, 1 lost$", "#services")
 
     def test_keyboard_reaches_an_instance_and_keeps_its_focus(self):
         self.start_seed()
@@ -150,13 +166,13 @@ class ViewsTest(PageCase):
         self.start_seed()
         self.start_peer("first", "a", "--campaign", "cron")
         self.visit("elections?by=tag.zone")
-        self.expect("#content", r"^zone=a 1 of 1 with a confirmed leader .* cron first leads token \d+")
+        self.expect("#content", r"^zone=a 1 of 1 with a confirmed leader .* cron first leads fencing token \d+")
         self.start_peer("second", "b", "--campaign", "cron", "--service", "web:8000")
         self.nodes["first"].kill()
-        self.expect("#content", r"^zone=b .* cron second leads token \d+")
+        self.expect("#content", r"^zone=b .* cron second leads fencing token \d+")
         self.assert_view_readable("elections")
         self.browser.find_element(By.LINK_TEXT, "cron").click()
-        self.expect("#history li", "second .* first died .* evidence$")
+        self.expect("#history li", "second .* first died: .* evidence$")
         self.assert_view_readable("election")
 
         self.nodes["second"].terminate()
@@ -185,14 +201,14 @@ class ViewsTest(PageCase):
         wait("each shard in the colour of its owner", is_drawn)
         shard = owners.index("worker-b")
         self.browser.all("#owners canvas")[0].send_keys(Keys.HOME, Keys.ARROW_RIGHT * shard)
-        self.expect("#owners", rf"^shard {shard}: worker-b, token \d+")
+        self.expect("#owners", rf"^shard {shard}: worker-b, fencing token \d+")
         self.nodes["worker-b"].kill()
-        self.expect("#owners", rf"^shard {shard}: worker-a, token \d+")
+        self.expect("#owners", rf"^shard {shard}: worker-a, fencing token \d+")
         self.browser.refresh()
-        self.expect("#history", f"^History of shard {shard} .*worker-a.* worker-b died .* evidence .*worker-b")
+        self.expect("#history", f"^History of shard {shard} .*worker-a.* worker-b died: .* evidence .*worker-b")
         self.assert_view_readable("shard")
 
-        self.expect_view("shard-groups/mail?shard=16383", r"^shard 16383: worker-a, token \d+", "#owners")
+        self.expect_view("shard-groups/mail?shard=16383", r"^shard 16383: worker-a, fencing token \d+", "#owners")
         self.nodes["worker-a"].kill()
         self.expect("#owners", "^shard 16383 has no owner")
         self.expect("#summary", "^16384 shards, 16384 without an owner$")

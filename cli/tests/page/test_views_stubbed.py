@@ -46,7 +46,9 @@ def fleet():
     return {"epoch": 100, "members": members}
 
 
-class StubbedViewsTest(PageCase):
+class StubbedCase(PageCase):
+    """A test of the page with a stubbed node."""
+
     def visit(self, path, answers):
         usual = {"/health": "ok", "error": "no seed answers", "/v1/orders": {"names": {}}, "/v1/ended": []}
         usual |= {"/v1/epochs": [], "/v1/view": view({}, {}), "/v1/seeds": seed_list(ready(S1, cluster_version=6))}
@@ -61,6 +63,8 @@ class StubbedViewsTest(PageCase):
     def assert_bounded(self):
         self.assertLess(self.browser.execute_script("return document.querySelectorAll('*').length"), ELEMENTS_MAX)
 
+
+class StubbedViewsTest(StubbedCase):
     def test_ten_thousand_instances_are_paged_grouped_and_found(self):
         events = [event(epoch, "instance_health", f"event {epoch}", health="healthy") for epoch in range(1, 1001)]
         self.visit("services", {"/v1/view": fleet(), "/v1/history?service=web": history(*events)})
@@ -81,6 +85,8 @@ class StubbedViewsTest(PageCase):
         self.browser.find_element(By.NAME, "q").send_keys("web-97-49")
         self.expect("#content tbody", r"^10.0.0.97:80 \(web-97-49\) host-97 healthy zone=z1$")
         self.expect(".group h3", "^zone=z1 1,249 of 1,250 available")
+        self.expect_view("members", "host-100 .* and 47 more")
+        self.assert_bounded()
         self.expect_tab("members", "host-100")
         self.assert_bounded()
 
@@ -117,7 +123,9 @@ class StubbedViewsTest(PageCase):
         earlier = history(event(2, "seed_removed", "a seed was removed", actor={"text": "10.0.0.9"}))
         until = AT.replace(":", "%3A")
         self.visit("history", {"/v1/history?": newest, f"/v1/history?until={until}": earlier})
-        self.expect("#history", r"^9 Jan \d+ \d\d:\d\d:\d\d something new why earlier events$")
+        time = r"Jan \d+ \d\d:\d\d:\d\d"
+        heads = f"^last 15 minutes .* 1 event from {time} to {time}, local time epoch time event cause"
+        self.expect("#history", f"{heads} 9 {time} something new why earlier events$")
         self.browser.find_element(By.LINK_TEXT, "earlier events").click()
         self.expect("#history", r"a seed was removed why · by 10.0.0.9 The history starts at .*, epoch 1\.$")
         self.assert_view_readable("history")

@@ -79,7 +79,7 @@ export const request = async (path, options = {}) => {
   // The node accepts this header as proof that a write comes from its own page.
   if (options.method) headers['x-requested-with'] = 'fetch';
   const response = await fetch(locate(path), { ...options, headers }).catch((error) => {
-    refusal = null;
+    if (error.name !== 'AbortError') refusal = null;
     throw error;
   });
   if (response.ok) {

@@ -1,6 +1,6 @@
 // The cluster, as the node behind this page tells it.
 
-import { request } from './api.js';
+import { refusal, request } from './api.js';
 import { Elections } from './elections.js';
 import { openEvents } from './events.js';
 import { describeUpdate } from './services.js';
@@ -28,6 +28,12 @@ const json = async (path, patience = SEEDS_ANSWER_MS_MAX) => {
 
 /** A poll of the seeds that takes longer than this is overdue: its previous result may no longer be true. */
 const OVERDUE_MS = 3000;
+
+/** The age above which the list of problems is out of date, for example in a tab that was hidden. */
+const REPORT_AGE_MS_MAX = 10_000;
+
+/** The shortest pause between two requests for the problems, however often the view changes. */
+const REPORT_PAUSE_MS = 500;
 
 /** Longer names are abbreviated in sentences. The tables show them in full. */
 const NAME_LENGTH_MAX = 40;
@@ -90,10 +96,15 @@ export class Cluster extends EventTarget {
   seeds = null;
   /** The `build` of each member according to `/v1/versions`, by incarnation. */
   builds = new Map();
-  /** Why nobody can tell how the seeds are, or whether all agree. */
-  trouble = null;
+  /** The answer of `/v1/problems` with the time at which it was `received`, or null after a failed request. */
+  report = null;
+  /** The errors of the last requests for `/v1/problems` and `/v1/agreement`, if they failed. */
+  reportError = null;
+  #agreementError = null;
   /** Since when the node does not answer. */
   lost = null;
+  /** Whether the last request for `/health` failed. A node that requires a token refuses the events, but answers that. */
+  isSilent = false;
   /** Whether the node has sent a view since the page last connected. If not, `members` is empty or out of date. */
   hasView = false;
   /** Whether `former` has been loaded from a seed since the node last sent a whole view. */
@@ -113,8 +124,8 @@ export class Cluster extends EventTarget {
   lastVersion = 0;
   /** `former` by incarnation, and the list from which that map was built. */
   #formerIndex = { list: null, map: null };
-  /** When the running poll of the seeds began. */
-  #pollBegan = null;
+  /** When each running poll of the seeds began, by path. */
+  #polls = new Map();
   #source = null;
   /** The lives that ended since the last whole view, and that `/v1/ended` has not told of yet. */
   #news = [];
@@ -122,11 +133,33 @@ export class Cluster extends EventTarget {
   #pastUntil = null;
   #questions = [
     () => this.#askNode(), () => this.#askSeeds(), () => this.#askPastAndLinks(), () => this.#fetchLeaders(),
+    () => this.#fetchProblemsAndAgreement(),
   ].map(inTurn);
 
-  /** Whether the running poll of the seeds is overdue. */
+  /** Whether a running poll of the seeds is overdue. */
   get isOverdue() {
-    return this.#pollBegan !== null && performance.now() - this.#pollBegan > OVERDUE_MS;
+    return [...this.#polls.values()].some((began) => performance.now() - began > OVERDUE_MS);
+  }
+
+  /** Why nobody can tell how the seeds are, or whether all agree. */
+  get trouble() {
+    return (this.seedsError ?? this.#agreementError ?? this.reportError)?.message ?? null;
+  }
+
+  /** The known problems, the most severe first. */
+  get problems() {
+    return this.report?.problems ?? [];
+  }
+
+  /** Whether `problems` is recent enough to show that nothing else is wrong. */
+  get hasFreshReport() {
+    return this.report !== null && Math.abs(Date.now() - this.report.received) <= REPORT_AGE_MS_MAX;
+  }
+
+  /** Why the page gets no data while the node is `lost`, as a clause. */
+  get lostReason() {
+    if (refusal) return abbreviate(refusal, 160);
+    return this.isSilent ? 'this node does not answer' : 'the page is connecting to this node';
   }
 
   /** Whether the node has no view and a ready seed confirms that no member has ever joined. */
@@ -185,20 +218,39 @@ export class Cluster extends EventTarget {
   /** What the node knows by itself. No answer means that it stands still or is cut off: no event says so. */
   async #askNode() {
     const answer = await request('/health', { signal: AbortSignal.timeout(ANSWER_MS_MAX) }).catch(() => null);
-    if (!answer?.ok) return this.#lose();
+    this.isSilent = !answer?.ok;
+    if (this.isSilent) return this.#lose();
     // The connection on which events came may have died without a word.
     if (this.lost) this.follow();
     this.#tell();
   }
 
+  /** Returns the `value` of `path`, or the `reason` why its request failed. */
+  async #poll(path) {
+    this.#polls.set(path, performance.now());
+    const [result] = await Promise.allSettled([json(path)]);
+    this.#polls.delete(path);
+    return result;
+  }
+
+  /** Sends one request at a time, for the same reason as `#askPastAndLinks`. */
+  async #fetchProblemsAndAgreement() {
+    if (!this.report || Math.abs(Date.now() - this.report.received) >= REPORT_PAUSE_MS) {
+      const { value, reason = null } = await this.#poll('/v1/problems');
+      if (this.lost) return;
+      [this.report, this.reportError] = [value?.problems ? { ...value, received: new Date() } : null, reason];
+      this.#tell();
+    }
+    const { value = null, reason = null } = await this.#poll('/v1/agreement');
+    if (this.lost) return;
+    [this.agreement, this.#agreementError] = [value, reason];
+    this.#tell();
+  }
+
   async #askSeeds() {
-    this.#pollBegan = performance.now();
-    const [agreement, seeds] = await Promise.allSettled(['/v1/agreement', '/v1/seeds'].map((path) => json(path)));
-    this.#pollBegan = null;
+    const seeds = await this.#poll('/v1/seeds');
     if (this.lost) return;
     this.seedsError = seeds.reason ?? null;
-    this.trouble = (seeds.reason ?? agreement.reason)?.message ?? null;
-    this.agreement = agreement.value ?? null;
     this.seeds = seeds.value ?? (this.seeds && unheard(this.seeds));
     // A seed that waits for the cluster to form lists no seeds, not even itself.
     if (this.seeds?.waiting) this.seeds.seeds = [this.seeds.waiting];
@@ -360,13 +412,16 @@ export class Cluster extends EventTarget {
     this.hasElections = false;
     this.hasShardGroups = false;
     this.agreement = null;
+    this.#agreementError = null;
+    this.report = null;
+    this.reportError = null;
     this.seedsError = null;
     this.seeds &&= unheard(this.seeds);
     this.#tell();
   }
 
   #found() {
-    if (this.lost) [this.lost, this.trouble] = [null, null];
+    this.lost = null;
     this.#tell();
   }
 

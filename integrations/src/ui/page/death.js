@@ -12,7 +12,7 @@ const WHY = {
   complaint: 'the application on another member reported it',
   lapsing: 'the leader stopped receiving its pings, and its lease was about to expire',
 };
-const FOUND = { refused: 'refused', silent: 'silent', other_life: 'other run ID' };
+const FOUND = { refused: 'refused', silent: 'no answer', other_life: 'restarted' };
 
 /** More rows than that tell less: of many nodes the last are shown. */
 const TOLD_MAX = 12;
@@ -58,8 +58,9 @@ export const showDeath = (death, called, light) => {
   const dead = death.jurors.filter((juror) => juror.dead).length;
   const jury = `${dead} of ${death.jurors.length} peers on the jury voted dead`;
   const count = ({ length }, noun) => `${length} ${noun}${length === 1 ? '' : 's'}`;
+  const how = death.certainty === 'silent' ? 'stopped answering and was removed' : 'died';
   const said = [
-    `${called(death.address)} died at epoch ${death.epoch}: ${WHY[death.cause] ?? death.cause}`,
+    `${called(death.address)} ${how} at epoch ${death.epoch}: ${WHY[death.cause] ?? death.cause}`,
     death.jurors.length > 0 ? jury : null,
     `${count(death.seeds, 'seed')} confirmed the death by probing, and the removal was committed after ${ms(decided)}`,
     told.length > 0 ? `${count(told, 'node')} learned of it within ${ms(end)}` : null,

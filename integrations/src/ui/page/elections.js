@@ -21,6 +21,11 @@ export const describeFault = (name, leader, { isConfirmed, unreachable, blocked 
   return blocked.includes(name) ? 'is first, but has no lease' : null;
 };
 
+/** Returns the `count` and the first `waiting` addresses behind a leader, or null if the seed has not listed the election. */
+export const queueOf = (candidates, name) => (candidates && Object.hasOwn(candidates, name) ? candidates[name] : null);
+
+export const describeQueue = ({ count }) => (count > 1 ? `${count} candidates wait` : `${count || 'no'} candidate waits`);
+
 export class Elections {
   /** Each election's `leader`, its `former` leader and the time at which the page saw the change, by name. */
   #all = new Map();
@@ -59,17 +64,12 @@ export class Elections {
     return this.#all.get(name)?.leader ?? null;
   }
 
-  /** Returns the names of the elections whose leader has one of `addresses`. */
-  ledFrom(addresses) {
-    return [...this.#all].filter(([, { leader }]) => addresses.includes(leader?.address)).map(([name]) => name);
-  }
-
   /**
    * Lists the elections, the stopped ones and then the latest change first. `blocked` has those whose leader lacks its
    * lease, and `unreachable` has addresses. `labelOf` names a leader, and `select` receives a clicked address.
-   * `isConfirmed` is false without a quorum.
+   * `isConfirmed` is false without a quorum. `candidates` is that field of `/v1/seeds`.
    */
-  show({ isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select }) {
+  show({ candidates, isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select }) {
     const section = the('elections');
     const all = new Map([...stopped.map((name) => [name, { leader: null, former: null, changedAt: null }]), ...this.#all]);
     section.hidden = isHidden || all.size === 0;
@@ -79,11 +79,13 @@ export class Elections {
         const button = make('button', { title: leader.address, onclick: () => select(leader.address) }, labelOf(leader));
         const fault = describeFault(name, leader, { isConfirmed, unreachable, blocked });
         state = fault ? [button, make('span', { className: 'outage' }, ` ${fault}`)]
-          : [button, ' leads ', make('span', { className: 'quiet' }, `with token ${leader.token}`)];
+          : [button, ' leads ', make('span', { className: 'quiet' }, `with fencing token ${leader.token}`)];
       }
+      const queue = leader && queueOf(candidates, name);
       const change = former && (leader ? `took over from ${labelOf(former)} at` : `${labelOf(former)} led until`);
       return keyed(name, make('li', { className: former && Date.now() - changedAt < HIGHLIGHT_MS ? 'changed' : '' },
         make('b', {}, linkTo('elections', name)), ': ', ...state,
+        queue && make('p', { className: 'quiet' }, describeQueue(queue)),
         change && make('p', { className: 'quiet' }, `${change} ${CLOCK.format(changedAt)}`)));
     };
     const sorted = [...all].sort(([a, one], [b, other]) =>

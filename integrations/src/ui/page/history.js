@@ -1,9 +1,10 @@
 // The history that the seeds keep: requests for it, and its events as elements.
 
 import { escapeControls, nameOf } from './cluster.js';
+import { groupByCause, showConsequences } from './consequences.js';
 import { make } from './dom.js';
 import { matcherOf } from './listing.js';
-import { note, paginate, pairsOf, showTime, userText } from './parts.js';
+import { counted, note, paginate, pairsOf, showTime, userText } from './parts.js';
 import { keyed } from './patch.js';
 import { hrefWith, link, linkTo } from './routes.js';
 
@@ -13,10 +14,15 @@ const HISTORY_VERSION = 6;
 /** The number of events on one page. */
 const EVENTS_MAX = 50;
 
+/** The time ranges on offer, each with its value of `since`. */
+const RANGES = [['last 15 minutes', '15m'], ['last hour', '1h'], ['last day', '24h'], ['all times', null]];
+
 const STALE = 'The newest events may be missing, because the seed that answered is out of sync with the cluster.';
 
 /** The symbol of each kind of event that has a fixed one. */
 const MARKS = {
+  quorum_lost: 'unhealthy',
+  seeds_restarted: 'unhealthy',
   member_joined: 'joined',
   member_left: 'left',
   member_died: 'died',
@@ -98,15 +104,26 @@ export const showCause = ({ cause, actor, claim, member, former }, cluster) => {
   return sentence(...parts.flatMap((part, index) => (index === 0 ? part : [' · ', ...part])));
 };
 
+/** Returns the list item of an event below its cause, which it does not repeat. */
+export const showConsequence = (event, cluster) => {
+  const { epoch, at, text, member, former, cause } = event;
+  return keyed(`${epoch} ${text}`, make('li', { className: markOf(event), title: `epoch ${epoch}` },
+    showTime(new Date(at)),
+    make('div', { className: 'what' },
+      sentence(...annotate(text, cluster, [member, former], subjectOf(event))),
+      note(showCause({ ...event, cause: { member: cause?.member } }, cluster)))));
+};
+
 /** Returns the list item of an event. With `isLinked`, its subject is a link. */
 export const showEvent = (event, cluster, isLinked) => {
   const { epoch, at, text, member, former } = event;
   return keyed(`${epoch} ${text}`, make('li', { className: markOf(event) },
     make('span', { title: `epoch ${epoch}` }, `${epoch}`),
-    showTime(new Date(at)),
+    showTime(new Date(event.from ?? at)),
     make('div', { className: 'what' },
       sentence(...annotate(text, cluster, [member, former], isLinked ? subjectOf(event) : [])),
-      note(showCause(event, cluster)))));
+      note(showCause(event, cluster))),
+    showConsequences(event, (it) => showConsequence(it, cluster))));
 };
 
 const textsOf = (event, cluster) => [
@@ -121,14 +138,25 @@ const showBounds = ({ starts, gaps, has_more: hasMore, events }, route) => [
   !hasMore && starts ? note('The history starts at ', showTime(new Date(starts.at)), `, epoch ${starts.epoch}.`) : null,
 ];
 
+/** Returns the choice of a time range, and the times that the listed `events` span. */
+const showRange = (events, route) => {
+  const { since = null, until } = route.query;
+  const choices = RANGES.map(([text, value]) =>
+    (value === since && !until ? make('b', {}, text) : link(hrefWith(route, { since: value, until: null, events: null }), text)));
+  const span = events.length > 0
+    ? [`${counted(events.length, 'event')} from `, showTime(new Date(events.at(-1).at)), ' to ', showTime(new Date(events[0].at)), ', local time']
+    : [];
+  return keyed('range', make('p', { className: 'range quiet' }, ...choices, make('span', {}, ...span)));
+};
+
 /**
- * Returns the section with the history of `subject`, as the `q`, `until` and `events` of the route select it. The
+ * Returns the section with the history of `subject`, as the `q`, `since`, `until` and `events` of the route select it. The
  * options are its `title`, the `revision` for `loadHistory`, and a `filter` for the events.
  */
 export const showHistory = (context, subject, { title = 'History', revision, filter = () => true } = {}) => {
   const { cluster, route } = context;
-  const { until, q: search } = route.query;
-  const { events, answer, problem, isLoading } = loadHistory(context, { ...subject, until }, revision);
+  const { since, until, q: search } = route.query;
+  const { events, answer, problem, isLoading } = loadHistory(context, { ...subject, since, until }, revision);
   const section = (...children) => keyed('history', make('section', { id: 'history' },
     title && make('h3', {}, title),
     until ? keyed('until', note('Up to ', userText(until, 40), '. ', link(hrefWith(route, { until: null, events: null }), 'newest events'))) : null,
@@ -137,11 +165,16 @@ export const showHistory = (context, subject, { title = 'History', revision, fil
   if (!events) return section(problem ? null : note(isLoading ? 'Loading the history.' : 'The history is unknown until a seed answers.'));
   const matches = matcherOf(route);
   const found = events.filter((event) => filter(event) && matches(() => textsOf(event, cluster)));
-  const page = paginate(found, EVENTS_MAX, route, 'events');
+  // A collapsed group would hide the matches of a search.
+  const rows = search ? found : groupByCause(found);
+  const page = paginate(rows, EVENTS_MAX, route, 'events');
   const isLinked = subjectOf(subject).length === 0;
   const list = keyed('events', make('ol', { className: 'events' }, ...page.items.map((event) => showEvent(event, cluster, isLinked))));
-  const isLast = page.items.at(-1) === found.at(-1);
+  const heads = keyed('heads', make('p', { className: 'heads quiet' }, ...['epoch', 'time', 'event', 'cause'].map((head) => make('span', {}, head))));
+  const isLast = page.items.at(-1) === rows.at(-1);
   return section(
+    showRange(found, route),
+    found.length > 0 ? heads : null,
     found.length > 0 ? list : note(search ? 'No event matches the search.' : 'No events.'),
     page.pager,
     ...showBounds(answer, route).slice(0, isLast ? Infinity : answer.gaps.length));

@@ -6,7 +6,7 @@ import { isLoss, showCause } from './history.js';
 import { groupBy } from './listing.js';
 import { unreachableMembers } from './outages.js';
 import { note, pairsOf, showTime, userText } from './parts.js';
-import { instancesOf, stateOf } from './services.js';
+import { describeDrain, instancesOf, stateOf } from './services.js';
 
 /** How long a removed instance stays listed. The seeds remember a lost service equally long. */
 const RECENT_MS = 3600 * 1000;
@@ -33,7 +33,8 @@ export const listInstances = (cluster, events, only) => {
   };
   for (const member of cluster.members.values()) {
     for (const instance of instancesOf(member).filter(({ service }) => !only || service === only)) {
-      const reason = unreachable.has(member.address) ? 'its member is unreachable' : instance.reason;
+      const drain = member.draining && `its member is ${describeDrain(cluster.seeds?.drains?.[member.address])}`;
+      const reason = [unreachable.has(member.address) ? 'its member is unreachable' : instance.reason, drain].filter(Boolean).join('; ');
       add(instance, member, { state: stateOf(instance), address: addressOf(instance, member), reason });
     }
   }

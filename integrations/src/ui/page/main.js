@@ -6,8 +6,11 @@ import { showDegrees } from './degrees.js';
 import { make, the } from './dom.js';
 import { Drawing } from './drawing.js';
 import { Feeds } from './feeds.js';
+import { showHeadline } from './headline.js';
+import { isDown } from './nodes.js';
 import { pick, takeOrders } from './orders.js';
-import { blockedElections, describeOutages, describeWarnings, stoppedElections, unreachableMembers } from './outages.js';
+import { blockedElections, stoppedElections, unreachableMembers } from './outages.js';
+import { showOverview } from './overview.js';
 import { Panel } from './panel.js';
 import { parseRoute } from './routes.js';
 import { serviceNames } from './services.js';
@@ -72,52 +75,6 @@ const lacksQuorum = () => hasSeedStatus() && !isForming() && !cluster.seeds.seed
 /** Returns whether a quorum confirms the leaders and the owners. Otherwise their work may have stopped or may continue. */
 const isWorkConfirmed = () => hasSeedStatus() && cluster.seeds.seeds.some(isReady);
 
-/** Joins the first two items and counts the rest. */
-const firstTwo = (items) => `${items.slice(0, 2).join(', ')}${items.length > 2 ? ` and ${items.length - 2} more` : ''}`;
-
-/** Describes why the seeds decide nothing. Seeds that do not answer this node may still run behind a partition. */
-const describeOutage = () => {
-  const { all, answer, noun } = countVoters();
-  if (answer * 2 > all) return `${answer} of ${all} ${noun} ${answer === 1 ? 'answers' : 'answer'}, but none is ready`;
-  const silent = all - answer;
-  return `${silent} of ${all} ${noun} ${silent === 1 ? 'does' : 'do'} not answer: this node cannot reach a quorum`;
-};
-
-/** Returns a phrase for each seed that does not answer or is not ready, by address. */
-const seedFaults = () => new Map((hasSeedStatus() ? cluster.seeds.seeds : []).filter((seed) => !isReady(seed))
-  .map(({ seed, status }) => [seed, `${cluster.nameAt(seed)} ${status ? 'is not ready' : 'does not answer'}`]));
-
-/** One look answers: do all agree, and if not, who does not. */
-const agreement = () => {
-  const { agreement, diverged, lost, seedsError, trouble } = cluster;
-  if (lost) return ['behind', refusal ? abbreviate(refusal, 160) : `no answer since ${lost.toLocaleTimeString()}`];
-  if (diverged.length > 0) {
-    const names = firstTwo(diverged.map((address) => cluster.nameAt(address)));
-    return ['diverged', `views differ at the same epoch: this node disagrees with ${names}`];
-  }
-  if (seedsError?.status === 503) return ['stuck', 'unknown: this node cannot reach any seed'];
-  if (isForming()) return ['unknown', 'waiting for a cluster: the queried seed has not bootstrapped or joined one'];
-  if (lacksQuorum()) return ['stuck', describeOutage()];
-  const faults = seedFaults();
-  const outages = cluster.hasView ? describeOutages(cluster) : [];
-  if (outages.length > 0) return ['outage', firstTwo([...outages, ...faults.values()])];
-  const warnings = cluster.hasView ? describeWarnings(cluster) : [];
-  const withFaults = (state, text) => {
-    const problems = [...warnings, ...faults.values()];
-    return problems.length === 0 ? [state, text] : ['behind', `${text}; ${firstTwo(problems)}`];
-  };
-  if (cluster.isEmpty) return withFaults('unknown', 'waiting for the first member');
-  if (trouble) return withFaults('unknown', `unknown: ${abbreviate(trouble, 120)}`);
-  if (!hasSeedStatus() || !agreement) return ['unknown', 'querying the seeds'];
-  const { epoch, nodes, behind } = agreement;
-  for (const late of behind.filter(({ address }) => !faults.has(address) && !unreachableMembers(cluster).includes(address))) {
-    const fault = late.epoch === null ? 'is not connected' : `is at epoch ${late.epoch}`;
-    faults.set(late.address, `${cluster.nameAt(late.address)} ${fault}`);
-  }
-  if (faults.size === 0 && cluster.isOverdue) return ['unknown', 'waiting for the seeds to answer'];
-  return withFaults('agreed', `${nodes - behind.length} of ${nodes} nodes at epoch ${epoch}`);
-};
-
 const counters = (members, epoch) => {
   const { former, seeds, leader, hasView, hasHistory } = cluster;
   // Of now, the last hour; of the past, everything until then, for nobody may remember the hours.
@@ -152,11 +109,10 @@ const ago = (time) => {
 
 const notice = (members) => {
   const lastView = cluster.epoch > 0 ? ` The last view received is shown, epoch ${cluster.epoch}.` : '';
-  if (cluster.lost && refusal) return lastView.trim() || null;
+  if (cluster.lost && (refusal || !cluster.isSilent)) return lastView.trim() || null;
   if (cluster.lost) return `This node does not answer. The page reconnects automatically.${lastView}`;
   if (cluster.diverged.length > 0) {
-    const outage = lacksQuorum() ? ` Also, ${describeOutage()}.` : '';
-    return `Some nodes have different member lists at the same epoch. The Members and Seeds tabs mark them.${outage}`;
+    return 'Some nodes have different member lists at the same epoch. The Members and Seeds tabs mark them.';
   }
   if (past !== null) {
     const time = cluster.times.get(past);
@@ -205,7 +161,7 @@ const showOverlay = (epoch, members, wasShown) => {
     // A port alone does not identify the node as a seed.
     label: short(withoutDomain(cluster.nameAt(seed.seed))).replace(/^:/, 'seed :'),
     leads: seed === leader,
-    state: isReady(seed) ? 'well' : 'still',
+    state: isReady(seed) ? 'well' : isDown(seed) ? 'dead' : 'still',
   }));
   const links = cluster.links;
   const marked = new Set([...lit, ...peers.filter((peer) => peer.isFound).map(({ name }) => name)]);
@@ -220,7 +176,8 @@ const showOverlay = (epoch, members, wasShown) => {
   const labelOf = ({ name, address }) => abbreviate(escapeControls(name || address));
   const isHidden = past !== null || !isPolled();
   const [blocked, stopped] = [blockedElections(cluster), stoppedElections(cluster)];
-  cluster.elections.show({ isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select: choose });
+  showOverview({ cluster, feeds }, past !== null);
+  cluster.elections.show({ candidates: cluster.seeds?.candidates, isHidden, isConfirmed, blocked, stopped, unreachable, labelOf, select: choose });
   showShardGroups(isHidden ? [] : cluster.shardGroups, labelOf, isConfirmed);
   showDegrees(past === null && cluster.hasLinks ? members.map(({ address }) => address) : [], links);
 
@@ -234,7 +191,8 @@ const showOverlay = (epoch, members, wasShown) => {
   the('epochs').max = Math.max(epochs.length - 1, 0);
   the('epochs').value = past === null ? epochs.length - 1 : epochs.findLastIndex((each) => each <= past);
   the('epochs').setAttribute('aria-valuetext', `epoch ${epoch}`);
-  the('epoch').textContent = `epoch ${epoch > 0 || cluster.hasView || cluster.isEmpty ? epoch : '?'}`;
+  // The epoch of the newest view is below that of later events, which changed no member.
+  the('epoch').textContent = past === null ? 'latest' : `epoch ${epoch}`;
   the('live').hidden = past === null;
   the('play').textContent = playing ? '❚❚ pause' : '▶ play';
 };
@@ -242,9 +200,7 @@ const showOverlay = (epoch, members, wasShown) => {
 const show = () => {
   const epoch = past ?? cluster.epoch;
   const members = cluster.at(epoch);
-  const [state, text] = agreement();
-  the('agreement').dataset.state = state;
-  if (the('agreement').lastChild.textContent !== text) the('agreement').lastChild.textContent = text;
+  showHeadline(cluster, isForming());
   the('counters').replaceChildren(...counters(members, epoch));
   const wasOverlayShown = !the('overlay').hidden;
   views.show({ cluster, feeds, route, isConfirmed: isWorkConfirmed(), isPolled: isPolled() });
@@ -340,7 +296,7 @@ document.onkeydown = (event) => {
   const overlayKeys = {
     ArrowLeft: () => step(-1),
     ArrowRight: () => step(1),
-    ' ': event.target.matches('button') ? null : play,
+    ' ': event.target.matches('button, summary') ? null : play,
     '/': () => search.focus(),
     d: () => panel.explain(),
     Escape: () => (panel.open('events'), go(null)),
@@ -377,6 +333,14 @@ cluster.follow();
 const loadNames = () => takeOrders().then((names) => {
   cluster.names = names;
   show();
-}, () => setTimeout(loadNames, LOOK_EVERY));
+}, () => {
+  show();
+  setTimeout(loadNames, LOOK_EVERY);
+});
 loadNames();
+document.onvisibilitychange = () => {
+  if (document.hidden) return;
+  show();
+  cluster.look();
+};
 setInterval(() => document.hidden || cluster.look(), LOOK_EVERY);

@@ -1,24 +1,19 @@
 // The lists beside the map. They say all that it says.
 
-import { escapeControls, isReady, nameOf } from './cluster.js';
+import { escapeControls, nameOf } from './cluster.js';
+import { groupByCause, showConsequences } from './consequences.js';
 import { showDeath } from './death.js';
 import { make, the } from './dom.js';
-import { loadHistory, showEvent } from './history.js';
+import { loadHistory, showConsequence, showEvent } from './history.js';
+import { describeBuild, describeChange, describeMemberFault, describeSeed, explainUnknownSeeds, showSeedState } from './nodes.js';
 import { note, showTime } from './parts.js';
 import { keyed, patch } from './patch.js';
 import { showServices } from './services.js';
 
 const ROWS_MAX = 300;
 
-const WHAT = { joined: 'joined', left: 'left', died: 'died', replaced: 'restarted' };
-
 /** The events that the page derives from the members and the departures. Those need no history and arrive sooner. */
 const DERIVED = new Set(['member_joined', 'member_left', 'member_died', 'member_replaced']);
-
-/** What it means that a node's own measure of itself is bad. */
-const UNWELL = 'degraded: stalled or losing traffic, so it waits longer before suspecting others';
-
-const DIVERGED = 'view differs from this node at the same epoch';
 
 /** Columns of free text. Each takes a line of its own in a row, so that it cannot squeeze the other columns. */
 const WIDE = new Set(['services', 'tags', 'state', 'version']);
@@ -31,15 +26,6 @@ const table = (heads, rows) => make('table', {},
     ...heads.map((head) => make('th', { scope: 'col', className: columnClass(head) }, head)))),
   make('tbody', {}, ...rows.map(({ key, cells, isLit }) => keyed(key, make('tr', { className: isLit ? 'lit' : '' },
     ...cells.map((cell, column) => make('td', { className: columnClass(heads[column]) }, cell)))))));
-
-/** Describes a node's release and the versions that it supports. */
-const describeBuild = (build) => {
-  if (!build) return '';
-  const { kind, release, min_version: min, max_version: max } = build;
-  if (kind === 'json') return 'JSON protocol';
-  if (kind === 'unknown') return 'version unknown';
-  return `release ${release ?? 'not stated'}, supports ${min === max ? `version ${min}` : `versions ${min}-${max}`}`;
-};
 
 const NO_VIEW = 'Unknown: this node has sent no view of the members.';
 const NO_HISTORY = 'This list may be incomplete: former members have not been loaded from a seed.';
@@ -119,8 +105,9 @@ export class Panel {
 
   #events({ epoch, past, isKnown }) {
     const { members, former, updates, hasHistory } = this.#cluster;
-    const came = [...members.values(), ...former].map((life) => ({ epoch: life.incarnation, how: 'joined', life }));
-    const went = former.map((life) => ({ epoch: life.epoch, how: life.how, life }));
+    const derive = (life, how, epoch) => ({ epoch, how, life, kind: `member_${how}`, member: life });
+    const came = [...members.values(), ...former].map((life) => derive(life, 'joined', life.incarnation));
+    const went = former.map((life) => derive(life, life.how, life.epoch));
     // Who was started again comes and goes at one epoch: that is one event.
     const again = new Set(went.filter(({ how }) => how === 'replaced').map((event) => event.epoch));
     const history = loadHistory({ cluster: this.#cluster, feeds: this.#feeds }, { limit: ROWS_MAX, until: past ? this.#endOf(epoch) : undefined });
@@ -130,14 +117,15 @@ export class Panel {
       .filter((event) => !past || event.epoch <= epoch).sort((a, b) => b.epoch - a.epoch).slice(0, ROWS_MAX);
     const gap = hasHistory ? null : note(NO_HISTORY);
     if (events.length === 0) return isKnown ? gap ?? note('No events yet.') : note(NO_VIEW);
-    const list = make('ol', {}, ...events.map((event) => {
-      if (event.kind) return showEvent(event, this.#cluster, true);
+    const list = make('ol', {}, ...groupByCause(events).map((event) => {
+      if (!event.how) return showEvent(event, this.#cluster, true);
       const { epoch, how, life, subject, text, at } = event;
       return keyed(`${epoch} ${how} ${life?.address ?? subject} ${text}`, make('li', { className: how },
         make('span', { title: `epoch ${epoch}` }, `${epoch}`),
         showTime(this.#cluster.times.get(epoch) ?? at),
-        make('span', { className: 'what' }, text ? `${subject ?? nameOf(life)}: ${text}` : `${nameOf(life)} ${WHAT[how] ?? how}`),
-        how === 'died' ? make('button', { onclick: () => this.explain(life) }, 'explain') : null));
+        make('span', { className: 'what' }, text ? `${subject ?? nameOf(life)}: ${text}` : `${nameOf(life)} ${describeChange(how, life.certainty)}`),
+        how === 'died' ? make('button', { onclick: () => this.explain(life) }, 'explain') : null,
+        showConsequences(event, (it) => showConsequence(it, this.#cluster))));
     }));
     return make('div', {}, gap, history.problem && note(history.problem), keyed('list', list));
   }
@@ -147,16 +135,6 @@ export class Panel {
     const { events, answer } = loadHistory({ cluster: this.#cluster, feeds: this.#feeds }, { limit: ROWS_MAX });
     const time = this.#cluster.times.get(epoch);
     return time && answer?.has_more && events.at(-1).epoch > epoch ? new Date(time.getTime() + 1).toISOString() : undefined;
-  }
-
-  /** What is to be said of a member but that it is well. */
-  #stateOf({ name, state }) {
-    if (this.#cluster.diverged.includes(name)) return state === 'well' ? DIVERGED : `${state}; ${DIVERGED}`;
-    if (state === 'unreachable') return 'unreachable; its removal waits for its lease or pause tolerance';
-    if (state !== 'well') return state;
-    const late = this.#cluster.agreement?.behind.find(({ address }) => address === name);
-    if (late) return late.epoch === null ? 'no seed session' : `at epoch ${late.epoch}`;
-    return this.#cluster.agreement?.degraded[name] ? UNWELL : '';
   }
 
   #members({ peers: all, links, lit, past, isSearched, isKnown }) {
@@ -171,7 +149,7 @@ export class Panel {
       const member = make('button', { onclick: () => this.#choose(name) }, name);
       // Of the past neither is known.
       const linkCount = this.#cluster.hasLinks ? `${links[name]?.length ?? ''}` : '?';
-      const [linked, state] = past ? ['', ''] : [linkCount, this.#stateOf(peer)];
+      const [linked, state] = past ? ['', ''] : [linkCount, describeMemberFault(this.#cluster, name, peer.state)];
       const version = describeBuild(this.#cluster.builds.get(life.incarnation));
       const services = past ? '' : showServices(life, this.#cluster.seeds?.drains?.[name]);
       return { key: name, cells: [member, `#${life.incarnation}`, linked, services, version, tags(life), state], isLit: lit.has(name) };
@@ -186,32 +164,10 @@ export class Panel {
   }
 
   #seeds({ lit }) {
-    const { seeds, seedsError, lost, leader, diverged } = this.#cluster;
-    const failure = seedsError && `Cannot get the state of the seeds: ${seedsError.message}`;
-    const problem = lost ? 'The state of the seeds is unknown while this node does not answer.' : failure;
-    if (!seeds) return note(problem ?? 'Querying the seeds.');
-    if (seeds.seeds.length === 0) return note(problem ?? 'The queried seed is not in a cluster yet.');
-    const role = (seed) => {
-      if (seed.error && !seed.status) {
-        const reason = seed.error.replace(`${seed.seed}: `, '');
-        return reason === 'no answer' ? 'does not answer' : `does not answer: ${reason}`;
-      }
-      if (!seed.status) return 'unknown';
-      if (seed === seeds.waiting) return 'not in a cluster yet';
-      if (!isReady(seed)) {
-        const seconds = Math.floor(seed.status.behind_seconds);
-        return seconds > 0 ? `answers, but has not been ready for at least ${seconds} s` : 'answers, but is not ready';
-      }
-      if (seed === leader) return 'leader';
-      return seed.status.leader === seed.seed ? 'leader of an earlier term' : 'follower';
-    };
-    const state = (seed) => make('div', {}, ...[
-      role(seed),
-      seed.votes || seed === seeds.waiting ? null : 'non-voting',
-      diverged.includes(seed.seed) ? DIVERGED : null,
-      seed.status?.health_score > 1 ? UNWELL : null,
-      ...(seed.status?.health_warnings ?? []).map(({ what }) => what),
-    ].filter(Boolean).map((line) => make('p', {}, line)));
+    const { seeds } = this.#cluster;
+    const problem = explainUnknownSeeds(this.#cluster);
+    if (!seeds?.seeds.length) return note(problem);
+    const state = (seed) => showSeedState(describeSeed(seed, this.#cluster));
     const row = (seed) => {
       const { epoch = '', sessions = '', build } = seed.status ?? {};
       const name = this.#cluster.names[seed.seed];

@@ -1,9 +1,9 @@
 // The small elements that the views share.
 
-import { abbreviate, escapeControls } from './cluster.js';
+import { abbreviate, escapeControls, nameOf } from './cluster.js';
 import { make } from './dom.js';
 import { keyed } from './patch.js';
-import { hrefWith, link } from './routes.js';
+import { hrefOf, hrefWith, link } from './routes.js';
 
 const CLOCK = new Intl.DateTimeFormat([], { timeStyle: 'medium', hourCycle: 'h23' });
 const DAY = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric' });
@@ -16,6 +16,9 @@ export const note = (...children) => make('p', { className: 'quiet' }, ...childr
 
 /** Returns a user's text, which cannot change the direction of the text around it. */
 export const userText = (text, length = Infinity) => make('bdi', {}, abbreviate(escapeControls(text), length));
+
+/** Returns the name of a member as a link to its page. */
+export const linkToMember = (member) => link(hrefOf(['members', member.address]), make('bdi', { title: member.address }, nameOf(member)));
 
 export const counted = (count, noun) => `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
 
@@ -31,6 +34,9 @@ export const showTime = (date) => {
 
 /** Returns `key=value` for each entry of tags or metadata. */
 export const pairsOf = (tags) => Object.entries(tags ?? {}).map(([key, value]) => `${key}=${value}`);
+
+/** Returns `key=value` for each tag of a member except its name. */
+export const memberTags = ({ tags }) => pairsOf(tags).filter((pair) => !pair.startsWith('name='));
 
 /** Returns tags or metadata as labels. Unless `isComplete`, it shows only the first few, abbreviated. */
 export const showLabels = (labels, isComplete = false) => {

@@ -31,6 +31,9 @@ export const hrefWith = ({ path, query }, changes) => hrefOf(path, { ...query, .
 /** Returns whether `name` can be the name of a service, an election or a shard group. */
 export const isName = (name) => /^[a-z0-9][\w.-]{0,62}$/i.test(name);
 
+/** Returns whether `text` can be the `HOST:PORT` of a member or a seed. */
+export const isAddress = (text) => /^[\w.:%[\]-]{1,255}:\d{1,5}$/.test(text);
+
 export const link = (href, ...children) => make('a', { href }, ...children);
 
 /** Returns a link to the page of a service, an election or a shard group. */

@@ -1,5 +1,6 @@
 // Services and drain states, as the lists of members and events show them.
 
+import { escapeControls } from './cluster.js';
 import { make } from './dom.js';
 import { linkTo } from './routes.js';
 
@@ -27,6 +28,9 @@ const ownAddress = ({ host, port }, member) => {
 /** Returns the ID of an instance in parentheses, or nothing if it is the name of the service. */
 const showId = ({ service, id }) => (id === service ? [] : [' (', make('bdi', {}, id), ')']);
 
+/** Describes the drain of a member. `drain` is its entry in `/v1/seeds`, if it has one. */
+export const describeDrain = (drain) => (drain?.reason ? `draining: ${escapeControls(drain.reason)}` : 'draining');
+
 /** Returns a list of a member's instances with their health, or an empty string if there is nothing to show. */
 export const showServices = (member, drain) => {
   const { draining = false } = member;
@@ -41,7 +45,7 @@ export const showServices = (member, drain) => {
     return item(state, linkTo('services', instance.service), place, ...showId(instance), ` ${state}`);
   });
   if (all.length > shown.length) items.push(item('quiet', `and ${all.length - shown.length} more`));
-  if (draining) items.unshift(item('draining', drain?.reason ? `draining: ${drain.reason}` : 'draining'));
+  if (draining) items.unshift(item('draining', describeDrain(drain)));
   return items.length === 0 ? '' : make('div', {}, ...items);
 };
 

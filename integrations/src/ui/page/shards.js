@@ -22,16 +22,8 @@ const isFailing = ({ failing }) => failing > 0;
 /** Joins the first `max` of `items`, and counts the rest. */
 const listed = (items, max) => `${items.slice(0, max).join(', ')}${items.length > max ? ` and ${items.length - max} more` : ''}`;
 
-/** Returns a phrase for each group with a candidate that declines shards. */
-export const describeFailingCandidates = (groups) => groups.filter(({ candidates }) => candidates.some(isFailing))
-  .map(({ group }) => `shard group ${group} has a failing candidate`);
-
-/** Returns a phrase for each group with shards without an owner, an unreachable owner or a hanging release. */
-export const describeShardOutages = (groups) => groups.flatMap(({ group, unowned, candidates }) => {
-  if (unowned > 0) return [`shard group ${group} has ${countedShards(unowned)} without an owner`];
-  if (candidates.some(isUnreachableOwner)) return [`shard group ${group} has an unreachable owner`];
-  return candidates.some(({ hanging }) => hanging) ? [`shard group ${group} has a hanging release`] : [];
-});
+/** Returns whether a group has shards without an owner, an unreachable owner or a hanging release. */
+export const isBlocked = ({ unowned, candidates }) => unowned > 0 || candidates.some((it) => it.hanging || isUnreachableOwner(it));
 
 /** Returns the candidates of `to` that own more shards than in `from`, each with its `gain`. */
 const gains = (from, to) => {

@@ -2,12 +2,12 @@
 
 import { nameOf } from './cluster.js';
 import { make } from './dom.js';
-import { describeFault, STOPPED } from './elections.js';
+import { describeFault, describeQueue, queueOf, STOPPED } from './elections.js';
 import { showHistory } from './history.js';
 import { showListing } from './listing.js';
 import { blockedElections, stoppedElections, unreachableMembers } from './outages.js';
-import { counted, marked, note, pairsOf, showFacts, showLabels, userText } from './parts.js';
-import { linkTo } from './routes.js';
+import { counted, linkToMember, marked, note, pairsOf, showFacts, showLabels } from './parts.js';
+import { hrefOf, link, linkTo } from './routes.js';
 
 /** Returns each election's `name`, `leader`, the leader's `member`, and its `state` with a `text`. */
 const listElections = ({ cluster, isConfirmed }) => {
@@ -28,16 +28,31 @@ const summarize = (elections) => {
   return { state, text: `${count('healthy')} of ${elections.length} with a confirmed leader` };
 };
 
+/** Returns the candidates behind the leader in their order, or null if they are unknown. */
+const showQueue = (name, { seeds, members }) => {
+  const queue = queueOf(seeds?.candidates, name);
+  if (!queue) return null;
+  const { count, waiting } = queue;
+  return make('span', {}, describeQueue(queue),
+    ...waiting.flatMap((address, index) => [index === 0 ? ': ' : ', ', linkToMember(members.get(address) ?? { address })]),
+    count > waiting.length ? ` and ${count - waiting.length} more` : null);
+};
+
 export const electionsView = (context) => {
   const items = listElections(context);
   const listing = () => showListing(context.route, {
     kind: 'elections',
-    heads: ['election', 'state', 'token', 'tags of the leader'],
+    heads: ['election', 'state', 'fencing token', 'candidates', 'tags of the leader'],
     items,
     summarize,
     textsOf: ({ name, text, member }) => [name, text, member?.address, ...pairsOf(member?.tags)],
-    cellsOf: ({ name, state, text, leader, member }) =>
-      [linkTo('elections', name), marked(state, text), leader ? `token ${leader.token}` : '', showLabels(pairsOf(member?.tags))],
+    cellsOf: ({ name, state, text, leader, member }) => [
+      linkTo('elections', name),
+      marked(state, text),
+      leader && `fencing token ${leader.token}`,
+      leader && showQueue(name, context.cluster),
+      showLabels(pairsOf(member?.tags)),
+    ],
   });
   return {
     title: 'Elections',
@@ -53,8 +68,9 @@ export const electionView = (context, name) => {
   const { state = 'removed', text = 'no leader', leader, member } = listElections(context).find((it) => it.name === name) ?? {};
   const tags = pairsOf(member?.tags);
   const facts = leader && showFacts({
-    Leader: userText(`${leader.address}, incarnation ${leader.incarnation}`),
+    Leader: make('span', {}, link(hrefOf(['members', leader.address]), leader.address), `, incarnation ${leader.incarnation}`),
     'Fencing token': make('span', {}, `${leader.token}`),
+    Candidates: showQueue(name, context.cluster),
     'Tags of the leader': tags.length > 0 && showLabels(tags, true),
   });
   return {

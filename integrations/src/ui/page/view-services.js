@@ -4,14 +4,12 @@ import { nameOf } from './cluster.js';
 import { make } from './dom.js';
 import { loadHistory, showHistory } from './history.js';
 import { labelsOf, listInstances, showBar, showLossLimits, showReason, summarize, textsOf } from './instances.js';
-import { compareStates, groupBy, showListing } from './listing.js';
-import { lostServices } from './outages.js';
-import { counted, marked, note, pairsOf, showFacts, showLabels, userText } from './parts.js';
+import { compareStates, showListing } from './listing.js';
+import { counted, marked, memberTags, note, pairsOf, showFacts, showLabels, userText } from './parts.js';
 import { hrefOf, link, linkTo } from './routes.js';
+import { serviceRows, summarizeService, withVanished } from './service-rows.js';
 
 const HINT = 'name, address, tag or state';
-
-const LAST_DIED = 'its last instance has died';
 
 /** Returns the reason of the worst instance, and the number of other instances that have one. */
 const showFirstReason = (instances, cluster) => {
@@ -26,17 +24,12 @@ export const servicesView = (context) => {
   const { cluster, route } = context;
   const history = loadHistory(context, { since: '1h' }, cluster.epoch);
   const instances = listInstances(cluster, history.events);
-  const services = groupBy(instances, ({ service }) => service);
-  // The seeds name these services also if the history lacks their instances.
-  const vanished = lostServices(cluster).filter((name) => (services.get(name) ?? []).every(({ state }) => state === 'removed'))
-    .map((service) => ({ service, isPlaceholder: true, member: { tags: null }, metadata: null }));
-  const items = [...instances, ...vanished];
+  const items = withVanished(instances, cluster);
+  const rowsOf = (all) => serviceRows(all, cluster, Boolean(route.query.by));
   const summarizeAll = (all) => {
     const summary = summarize(all.filter(({ isPlaceholder }) => !isPlaceholder));
-    return summary.state === 'removed' && all.some(({ isPlaceholder }) => isPlaceholder) ? { ...summary, state: 'unhealthy' } : summary;
+    return summary.state === 'removed' ? { ...summary, state: rowsOf(all).sort(compareStates)[0].state } : summary;
   };
-  const rowsOf = (all) => [...groupBy(all, ({ service }) => service)]
-    .map(([name, own]) => ({ key: name, name, instances: own, ...summarizeAll(own) }));
   const rows = rowsOf(items).filter(({ state }) => state !== 'removed');
   const outages = rows.filter(({ state }) => state === 'unhealthy').length;
   const listing = () => showListing(route, {
@@ -45,12 +38,12 @@ export const servicesView = (context) => {
     items,
     rowsOf,
     summarize: summarizeAll,
-    textsOf: (row) => [row.name, ...row.instances.filter(({ isPlaceholder }) => !isPlaceholder).flatMap(textsOf)],
-    cellsOf: ({ name, state, text, counts, instances: own }) => [
+    textsOf: (row) => [row.name, ...row.instances.flatMap(textsOf)],
+    cellsOf: ({ name, state, text, counts, fault, instances: own }) => [
       linkTo('services', name, { by: route.query.by }),
       showBar(counts),
       marked(state, text),
-      own.some(({ isPlaceholder }) => isPlaceholder) ? LAST_DIED : showFirstReason(own, cluster),
+      [fault ? make('p', {}, userText(fault)) : null, ...showFirstReason(own, cluster)],
       showLabels([...new Set(own.flatMap((instance) => instance.instance_tags ?? []))].sort()),
     ],
   });
@@ -70,14 +63,11 @@ export const servicesView = (context) => {
   };
 };
 
-const memberTags = ({ tags }) => pairsOf(tags).filter((pair) => !pair.startsWith('name='));
-
 export const serviceView = (context, name) => {
   const { cluster, route } = context;
   const history = loadHistory(context, { service: name }, cluster.epoch);
   const items = listInstances(cluster, history.events, name);
-  const { state, text } = summarize(items);
-  const hasDied = state === 'removed' && lostServices(cluster).includes(name);
+  const { state, text, fault } = summarizeService(name, items, cluster);
   const listing = () => showListing(route, {
     kind: 'instances',
     heads: ['instance', 'member', 'state', 'reason', 'tags'],
@@ -97,7 +87,7 @@ export const serviceView = (context, name) => {
   });
   return {
     title: name,
-    summary: [hasDied ? marked('unhealthy', LAST_DIED) : marked(state, text)],
+    summary: [marked(state, text), fault && link(hrefOf(['problems'], { q: name }), userText(fault))],
     hint: HINT,
     items,
     body: [
@@ -115,7 +105,7 @@ export const instanceView = (context, name, address, id) => {
   const labels = (all) => all.length > 0 && showLabels(all, true);
   const facts = instance && showFacts({
     Address: userText(instance.address),
-    Member: make('span', {}, `${address}, incarnation ${instance.member.incarnation} · `, link(hrefOf(['services'], { q: address }), 'its services')),
+    Member: make('span', {}, link(hrefOf(['members', address]), address), `, incarnation ${instance.member.incarnation} · `, link(hrefOf(['services'], { q: address }), 'its services')),
     Weight: instance.weight?.toString(),
     Tags: labels(instance.instance_tags ?? []),
     Metadata: labels(pairsOf(instance.metadata)),

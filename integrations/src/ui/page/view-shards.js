@@ -4,10 +4,10 @@ import { abbreviate, nameOf } from './cluster.js';
 import { make } from './dom.js';
 import { showHistory } from './history.js';
 import { compareNames, groupBy, groupOf, matcherOf, showListing } from './listing.js';
-import { counted, marked, note, pairsOf, showLabels } from './parts.js';
+import { counted, linkToMember, marked, note, pairsOf, showLabels } from './parts.js';
 import { hrefWith, link, linkTo } from './routes.js';
 import { COLOURS } from './shard-map.js';
-import { countedShards, describeShardOutages, showProblems } from './shards.js';
+import { countedShards, isBlocked, showProblems } from './shards.js';
 
 /** The length of an owner's name in a cell of the map. */
 const CELL_LABEL_LENGTH_MAX = 9;
@@ -38,7 +38,7 @@ const summarize = (all) => {
 };
 
 const stateOf = (group, isConfirmed) => {
-  if (!isConfirmed || describeShardOutages([group]).length > 0) return 'unhealthy';
+  if (!isConfirmed || isBlocked(group)) return 'unhealthy';
   return group.candidates.some(({ failing }) => failing > 0) ? 'degraded' : 'healthy';
 };
 
@@ -89,7 +89,7 @@ const mapOf = (owners, candidates, colourOf, selected, { cluster, route }) => {
   const describe = (shard) => {
     const { owner } = owners[shard];
     if (!owner) return `shard ${shard} has no owner`;
-    return `shard ${shard}: ${nameOf(cluster.find(owner))}, token ${owner.token}${owner.releasing ? ', must be released' : ''}`;
+    return `shard ${shard}: ${nameOf(cluster.find(owner))}, fencing token ${owner.token}${owner.releasing ? ', must be released' : ''}`;
   };
   return { cells, describe, selected: cells[selected] ? selected : null };
 };
@@ -122,7 +122,7 @@ export const shardGroupView = (context, name) => {
     summarize,
     textsOf,
     cellsOf: (candidate) => [
-      [make('i', { className: `swatch owner-${colourOf(candidate)}` }), make('bdi', { title: candidate.address }, candidate.name)],
+      [make('i', { className: `swatch owner-${colourOf(candidate)}` }), linkToMember(candidate.member)],
       countedShards(candidate.owned),
       marked(candidate.state, candidate.text),
       showLabels(pairsOf(candidate.member.tags)),

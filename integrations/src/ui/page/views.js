@@ -4,10 +4,13 @@ import { make, the } from './dom.js';
 import { compareNames, groupingsOf } from './listing.js';
 import { note, userText } from './parts.js';
 import { keyed, patch } from './patch.js';
-import { hrefOf, hrefWith, isName, link, linkTo, parseRoute } from './routes.js';
+import { hrefOf, hrefWith, isAddress, isName, link, linkTo, parseRoute } from './routes.js';
 import { ShardMap } from './shard-map.js';
 import { electionsView, electionView } from './view-elections.js';
 import { historyView } from './view-history.js';
+import { membersView, memberView } from './view-members.js';
+import { problemsView } from './view-problems.js';
+import { seedsView, seedView } from './view-seeds.js';
 import { instanceView, servicesView, serviceView } from './view-services.js';
 import { shardGroupsView, shardGroupView } from './view-shards.js';
 
@@ -17,6 +20,7 @@ const GROUPINGS_MAX = 200;
 /**
  * Each section's `title`, its `views` by the number of further segments of the path, the cluster `version` that it needs,
  * and whether its present state `isKnown`. Leaders and owners are unknown until the first poll of the seeds ends.
+ * The second segment must be a name, unless the section has its own `isValid`.
  *
  * A view returns its `title`, and the nodes of its `summary` and its `body`. It may add a `hint` for the search, the
  * `items` to group, the `names` that it lists, and a shard `map` with a `caption`.
@@ -26,19 +30,22 @@ const SECTIONS = new Map([
   ['elections', { title: 'Elections', views: { 0: electionsView, 1: electionView }, version: 3, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasElections }],
   ['shard-groups', { title: 'Shard groups', views: { 0: shardGroupsView, 1: shardGroupView }, version: 5, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasShardGroups }],
   ['history', { title: 'History', views: { 0: historyView }, version: 0, isKnown: () => true }],
+  ['members', { title: 'Members', views: { 0: membersView, 1: memberView }, version: 0, isValid: isAddress, isKnown: ({ cluster, isPolled }) => isPolled && cluster.hasView }],
+  ['seeds', { title: 'Seeds', views: { 0: seedsView, 1: seedView }, version: 0, isValid: isAddress, isKnown: () => true }],
+  ['problems', { title: 'Problems', views: { 0: problemsView }, version: 0, isKnown: ({ cluster }) => Boolean(cluster.report ?? cluster.reportError) }],
 ]);
 
 const describeView = (context) => {
   const { cluster, route: { path: [name, ...rest] } } = context;
   const section = SECTIONS.get(name);
   const view = section?.views[rest.length];
-  if (!view || (rest.length > 0 && !isName(rest[0]))) return { title: 'No such page', body: [note('The address names no view of this page.')] };
+  if (!view || (rest.length > 0 && !(section.isValid ?? isName)(rest[0]))) return { title: 'No such page', body: [note('The address names no view of this page.')] };
   const described = view(context, ...rest);
   const version = cluster.lastVersion;
   const without = (text) => ({ title: described.title, hint: described.hint, body: [note(text), described.body.find((it) => it?.id === 'history') ?? null] });
   if (version > 0 && version < section.version) return without(`${section.title} need cluster version ${section.version}: run coterie upgrade.`);
   if (section.isKnown(context) || cluster.isEmpty) return described;
-  return without(cluster.lost ? 'The present state is unknown while this node does not answer.' : 'The present state is not known yet.');
+  return without(cluster.lost ? `The present state is unknown while ${cluster.lostReason}.` : 'The present state is not known yet.');
 };
 
 export class Views {
@@ -75,6 +82,7 @@ export class Views {
     }
     const view = path.length > 0 ? describeView(context) : null;
     if (view) this.#showView(view, context);
+    else patch(the('content'));
     const title = view ? `${the('title').textContent} · Coterie` : 'Coterie';
     if (document.title !== title) document.title = title;
     if (hrefOf(former.path) !== hrefOf(path)) this.#arrive(former);
