@@ -18,7 +18,7 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::ports::ephemeral_range;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
-use coterie_common::problems::{Problem, ProblemList, Severity, Workload};
+use coterie_common::problems::{Problem, ProblemList, Severity, Workload, kinds};
 use coterie_common::seed_list::{parse_port, split_host_port};
 use coterie_common::warnings::CERTIFICATE_WARNING;
 use coterie_integrations::open_services_directory;
@@ -133,14 +133,18 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.
     if let Ok(Inventory { tokens, .. }) = Inventory::fetch(&seed, SHORT_WAIT).await {
         let warnings = advice::warnings(&tokens);
-        if warnings.is_empty() {
+        // The seeds know no token that has admitted nobody.
+        if warnings.is_empty() && list.count(&kinds::JOINS_FAILING) == 0 {
             print("ok    no token that the seeds know needs attention")?;
         }
         for warning in warnings {
             print(&format!("WARN  {warning}"))?;
         }
     }
-    print_problems(&list)?;
+    // The failed checks have each seed's error, which may only be a rejected credential.
+    if failed == 0 || list.seed.is_some() {
+        print_problems(&list)?;
+    }
     if failed == 0 {
         Ok(())
     } else {

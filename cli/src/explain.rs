@@ -113,8 +113,11 @@ async fn explain_death(seed: AnySeed, selector: DeathSelector, format: DeathForm
             .max_by_key(|tombstone| tombstone.epoch);
         // Returning an error moves on to the next seed, which may have the record.
         let unknown = |session: &Observer| {
-            session
-                .failure("has no record of that death; `coterie members` shows whether it is still a member")
+            session.failure(if selector == DeathSelector::Last {
+                "has no record of a death; `coterie explain --since 1h` shows all recent events"
+            } else {
+                "has no record of that death; `coterie members` shows whether it is still a member"
+            })
         };
         let tombstone = last.ok_or_else(|| unknown(&session))?;
         let is_evidence = |message| match message {

@@ -85,8 +85,7 @@ fn every_seed_answers_the_six_questions_after_a_restart() {
         let explain = |subject: &str, parts: &[&str]| {
             wait_for_line(&cluster, &format!("explain {subject} --seed {}", cluster.address(seed)), parts)
         };
-        let death =
-            explain("--member first", &[&format!(": member {dead}#"), "died", "a decision of the seeds"]);
+        let death = explain("--member first", &[&format!(": member {dead}#"), "died", "voted to remove it"]);
         let evidence = death.rsplit_once("evidence: coterie ").unwrap().1;
         wait_for_line(&cluster, evidence, &[&format!("death of {dead}")]);
         let cause = format!("cause: member {dead}#");

@@ -73,7 +73,7 @@ fn bad_service_file_is_listed_before_and_after_it_stops_its_peers() {
     let mut cluster = form(3, 3, "", &["--services-dir", directory.path().to_str().unwrap()]);
     wait_until_clear(&cluster, 0);
     write("secret");
-    let warning = "3 members warn: an edit of --services-dir is not applied";
+    let warning = "3 members warn: an edit of --services-dir is not applied, so a restart may fail";
     for node in 0..=3 {
         let problem = wait_for(&cluster, node, "member_warning", warning);
         assert!(!problem.to_string().contains("secret") && problem["since"].is_string(), "{problem}");
@@ -125,6 +125,9 @@ fn seed_without_a_lease_removes_the_fault_tolerance() {
     cluster.stop(1);
     wait_for(&cluster, 0, "election_blocked", "has no lease");
     wait_for(&cluster, 0, "no_leases", &cluster.address(2).to_string());
+    wait_for(&cluster, 0, "no_fault_tolerance", "a quorum needs 2 of 3");
+    let next_step = wait_for(&cluster, 0, "election_blocked", "")["next_step"].to_string();
+    assert!(next_step.contains("the seeds' outage"), "{next_step}");
 }
 
 #[test]
@@ -159,6 +162,15 @@ fn lost_zone_is_named_until_its_members_are_replaced() {
     wait_for(&cluster, 0, "members_lost", "3 members with zone=b have");
     (0..3).for_each(|_| _ = cluster.add_peer());
     wait_until_clear(&cluster, 0);
+}
+
+#[test]
+fn lost_zone_of_two_members_is_named() {
+    let mut cluster = form(1, 2, "", &["--tag=zone=b"]);
+    cluster.cluster.layout.peer_args.pop();
+    cluster.add_peer();
+    (1..=2).for_each(|peer| cluster.kill(peer));
+    wait_for(&cluster, 0, "members_lost", "2 members with zone=b have");
 }
 
 #[test]

@@ -66,7 +66,7 @@ pub const NO_LEASES: Kind = Kind {
     next_step: "Start the seeds that are down. Then restart each seed that lacks --lease with that option.",
 };
 
-/// A service has no available instance.
+/// None of a service's instances is available, or its last one has died.
 pub const SERVICE_UNAVAILABLE: Kind = Kind {
     name: "service_unavailable",
     severity: Outage,
@@ -123,7 +123,7 @@ pub const SETTINGS_DIFFER: Kind = Kind {
     name: "settings_differ",
     severity: Warning,
     subject: "seed",
-    next_step: "Restart the seeds that have the wrong value, one at a time.",
+    next_step: "When every seed answers, restart those with the wrong value, one at a time.",
 };
 
 /// The seeds have rejected at least three joins for one reason, over at least 5 s.
@@ -131,7 +131,8 @@ pub const JOINS_FAILING: Kind = Kind {
     name: "joins_failing",
     severity: Warning,
     subject: "member",
-    next_step: "Read the stderr of those processes. `coterie tokens` shows the state of their join tokens.",
+    next_step: "Read the stderr of those processes. On their hosts, `coterie token --inspect FILE` shows the \
+                name, the scope and the expiry of a join token.",
 };
 
 /// For 10 s, a service has lacked more than half of the instances that were recently available.

@@ -68,7 +68,12 @@ impl Problem {
             let detail = format!(
                 "{summary}; no member can join or be removed, and leaders and owners may have stopped"
             );
-            Problem::new(&kinds::NO_QUORUM, "", summary).with_detail(&detail)
+            let mut problem = Problem::new(&kinds::NO_QUORUM, "", summary).with_detail(&detail);
+            if status.cluster.is_none() {
+                problem.next_step =
+                    "Start every seed of the list. `coterie status` names the missing ones.".into();
+            }
+            problem
         } else {
             Problem::new(&kinds::SEED_NOT_READY, seed, format!("seed {seed} {cause}"))
         };
@@ -88,6 +93,16 @@ impl ProblemList {
     /// Orders `problems`, and cuts each kind to its limit.
     pub fn new(seed: Option<String>, mut problems: Vec<Problem>) -> Self {
         let mut list = ProblemList { seed, ..ProblemList::default() };
+        let is_one_of = |it: &Problem, kinds: [Kind; 2]| kinds.iter().any(|kind| it.kind == kind.name);
+        if problems.iter().any(|it| is_one_of(it, [kinds::NO_QUORUM, kinds::NO_LEASES])) {
+            for problem in problems
+                .iter_mut()
+                .filter(|it| is_one_of(it, [kinds::ELECTION_BLOCKED, kinds::SHARDS_BLOCKED]))
+            {
+                problem.next_step =
+                    "End the seeds' outage first. No candidate can take over before that.".into();
+            }
+        }
         for kind in kinds::ALL {
             let mut of_kind = problems.extract_if(.., |it| it.kind == kind.name);
             list.problems.extend(of_kind.by_ref().take(PER_KIND_MAX));

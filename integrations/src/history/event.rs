@@ -210,6 +210,9 @@ fn describe_cause(cause: EventCause, kind: &EventKind) -> CauseJson {
         EventCause::Seeds if matches!(kind, EventKind::Cluster(ClusterEvent::Outage(_))) => {
             (None, ("seeds", "most seeds were down, stalled or cut off from each other".to_owned()))
         }
+        EventCause::Seeds if matches!(kind, EventKind::Member(_, MemberEvent::Died(..))) => {
+            (None, ("seeds", "the seeds probed it, and voted to remove it".to_owned()))
+        }
         EventCause::Seeds => (None, ("seeds", "a decision of the seeds".to_owned())),
         EventCause::Own => (None, ("own", "the member's own request".to_owned())),
         EventCause::Member(member, event) => (Some(member), describe_member(member, event)),

@@ -1,6 +1,8 @@
 //! Formats each effect of the peer as one line of a script.
 
-use coterie_common::message::{CloseReason, LinkMessage, OwnAction, Relay, RumorId, SessionMessage};
+use coterie_common::message::{
+    CloseReason, LinkMessage, OwnAction, ProblemMessage, Relay, RumorId, SessionMessage,
+};
 use coterie_common::record::RecordKind;
 use coterie_common::{Message, RunId};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
@@ -208,6 +210,7 @@ impl Player {
                     links.to.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
                 )
             }
+            SessionMessage::Problems(ProblemMessage::Warnings(texts)) => format!("warnings {texts:?}"),
             other => panic!("a peer must not send {other:?}"),
         }
     }

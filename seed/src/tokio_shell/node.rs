@@ -314,7 +314,8 @@ impl Node {
             self.log.submit_proposals();
             self.poll_directories();
             self.poll_tokens();
-            self.ready_mark.poll(self.clock.now(), || self.core.is_ready());
+            // A simulated seed has no real directory.
+            self.ready_mark.poll(self.clock.now(), || !cfg!(coterie_simulated) && self.core.is_ready());
             self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
             self.health.poll(&mut self.core, &self.log, &self.mesh, &self.event_log, self.connections.len());
             if let Shutdown::Stopped(reason) = self.shutdown {

@@ -56,7 +56,7 @@ pub async fn fetch_problems(auth: &Authenticator, seeds: Vec<String>) -> Problem
         Err(failure) => errors.push(failure.to_string()),
     }
     unready.unwrap_or_else(|| {
-        let summary = "no seed answers this client";
+        let summary = "no seed answers";
         let problem = Problem::new(&kinds::NO_SEED, "", summary);
         ProblemList::new(None, vec![problem.with_detail(&format!("{summary}: {}", errors.join("; ")))])
     })

@@ -17,6 +17,7 @@ fn public_text((subject, reason): (&str, &str)) -> String {
     let text = match without_hook_command(subject) {
         Some(text) => text,
         _ if WITH_REASON.contains(&subject) => format!("{subject}: {reason}"),
+        _ if subject.starts_with("an edit of --services-dir") => format!("{subject}, so a restart may fail"),
         _ => subject.to_owned(),
     };
     short_line(&text, REPORTED_WARNING_BYTES_MAX)

@@ -3,7 +3,7 @@
 //! A seed that was not ready may only have been cut off. A leader that becomes ready therefore asks the others how long
 //! their own gap has lasted. Any majority includes a seed of the last working one, so the shortest gap is the cluster's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::Instant;
@@ -17,6 +17,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 /// How long the leader waits for the seeds beyond a majority.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// The first pause before the leader repeats its question. A seed can vote before its own connection to the leader is back.
+const REPEAT_AFTER: Duration = Duration::from_millis(250);
 
 /// The time since a seed stopped being ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +38,8 @@ pub(crate) struct Gaps {
     last_gap: Option<(Option<Instant>, Instant)>,
     /// When the leader asked, and the answers.
     survey: Option<(Instant, BTreeMap<SeedId, Gap>)>,
+    /// When the leader next sends its question.
+    ask_at: Instant,
     /// The last term in which this seed has recorded its leadership, or has seen the bootstrap.
     pub(crate) noted_term: u64,
 }
@@ -76,11 +81,19 @@ impl Gaps {
         (self.last_ready, self.last_gap, self.survey) = (Some(now), None, None);
     }
 
-    /// Starts a survey if this seed has a gap. Returns the number of its request.
-    pub(crate) fn begin_survey(&mut self, now: Instant, me: SeedId) -> Option<u64> {
-        let own = Some(self.own(now)).filter(|gap| *gap != Gap::default())?;
-        self.survey = Some((now, [(me, own)].into()));
-        Some(now.as_nanos())
+    /// Starts a survey if this seed has a gap.
+    pub(crate) fn begin_survey(&mut self, now: Instant, me: SeedId) {
+        let own = self.own(now);
+        if own != Gap::default() {
+            (self.survey, self.ask_at) = (Some((now, [(me, own)].into())), now);
+        }
+    }
+
+    /// Returns the number of the survey if its question is due.
+    pub(crate) fn poll_question(&mut self, now: Instant) -> Option<u64> {
+        let (start, _) = self.survey.as_ref().filter(|_| now >= self.ask_at)?;
+        self.ask_at = now + REPEAT_AFTER.max(now.since(*start) / 2);
+        Some(start.as_nanos())
     }
 
     pub(crate) fn handle_answer(
@@ -91,19 +104,22 @@ impl Gaps {
         has_restarted: bool,
     ) {
         if let Some((_, answers)) = self.survey.as_mut().filter(|(at, _)| at.as_nanos() == number) {
-            answers.insert(seed, Gap { duration, has_restarted });
+            answers.entry(seed).or_insert(Gap { duration, has_restarted });
         }
     }
 
-    /// Ends the survey when `expected` seeds have answered, or its time is over. Returns its start and its answers if
-    /// each shows a gap.
+    /// Ends the survey when `expected` seeds have answered, or a majority has and its time is over. Returns its start and
+    /// its answers if each shows a gap.
     pub(crate) fn poll_survey(
         &mut self,
         now: Instant,
         expected: usize,
+        is_majority: impl Fn(&BTreeSet<SeedId>) -> bool,
     ) -> Option<(Instant, BTreeMap<SeedId, Gap>)> {
-        let ended =
-            self.survey.take_if(|(at, answers)| answers.len() >= expected || now >= *at + ANSWER_TIME);
+        let ended = self.survey.take_if(|(at, answers)| {
+            (answers.len() >= expected || now >= *at + ANSWER_TIME)
+                && is_majority(&answers.keys().copied().collect())
+        });
         ended.filter(|(_, answers)| answers.values().all(|gap| *gap != Gap::default()))
     }
 }
@@ -131,9 +147,13 @@ mod tests {
     fn one_seed_that_was_ready_disproves_an_outage() {
         for (seconds, is_outage) in [(0, false), (5, true)] {
             let mut gaps = Gaps::default();
-            let number = gaps.begin_survey(at(60), SeedId(0)).unwrap();
+            gaps.begin_survey(at(60), SeedId(0));
+            let number = gaps.poll_question(at(60)).unwrap();
+            // No other seed can be asked yet.
+            assert_eq!(gaps.poll_survey(at(60), 1, |seeds| seeds.len() > 1), None);
+            assert_eq!([60, 63].map(|second| gaps.poll_question(at(second))), [None, Some(number)]);
             gaps.handle_answer(SeedId(1), number, Duration::from_secs(seconds), false);
-            assert_eq!(gaps.poll_survey(at(60), 2).is_some(), is_outage);
+            assert_eq!(gaps.poll_survey(at(63), 2, |seeds| seeds.len() > 1).is_some(), is_outage);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::core::registry::{InstanceCounts, Registry};
 pub(crate) const LEASE: &str = "--lease";
 pub(crate) const NO_LEASE: &str = "none";
 
-/// This many deaths, each within the given time of the next, count as one loss.
+/// This many deaths, each within the given time of the next, count as one loss. Two do if they were the last with a tag.
 const DEATHS_MIN: usize = 3;
 const DEATHS_WITHIN: Duration = Duration::from_secs(60);
 
@@ -64,29 +64,30 @@ pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
     }
     let without_lease =
         settings.get(LEASE).filter(|values| values.len() > 1).and_then(|values| values.get(NO_LEASE));
-    problems.extend(of_fault_tolerance(seeds, listed, without_lease.map_or(&[], Vec::as_slice)));
-    problems
-}
-
-fn of_fault_tolerance(seeds: &[SeedState<'_>], listed: usize, without_lease: &[&str]) -> Option<Problem> {
+    let without_lease = without_lease.map_or(&[][..], Vec::as_slice);
     let voters = seeds.iter().filter(|seed| seed.is_voter);
     let available = voters.clone().filter(|seed| seed.is_available);
     let granting = available.clone().filter(|seed| !without_lease.contains(&seed.name)).count();
     let (voters, available) = (voters.count(), available.count());
+    if granting < majority(voters) && available >= majority(voters) {
+        let summary = "too few seeds grant leases, so no leader or shard owner can work";
+        let (needed, names) = (majority(voters), without_lease.join(", "));
+        let detail =
+            format!("{summary}: a lease needs {needed} of {voters} seeds, and {LEASE} is missing on {names}");
+        problems
+            .push(Problem::new(&kinds::NO_LEASES, "", summary).with_detail(&detail).affecting(without_lease));
+    }
+    problems.extend(of_fault_tolerance(listed, voters, available, granting));
+    problems
+}
+
+fn of_fault_tolerance(listed: usize, voters: usize, available: usize, granting: usize) -> Option<Problem> {
     let cause = if voters == 1 && listed == 1 {
         return Some(Problem::new(
             &kinds::SINGLE_SEED,
             "",
             "the cluster has one seed, so it depends on that seed's host",
         ));
-    } else if granting < majority(voters) && available >= majority(voters) {
-        let summary = "too few seeds grant leases, so no leader or shard owner can work";
-        let (needed, names) = (majority(voters), without_lease.join(", "));
-        let detail =
-            format!("{summary}: a lease needs {needed} of {voters} seeds, and {LEASE} is missing on {names}");
-        return Some(
-            Problem::new(&kinds::NO_LEASES, "", summary).with_detail(&detail).affecting(without_lease),
-        );
     } else if available == majority(voters) {
         format!("a quorum needs {available} of {}, and no more are available", counted(voters, "voting seed"))
     } else if granting == majority(voters) {
@@ -127,12 +128,20 @@ pub(crate) fn of_reports(reports: &[&SeedReport]) -> Vec<Problem> {
     let current = merged(|it| &it.member_warnings, &kinds::MEMBER_WARNING, ["warns: ", "members warn: "]);
     let phrase = ["is gone, and had the warning: ", "members are gone, and had the warning: "];
     let former = merged(|it| &it.former_warnings, &kinds::FORMER_WARNING, phrase);
-    // A joiner tries several seeds, so the counts overlap. The highest one is kept.
-    let mut joins: Vec<_> = reports.iter().flat_map(|it| &it.failing_joins).collect();
-    joins.sort_by_key(|(_, (_, joiners))| joiners.count);
-    let joins = BTreeMap::from_iter(joins).into_iter().map(|(reason, (text, joiners))| {
+    let mut joins = BTreeMap::new();
+    for (reason, (text, joiners)) in reports.iter().flat_map(|it| &it.failing_joins) {
+        let (_, all) = joins.entry(reason).or_insert((text, Affected::default()));
+        // A joiner may try several seeds, so only those with names can be added up.
+        let highest = all.count.max(joiners.count);
+        all.merge(joiners);
+        all.count = highest.max(all.first.len() as u64);
+    }
+    let joins = joins.iter().map(|(reason, (text, joiners))| {
         let phrase = ["keeps failing to join: ", "processes keep failing to join: "];
-        of_members(&kinds::JOINS_FAILING, reason, joiners, phrase, text)
+        let mut problem = of_members(&kinds::JOINS_FAILING, reason, joiners, phrase, text);
+        // A rejection's advice belongs to the detail.
+        problem.summary.truncate(problem.summary.find("; ").unwrap_or(usize::MAX));
+        problem
     });
     let mut problems: Vec<_> = current.chain(former).chain(joins).collect();
     problems.sort_by_key(|it| std::cmp::Reverse(it.count));
@@ -163,7 +172,7 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
     for series in deaths.chunk_by(|first, second| second.0.since(first.0) < DEATHS_WITHIN) {
         let (since, _, epoch) = series[0];
         let dead: BTreeMap<Address, _> = series.iter().map(|(_, dead, _)| (dead.address, *dead)).collect();
-        if dead.len() < DEATHS_MIN || has_regrown(registry, epoch, series[series.len() - 1].2) {
+        if dead.len() < 2 || has_regrown(registry, epoch, series[series.len() - 1].2) {
             continue;
         }
         let mut tags =
@@ -171,6 +180,10 @@ pub(crate) fn of_deaths(registry: &Registry, now: Timestamp) -> Vec<Problem> {
         let mut shared: Tags = tags.next().cloned().unwrap_or_default();
         tags.for_each(|own| shared.retain(|key, value| own.get(key) == Some(value)));
         shared.retain(|key, value| registry.members().any(|it| it.tags.get(key) != Some(value)));
+        let is_gone = |(key, value)| registry.members().all(|it| it.tags.get(key) != Some(value));
+        if dead.len() < DEATHS_MIN && !shared.iter().any(is_gone) {
+            continue;
+        }
         let with = if shared.is_empty() { String::new() } else { format!(" with{}", format_tags(&shared)) };
         let mut members = Affected::default();
         dead.into_keys().for_each(|address| members.add(address));
@@ -215,8 +228,7 @@ pub(crate) fn of_drains(registry: &Registry) -> impl Iterator<Item = Problem> {
 /// Returns the note about the seeds' last outage, while that is recent.
 pub(crate) fn of_past_outage(outage: &SeedOutage, now: Timestamp) -> Option<Problem> {
     let [length, age] = [outage.until.since(outage.from), now.since(outage.until)];
-    let summary =
-        format!("the seeds had no quorum for {}, until {} ago", rough_duration(length), rough_duration(age));
+    let summary = format!("the seeds had no quorum for {} from {}", rough_duration(length), outage.from);
     (age < KEPT_FOR)
         .then(|| Problem { since: Some(outage.from), ..Problem::new(&kinds::PAST_OUTAGE, "", summary) })
 }

@@ -18,9 +18,10 @@ impl Seed {
             if is_new_term {
                 self.submit_note(Note::Leader(me, term));
             }
-            if (is_new_term || ends_gap)
-                && let Some(number) = self.monitor.gaps.begin_survey(now, me)
-            {
+            if is_new_term || ends_gap {
+                self.monitor.gaps.begin_survey(now, me);
+            }
+            if let Some(number) = self.monitor.gaps.poll_question(now) {
                 for seed in self.monitoring_seeds() {
                     self.cx.send_to_seed(seed, MeshMessage::Monitor(MonitorMessage::GapRequest(number)));
                 }
@@ -37,9 +38,10 @@ impl Seed {
 
     /// Records an outage if a majority has answered, and each of them was not ready.
     pub(super) fn poll_survey(&mut self) {
-        let expected = self.monitoring_seeds().len() + 1;
-        let Some((asked_at, answers)) = self.monitor.gaps.poll_survey(self.cx.now, expected) else { return };
-        if self.registry.is_majority(&answers.keys().copied().collect()) {
+        let is_available = |seed: &&SeedId| self.leadership.is_available(self.cx.now, &self.registry, **seed);
+        let expected = self.registry.seeds().keys().filter(is_available).count();
+        let ended = self.monitor.gaps.poll_survey(self.cx.now, expected, |it| self.registry.is_majority(it));
+        if let Some((asked_at, answers)) = ended {
             let until = self.cx.wall_time(asked_at);
             let restarted = answers.iter().filter(|(_, gap)| gap.has_restarted);
             self.submit_note(Note::Outage(SeedOutage {

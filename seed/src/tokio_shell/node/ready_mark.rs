@@ -21,9 +21,7 @@ pub(super) struct ReadyMark {
 
 impl ReadyMark {
     pub(super) fn new(directory: &Path) -> Self {
-        // A simulated seed has no real directory.
-        let next_at = if cfg!(coterie_simulated) { Instant::NEVER } else { Instant::START };
-        ReadyMark { path: directory.join("last-ready"), next_at, writing: None }
+        ReadyMark { path: directory.join("last-ready"), next_at: Instant::START, writing: None }
     }
 
     /// Returns the time since the last mark, or zero if there is none.
