@@ -133,7 +133,7 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.
     if let Ok(Inventory { tokens, .. }) = Inventory::fetch(&seed, SHORT_WAIT).await {
         let warnings = advice::warnings(&tokens);
-        // The seeds know no token that has admitted nobody.
+        // The inventory lacks a token whose every join was rejected.
         if warnings.is_empty() && list.count(&kinds::JOINS_FAILING) == 0 {
             print("ok    no token that the seeds know needs attention")?;
         }

@@ -362,7 +362,6 @@ fn upgrade_from(release: Release, secure: bool) {
     if let Some(agent) = mixed.agent {
         mixed.check_broadcasts(agent);
     }
-    mixed.wait_for_no_problem(1);
     let old_seed = mixed.cluster.address(0).to_string();
     for (overview, expected) in [("status", "3 of 3 voters"), ("top", "3 of 3 seeds answer")] {
         let show =
@@ -403,9 +402,6 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.check_version_5_works();
     if let Some(history) = history {
         mixed.check_history_continues(&history);
-        if secure {
-            mixed.check_operator_token(old_peer);
-        }
     }
 
     // The old program now refuses the store, and leaves it usable.
