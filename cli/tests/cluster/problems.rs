@@ -66,8 +66,11 @@ fn manual_names_every_kind() {
 fn bad_service_file_is_listed_before_and_after_it_stops_its_peers() {
     let directory = tempfile::tempdir().unwrap();
     let write = |key: &str| {
-        fs::write(directory.path().join("web.json"), json!({"service": {"name": "web", key: 80}}).to_string())
-            .unwrap()
+        fs::write(
+            directory.path().join("web.json"),
+            json!({"service": {"name": "web", key: 80}}).to_string(),
+        )
+        .unwrap();
     };
     write("port");
     let mut cluster = form(3, 3, "", &["--services-dir", directory.path().to_str().unwrap()]);

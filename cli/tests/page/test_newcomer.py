@@ -28,7 +28,7 @@ class NewcomerTest(unittest.TestCase):
             page = wait("the page's address", lambda: re.search(r"http://127\.0\.0\.1:\d+/", terminal.shown))
             with Browser() as browser:
                 browser.get(page[0])
-                wait("all nodes are seen", lambda: "9 of 9 nodes at epoch" in browser.text("#agreement"))
+                wait("all nodes are seen", lambda: "9 of 9 nodes agree" in browser.text("#agreement"))
                 terminal.type("kill p3\r")
                 wait("the death is told", lambda: "p3 died" in browser.text("#panel li.died"))
                 browser.find_element(By.TAG_NAME, "body").send_keys("d")
