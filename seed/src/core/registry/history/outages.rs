@@ -35,7 +35,10 @@ impl Registry {
                     EventCause::Update(member, UpdateKind::Failed) => {
                         (member, event.claim.as_ref().map_or(is_long, |it| it == Claims::LEASE_LAPSED))
                     }
-                    EventCause::Member(member, MemberEvent::NoLease) => (member, is_long),
+                    // A later outage takes precedence.
+                    EventCause::Member(member, MemberEvent::NoLease) | EventCause::Outage(member, ..) => {
+                        (member, is_long)
+                    }
                     _ => continue,
                 };
                 if may_be_lapse && (outage.from..=outage.until.after(REPORT_TIME)).contains(&moment.at) {
