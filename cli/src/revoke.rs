@@ -185,7 +185,7 @@ fn report_success(revoked: Revoked) -> Result<(), Failure> {
             member.address,
             ADDRESS_BAR_TIME.as_secs() / 60
         ),
-        Revoked::Token(_) => "revoked: the token admits no new members".to_owned(),
+        Revoked::Token(_) => "revoked: the token admits no new members, readers or operators".to_owned(),
     })
     .map(drop)
 }

@@ -207,7 +207,7 @@ pub(super) fn revoke(fixture: &mut Fixture, name: &str) {
     fixture.cluster.kill(visitor);
 
     let text = fixture.stdout(&format!("{name} --token reusable.token"));
-    assert_eq!(text, "revoked: the token admits no new members\n");
+    assert_eq!(text, "revoked: the token admits no new members, readers or operators\n");
     let options =
         format!("--address {}:0 --token-file reusable.token --join-timeout 30s", fixture.cluster.ip);
     fixture.assert_fails(&format!("lead backup {options} -- true"), "revoked");

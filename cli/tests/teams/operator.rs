@@ -124,7 +124,7 @@ fn operator_sees_tokens_from_first_use_to_the_loss_of_their_signer() {
     assert_fails(&cluster, "revoke --token-id team-a", 2, "takes an ID, not a name");
     assert_eq!(
         stdout(&cluster, &format!("revoke --token-id {old_id}")),
-        "revoked: the token admits no new members\n"
+        "revoked: the token admits no new members, readers or operators\n"
     );
     assert_eq!(listed(&cluster, &old)["state"], "revoked");
 

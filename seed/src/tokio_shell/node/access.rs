@@ -187,9 +187,10 @@ impl Access<'_> {
                     connection.was_authorized = true;
                     Verdict::Allow
                 }
-                Err(rejection) => {
-                    Verdict::Close(format!("{NEEDS_CREDENTIAL} ({rejection})"))
+                Err(rejection) if connection.pass.token.is_some() => {
+                    Verdict::Close(format!("the seed does not accept the token ({rejection})"))
                 }
+                Err(rejection) => Verdict::Close(format!("{NEEDS_CREDENTIAL} ({rejection})")),
             },
             // `change_rejection` has checked that the client is an operator.
             SessionMessage::BackupRequest { .. } => {
