@@ -121,10 +121,10 @@ fn seed_without_a_lease_removes_the_fault_tolerance() {
     cluster.cluster.layout.seed_args.pop();
     start_and_wait(&mut cluster, &[2]);
     for seed in cluster.seeds() {
-        assert_eq!(
-            wait_for(&cluster, seed, "settings_differ", "--lease")["names"],
-            json!([cluster.address(2).to_string()])
-        );
+        // The comma shows that the reports of both seeds with a lease have arrived.
+        let problem = wait_for(&cluster, seed, "settings_differ", ", ");
+        assert_eq!(problem["summary"], "the seeds differ in --lease");
+        assert_eq!(problem["names"], json!([cluster.address(2).to_string()]));
         wait_for(&cluster, seed, "no_fault_tolerance", "a lease needs 2 of 3");
     }
     cluster.stop(1);
@@ -288,4 +288,19 @@ fn seeds_list_the_candidates_that_wait() {
     let second = cluster.add_peer();
     let expected = json!({"cron": {"count": 1, "waiting": [cluster.address(second).to_string()]}});
     wait_until("the queue", || json(http_address(&cluster, 0), "/v1/seeds")["candidates"] == expected);
+}
+
+/// Each silent seed delays the next query, so the ready seed is asked long after the first answer.
+#[tokio::test]
+async fn ready_seed_is_preferred_behind_many_silent_ones() {
+    let ready = form(1, 0, "", &[]);
+    let mut unready = form(2, 0, "", &[]);
+    unready.kill(1);
+    wait_for(&unready, 0, "no_quorum", "");
+    let silent = [(); 8].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut seeds = vec![unready.address(0).to_string()];
+    seeds.extend(silent.iter().map(|it| it.local_addr().unwrap().to_string()));
+    seeds.push(ready.address(0).to_string());
+    let list = coterie_common::net::problems::fetch_problems(&Default::default(), seeds).await;
+    assert_eq!(list.seed, Some(ready.address(0).to_string()), "{list:?}");
 }

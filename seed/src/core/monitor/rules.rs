@@ -58,8 +58,11 @@ pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
         let summary = format!("the seeds differ in {option}");
         let each: Vec<_> =
             values.iter().map(|(value, names)| format!("{value} on {}", names.join(", "))).collect();
-        let fewest = values.values().min_by_key(|names| names.len()).map_or(&[][..], Vec::as_slice);
-        let problem = Problem::new(&kinds::SETTINGS_DIFFER, option, &summary).affecting(fewest);
+        // In a tie, any of the tied seeds may have the wrong value.
+        let least = values.values().map(Vec::len).min();
+        let fewest: Vec<_> =
+            values.values().filter(|names| Some(names.len()) == least).flatten().copied().collect();
+        let problem = Problem::new(&kinds::SETTINGS_DIFFER, option, &summary).affecting(fewest.as_slice());
         problems.push(problem.with_detail(&format!("{summary}: {}", each.join("; "))));
     }
     let without_lease =
@@ -231,4 +234,27 @@ pub(crate) fn of_past_outage(outage: &SeedOutage, now: Timestamp) -> Option<Prob
     let summary = format!("the seeds had no quorum for {} from {}", rough_duration(length), outage.from);
     (age < KEPT_FOR)
         .then(|| Problem { since: Some(outage.from), ..Problem::new(&kinds::PAST_OUTAGE, "", summary) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn different_settings_name_the_minority_or_every_tied_seed() {
+        let named = |leases: &[&str]| {
+            let report = |lease: &&str| SeedReport {
+                settings: [(LEASE.to_owned(), (*lease).to_owned())].into(),
+                ..SeedReport::default()
+            };
+            let reports: Vec<_> = leases.iter().map(report).collect();
+            let state =
+                |(name, report)| SeedState { name, is_voter: true, is_available: true, report: Some(report) };
+            let seeds: Vec<_> = ["a", "b", "c"].into_iter().zip(&reports).map(state).collect();
+            let problems = of_seeds(&seeds, 3);
+            problems.into_iter().find(|it| it.kind == kinds::SETTINGS_DIFFER.name).unwrap().names
+        };
+        assert_eq!(named(&["1s", "2s", "1s"]), ["b"]);
+        assert_eq!(named(&["1s", "2s"]), ["a", "b"]);
+    }
 }
