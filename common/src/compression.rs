@@ -23,8 +23,9 @@ const PAYLOAD_BYTES_MIN: usize = 1 << 10;
 /// The number of plain bytes. It covers the type of an admission and its incarnation.
 const PLAIN_BYTES: usize = 16;
 
-/// The fastest level of deflate, because a seed compresses on the thread that serves its sessions.
-const LEVEL: u8 = 1;
+/// The level of deflate. A seed compresses on the thread that serves its sessions, and higher levels gain little. Level 1
+/// is hardly faster, and misses the tags that members of one application share.
+const LEVEL: u8 = 2;
 
 /// The size of a frame's length prefix, in bytes.
 const LENGTH: usize = 4;
