@@ -130,8 +130,8 @@ enum Benchmark {
     ///
     /// Runs 3 seeds and some complete peers as separate processes. The other members have no overlay, and share ten
     /// processes. The phases are the start, rest, single deaths, 50 changes of health per second, a rolling deployment,
-    /// the loss of a tenth of the members, and the loss of the leading seed. Fails if a live member is removed, a seed's
-    /// queue overflows, or a member does not catch up. Needs Linux.
+    /// the loss of a tenth of the members, the cut of a third, and the loss of the leading seed. Fails if a live member is
+    /// removed outside the cut, a seed's queue overflows, or a member does not catch up. Needs Linux.
     #[cfg(feature = "dns")]
     #[command(after_help = "Example:\n  coterie bench fleet --members 200,2000 --for 5s")]
     Fleet(fleet::FleetArgs),

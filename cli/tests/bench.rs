@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 use coterie_test_support::benchmark::{json_results, number, text_results};
-use coterie_test_support::command;
+use coterie_test_support::{command, program};
 use serde_json::Value;
 
 /// The floor is the time that a detection would take on this machine if Coterie's code took none.
@@ -176,6 +176,28 @@ fn fleet_runs_every_phase() {
         assert!(is_measured("seeds") && is_measured("load"), "{results:?}");
     }
     assert!(number(results, "20 loss of the leader", "terms") >= 1.0, "{results:?}");
+}
+
+#[cfg(feature = "dns")]
+#[test]
+fn fleet_is_compared_with_a_baseline() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let directory = tempfile::tempdir().unwrap();
+    let (baseline, calls) = (directory.path().join("baseline"), directory.path().join("calls"));
+    let script =
+        format!("#!/bin/sh\necho \"$1\" >>'{}'\nexec '{}' \"$@\"\n", calls.display(), program().display());
+    std::fs::write(&baseline, script).unwrap();
+    std::fs::set_permissions(&baseline, PermissionsExt::from_mode(0o755)).unwrap();
+    let options = "fleet --members 20 --peers 3 --deaths 1 --for 500ms --baseline".split(' ');
+    let results = &json_results(&options.chain(baseline.to_str()).collect::<Vec<_>>());
+    let calls = std::fs::read_to_string(calls).unwrap();
+    assert_eq!(["seed", "peer"].map(|role| calls.lines().filter(|it| *it == role).count()), [3, 3]);
+    let [own, base] =
+        ["20", "20-baseline"].map(|it| number(results, &format!("{it} health withdrawal"), "median_ms"));
+    let ratio = number(results, "20 against baseline withdrawal", "ratio");
+    assert!((ratio * base / own - 1.0).abs() < 1e-2, "{results:?}");
+    assert!(number(results, "20 against baseline start_bytes", "ratio") > 0.0, "{results:?}");
 }
 
 #[cfg(feature = "dns")]

@@ -12,7 +12,7 @@ mod plain_loop;
 mod usage;
 mod workload;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
@@ -21,6 +21,7 @@ use coterie_common::net::listener::connections_max;
 use coterie_common::net::options::parse_duration;
 use coterie_local_cluster::Layout;
 
+use self::phases::Summary;
 use crate::leases::LeaseArgs;
 use crate::nodes::{failure_with_logs, with_cluster};
 use crate::{Results, ResultsArgs, in_directory};
@@ -37,7 +38,7 @@ const OTHER_CONNECTIONS: usize = 16;
 #[derive(Args, Clone, Debug)]
 pub(super) struct FleetArgs {
     /// Sizes of the fleets, up to 11000, which run one after another; each later one is compared with the first
-    #[arg(long, value_name = "N,...", default_value = "1000,10000", value_delimiter = ',')]
+    #[arg(long, value_name = "N,...", default_value = "500,5000", value_delimiter = ',')]
     #[arg(value_parser = value_parser!(u32).range(..=MEMBERS_MAX))]
     members: Vec<u32>,
     /// Number of members that are complete peers with DNS, an election and a shard group; one of them is killed
@@ -57,6 +58,9 @@ pub(super) struct FleetArgs {
     secure: bool,
     #[command(flatten)]
     lease: LeaseArgs,
+    /// Run each fleet first with the seeds and complete peers of this `coterie` program, and compare the two
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
     /// Keep event logs and data in this directory, deleting any earlier cluster there [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Storage")]
     dir: Option<PathBuf>,
@@ -71,6 +75,8 @@ impl FleetArgs {
         let most = connections_max().saturating_sub(OTHER_CONNECTIONS);
         if self.time.is_zero() {
             Err(Failure::usage("--for must be greater than zero"))
+        } else if let Some(program) = self.baseline.as_ref().filter(|program| !program.is_file()) {
+            Err(Failure::usage(format!("--baseline: {} is not a file", program.display())))
         } else if let Some(size) = self.members.iter().find(|size| **size < least) {
             Err(Failure::usage(format!(
                 "--members: {size} is too few for these --peers and --deaths; use at least {least}"
@@ -97,28 +103,60 @@ pub(super) fn run(args: &FleetArgs) -> Result<(), Failure> {
     let mut results = Results::new(title, args.results);
     let mut summaries = Vec::new();
     in_directory(args.dir.as_deref(), |directory| {
-        for size in &args.members {
-            results.print_line(format_args!("\n{size} members"));
-            let layout = Layout {
-                secure: args.secure,
-                seed_args: args.lease.seed_args(),
-                ..Layout::for_current_exe(SEEDS, args.peers as usize)?
+        for &size in &args.members {
+            let baseline = match &args.baseline {
+                Some(program) => Some(run_fleet(directory, size, Some(program), args, &mut results)?),
+                None => None,
             };
-            summaries.push(with_cluster(Some(&directory.join(size.to_string())), layout, |cluster| {
-                phases::measure(cluster, *size, args, &mut results)
-                    .map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
-            })?);
+            let summary = run_fleet(directory, size, None, args, &mut results)?;
+            if let Some(baseline) = baseline {
+                results.print_line(format_args!("\n{size} members compared with the baseline"));
+                compare(&format!("{size} against baseline"), &summary, &baseline, &mut results);
+            }
+            summaries.push(summary);
         }
         Ok(())
     })?;
     for (size, summary) in args.members.iter().zip(&summaries).skip(1) {
         results.print_line(format_args!("\n{size} members compared with {}", args.members[0]));
-        for ((key, description, value), (.., base)) in summary.iter().zip(summaries[0]) {
-            let ratio = value / base;
-            let line = format_args!("  {description}: {ratio:.2} times");
-            results.add(&format!("{size} compared {key}"), line, &[("ratio", ratio)]);
-        }
+        compare(&format!("{size} compared"), summary, &summaries[0], &mut results);
     }
     results.finish();
     Ok(())
+}
+
+/// Measures one fleet, whose seeds and complete peers run this program or the `baseline`.
+fn run_fleet(
+    directory: &Path,
+    size: u32,
+    baseline: Option<&Path>,
+    args: &FleetArgs,
+    results: &mut Results,
+) -> Result<Summary, Failure> {
+    let mut layout = Layout {
+        secure: args.secure,
+        seed_args: args.lease.seed_args(),
+        ..Layout::for_current_exe(SEEDS, args.peers as usize)?
+    };
+    let name = if let Some(program) = baseline {
+        results.print_line(format_args!("\n{size} members with the baseline"));
+        layout.program = std::path::absolute(program)?;
+        format!("{size}-baseline")
+    } else {
+        results.print_line(format_args!("\n{size} members"));
+        size.to_string()
+    };
+    with_cluster(Some(&directory.join(&name)), layout, |cluster| {
+        phases::measure(cluster, &name, size, args, results)
+            .map_err(|problem| failure_with_logs(cluster, &problem.to_string()))
+    })
+}
+
+/// Reports each figure of `summary` as a multiple of that of `base`.
+fn compare(name: &str, summary: &Summary, base: &Summary, results: &mut Results) {
+    for ((key, description, value), (.., base)) in summary.iter().zip(base) {
+        let ratio = value / base;
+        let line = format_args!("  {description}: {ratio:.2} times");
+        results.add(&format!("{name} {key}"), line, &[("ratio", ratio)]);
+    }
 }

@@ -31,34 +31,38 @@ const DEATH_INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_MAX: Duration = Duration::from_secs(15);
 
 /// The figures that are compared between fleets: the JSON key, the description and the value of each.
-pub(super) type Summary = [(&'static str, &'static str, f64); 5];
+pub(super) type Summary = [(&'static str, &'static str, f64); 8];
 
-/// Starts a fleet of `size` members in `cluster`, and runs all phases.
+/// Starts a fleet of `size` members in `cluster`, and runs all phases. Each result's name starts with `name`.
 pub(super) fn measure(
     cluster: &mut Cluster,
+    name: &str,
     size: u32,
     args: &FleetArgs,
     results: &mut Results,
 ) -> Result<Summary, Failure> {
     let (fleet, canary) = Fleet::start(cluster, args.all_read_services)?;
     let light = (CANARY + 1..size - args.peers).collect();
-    let mut run = Run { fleet, canary, size, light, results };
-    run.start()?;
+    let mut run = Run { fleet, canary, name, size, light, results };
+    let start = run.start()?;
     let rest = run.rest(args.time)?;
     let death = run.single_deaths(&rest, args.deaths)?;
     run.takeover()?;
-    let (change, withdrawal) = run.health(&rest, args.time)?;
-    run.deployment(args.time)?;
+    let (health, change, withdrawal) = run.health(&rest, args.time)?;
+    let deployment = run.deployment(args.time)?;
     run.lose_a_tenth()?;
     if cfg!(unix) {
         run.cut_off_a_third(args.time)?;
     }
     run.lose_the_leader()?;
     Ok([
+        ("start_bytes", "the bytes that all seeds send at the start", start.sent.iter().sum()),
         ("rest_cpu", "a seed's CPU at rest", highest(&rest.cores)),
         ("rest_memory", "a seed's memory at rest", highest(&rest.memory)),
         ("death_cpu", "a seed's CPU per death", death),
         ("change_cpu", "a seed's CPU per change of health", change),
+        ("health_cpu", "a seed's CPU during the changes of health", highest(&health.cores)),
+        ("deployment_cpu", "a seed's CPU during the deployment", highest(&deployment.cores)),
         ("withdrawal", "the delay of a withdrawal during the changes of health", withdrawal.as_secs_f64()),
     ])
 }
@@ -66,6 +70,7 @@ pub(super) fn measure(
 struct Run<'a> {
     fleet: Fleet<'a>,
     canary: Canary,
+    name: &'a str,
     size: u32,
     /// The numbers of the live light members, without the canary.
     light: Vec<u32>,
@@ -73,12 +78,12 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn start(&mut self) -> Result<(), Failure> {
+    fn start(&mut self) -> Result<Usage, Failure> {
         self.under_load("start", |fleet, light| {
             light.iter().try_for_each(|number| fleet.send(*number, &Order::Start(*number)))?;
             fleet.wait_until_served()
         })
-        .map(drop)
+        .map(|(usage, _)| usage)
     }
 
     fn rest(&mut self, time: Duration) -> Result<Usage, Failure> {
@@ -113,7 +118,7 @@ impl Run<'_> {
             * 1e3;
         let ratio = seed / plain;
         self.results.add(
-            &format!("{} death cost", self.size),
+            &format!("{} death cost", self.name),
             format_args!("  CPU per death: {seed:.1} ms, {ratio:.2} times a plain loop over {sockets} sockets ({plain:.1} ms)"),
             &[("seed_ms", seed), ("plain_loop_ms", plain), ("sockets", sockets.into()), ("ratio", ratio)],
         );
@@ -139,8 +144,8 @@ impl Run<'_> {
         self.catch_up()
     }
 
-    /// Returns a seed's CPU time per change in milliseconds, and the median delay of a withdrawal.
-    fn health(&mut self, rest: &Usage, time: Duration) -> Result<(f64, Duration), Failure> {
+    /// Returns the usage, a seed's CPU time per change in milliseconds, and the median delay of a withdrawal.
+    fn health(&mut self, rest: &Usage, time: Duration) -> Result<(Usage, f64, Duration), Failure> {
         let (usage, delays) = self.under_load("health", |fleet, light| {
             // Each member fails and then recovers, so half of the changes are withdrawals.
             let members = light.iter().cycle().flat_map(|number| [*number; 2]);
@@ -149,18 +154,18 @@ impl Run<'_> {
         let cpu = usage.cpu_ms_each(rest, usage.entries as f64);
         let bytes = highest(&usage.sent) / usage.entries as f64;
         self.results.add(
-            &format!("{} change cost", self.size),
+            &format!("{} change cost", self.name),
             format_args!("  per change: {cpu:.2} ms of CPU and {:.0} kB", bytes / 1e3),
             &[("seed_ms", cpu), ("bytes", bytes)],
         );
-        Ok((cpu, delays.quantile(0.5)))
+        Ok((usage, cpu, delays.quantile(0.5)))
     }
 
-    fn deployment(&mut self, time: Duration) -> Result<(), Failure> {
+    fn deployment(&mut self, time: Duration) -> Result<Usage, Failure> {
         self.under_load("deployment", |fleet, light| {
             act_steadily(fleet, light.iter().copied(), Action::Redeploy, REDEPLOYMENTS_PER_SECOND, time)
         })
-        .map(drop)
+        .map(|(usage, _)| usage)
     }
 
     /// Kills one process of light members. No neighbour reports them, so the seeds find them absent.
@@ -212,7 +217,7 @@ impl Run<'_> {
         let rejoined =
             admitted.iter().filter(|(ip, member)| self.fleet.admitted.get(ip) != Some(member)).count();
         self.results.add(
-            &format!("{} return of a third", self.size),
+            &format!("{} return of a third", self.name),
             format_args!(
                 "  {cut} members are served {seconds:.1} s after their return, and {rejoined} have joined again; the others \
                  have lost {lost} leases"
@@ -283,7 +288,7 @@ impl Run<'_> {
         let (percent, mib, sent) =
             (highest(&usage.cores) * 1e2, highest(&usage.memory), highest(&usage.sent));
         self.results.add(
-            &format!("{} {name}", self.size),
+            &format!("{} {name}", self.name),
             format_args!(
                 "{name}: {seconds:.1} s, {entries} log entries, {terms} new terms; {percent:.1} % of a core, {mib:.0} MiB, \
                  {:.2} MB/s sent",
@@ -307,7 +312,7 @@ impl Run<'_> {
         let (seeds, load) = (usage.cores.iter().sum::<f64>(), usage.load_cores);
         let waiting = highest(&usage.waiting) * 1e2;
         self.results.add(
-            &format!("{} {name} cores", self.size),
+            &format!("{} {name} cores", self.name),
             format_args!("  cores: {seeds:.2} for all seeds, {load:.2} for the load; a seed waits for one {waiting:.0} % of the time"),
             &[("seeds", seeds), ("load", load), ("waiting_percent", waiting)],
         );
@@ -317,13 +322,13 @@ impl Run<'_> {
         let values @ [(_, count), _, (_, median), _, (_, max)] = delays.values();
         let line =
             format_args!("  {description}: median {median:.1} ms, maximum {max:.1} ms, {count} samples");
-        self.results.add(&format!("{} {name}", self.size), line, &values);
+        self.results.add(&format!("{} {name}", self.name), line, &values);
     }
 
     fn report_time(&mut self, name: &str, description: &str, time: Duration) {
         let ms = time.as_secs_f64() * 1e3;
         self.results.add(
-            &format!("{} {name}", self.size),
+            &format!("{} {name}", self.name),
             format_args!("  {description}: {ms:.0} ms"),
             &[("ms", ms)],
         );
