@@ -11,7 +11,7 @@
 //! To add a version, append variants and never change a released type. Return the new version from
 //! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
 //!
-//! The versions up to [`Version::SIXTH`] are frozen. A new feature adds one variant to `SessionMessage`, which wraps an
+//! The versions up to [`Version::SEVENTH`] are frozen. A new feature adds one variant to `SessionMessage`, which wraps an
 //! enum of the feature's messages. Each new struct ends with [`Extensions`], so that it can gain optional fields.
 //!
 //! [`Extensions`]: crate::extensions::Extensions
@@ -47,7 +47,7 @@ impl Version {
     /// names and fields, and the history.
     pub const SIXTH: Version = Version(6);
     /// Adds admissions that a peer fetches once, the comparison of the seeds' state, pause tolerances, operators' tokens,
-    /// and the seeds' notes in the log. It is not frozen yet.
+    /// the seeds' notes in the log, and compression.
     pub const SEVENTH: Version = Version(7);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::SEVENTH;

@@ -941,6 +941,104 @@ fn state_messages_keep_their_bytes() {
     assert!(state_messages().iter().all(|message| message.version() == Version::SEVENTH));
 }
 
+/// Returns the nested kinds of version 7 that the tests above lack, with a value in every field.
+fn seventh_version() -> Vec<Message> {
+    use coterie_common::message::{
+        Affected, ChangeMessage, ChangeRequest, DrainCause, MonitorMessage, OperatorMessage, Permit,
+        PermitSubject, Problem, ProblemList, ProblemMessage, SeedReport, Severity,
+    };
+    let (key, member, moment) = (SecretKey::from_bytes([7; 32]), id(6001), Timestamp::from_micros(5));
+    let rights = coterie_common::OperatorRights { may_back_up: false, may_drain: true, team: None };
+    let restriction = Restriction { name: Some("alice".to_owned()), rights: Rights::Operator(rights) };
+    let token = Token::signed(&key, 9, moment, 1).restricted(&key, restriction);
+    let subject = PermitSubject { member, run_id: RunId(7), nonce: 8, action: "drain".to_owned() };
+    let permit = Permit::new(&key, &token, &subject);
+    let request = ChangeRequest {
+        reason: "a".to_owned(),
+        persists: true,
+        permit: Some(permit.clone()),
+        ..MemberChange::Drain { resigns: true }.into()
+    };
+    let affected = || Affected { count: 9, first: vec![at(6001)] };
+    let problem = |severity| Problem {
+        kind: "a".to_owned(),
+        key: "b".to_owned(),
+        severity,
+        since: Some(moment),
+        subject: "c".to_owned(),
+        names: vec!["d".to_owned()],
+        count: 2,
+        summary: "e".to_owned(),
+        detail: "f".to_owned(),
+        next_step: "g".to_owned(),
+        extensions: Default::default(),
+    };
+    let list = ProblemList {
+        seed: Some("s".to_owned()),
+        problems: [Severity::Outage, Severity::Warning, Severity::Note].map(problem).into(),
+        omitted: [("a".to_owned(), 3)].into(),
+        extensions: Default::default(),
+    };
+    let report = SeedReport {
+        settings: [("a".to_owned(), "b".to_owned())].into(),
+        warnings: vec!["c".to_owned()],
+        member_warnings: [("d".to_owned(), affected())].into(),
+        former_warnings: [("e".to_owned(), affected())].into(),
+        failing_joins: [("f".to_owned(), ("g".to_owned(), affected()))].into(),
+        losses: [("h".to_owned(), (4, moment))].into(),
+        leaders_without_grant: vec!["i".to_owned()],
+        lost_services: vec!["j".to_owned()],
+        extensions: Default::default(),
+    };
+    let drain = DrainCause { since: moment, claim: "a: b".to_owned(), extensions: Default::default() };
+    let changes = [
+        ChangeMessage::ChallengeRequest,
+        ChangeMessage::Request(Box::new(request)),
+        ChangeMessage::NotSaved("a".to_owned()),
+    ];
+    let of_operators = [
+        OperatorMessage::PermitRequest(Box::new((token, subject))),
+        OperatorMessage::Permit(Ok(Box::new(permit))),
+        OperatorMessage::Permit(Err(Rejection::new(RejectReason::PauseTolerance, "a"))),
+        OperatorMessage::DrainsRequest,
+        OperatorMessage::Drains([(member, drain)].into()),
+        OperatorMessage::QueuesRequest,
+        OperatorMessage::Queues([("a".to_owned(), affected())].into()),
+    ];
+    let problems = [ProblemMessage::Request, ProblemMessage::List(Box::new(list))];
+    let duration = Duration::from_secs(17);
+    let of_monitors = [
+        MonitorMessage::Report(Box::new(report)),
+        MonitorMessage::GapRequest(3),
+        MonitorMessage::Gap { number: 3, duration, has_restarted: true, has_stalled: false },
+    ];
+    let sessions =
+        of_operators.map(SessionMessage::Operator).into_iter().chain(problems.map(SessionMessage::Problems));
+    let links = changes.map(|it| Message::Link(LinkMessage::Change(it)));
+    let mesh = of_monitors.map(|it| Message::Mesh(MeshMessage::Monitor(it)));
+    links.into_iter().chain(sessions.map(Message::Session)).chain(mesh).collect()
+}
+
+#[test]
+fn seventh_version_matches_recorded_bytes() {
+    let mut lines = String::new();
+    let earlier = transfer_messages().map(|(message, _)| message).into_iter().chain(state_messages());
+    for message in earlier.chain(silence_messages()).chain(operator_messages()).chain(seventh_version()) {
+        let frames = codec::encode(&message, Wire::Native, at(1));
+        writeln!(lines, "{} {} {}", message.version(), kind(&message), hex(&frames[4..])).unwrap();
+        assert_eq!(codec::decode(&frames[4..]).unwrap().message, Some(message));
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bytes/messages-7.txt");
+    assert!(std::fs::read_to_string(path).unwrap() == lines, "the encodings are now:\n{lines}");
+}
+
+/// Another version of the library may compress differently, so this test fixes only what a receiver must accept.
+#[test]
+fn recorded_compressed_payload_expands() {
+    let payload = Bytes::from_static(b"\xfd\x00\x00\x00\x0e\x02ab\x4b\x4e\x49\x4d\x86\x21\x00");
+    assert_eq!(coterie_common::compression::expand(payload).unwrap(), &b"abcdecdecdecde"[..]);
+}
+
 #[test]
 fn later_messages_keep_their_bytes_and_state_their_version() {
     assert!(messages().iter().all(|message| message.version() == Version::FIRST));

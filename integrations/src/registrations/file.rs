@@ -317,10 +317,7 @@ mod tests {
         }
     }
 
-    /// A peer wrote this file, which has every field that the second format adds. Every later release must read it.
-    #[test]
-    fn second_format_is_read_and_written_back() {
-        let saved = include_str!("format-2.json");
+    fn assert_read_and_written_back(saved: &str) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, saved).unwrap();
@@ -330,6 +327,18 @@ mod tests {
             file.write(instances, |_| panic!("the file was not edited")).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap() == saved, is_whole);
         }
+    }
+
+    /// A peer wrote this file, which has every field that the second format adds. Every later release must read it.
+    #[test]
+    fn second_format_is_read_and_written_back() {
+        assert_read_and_written_back(include_str!("format-2.json"));
+    }
+
+    /// A peer wrote this file after `coterie drain --host`.
+    #[test]
+    fn third_format_is_read_and_written_back() {
+        assert_read_and_written_back(include_str!("format-3.json"));
     }
 
     #[test]

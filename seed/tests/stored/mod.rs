@@ -5,6 +5,7 @@
 //! number and its own files.
 
 mod fifth_version;
+mod seventh_version;
 mod sixth_version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,7 +199,7 @@ fn entry_encoding_is_unchanged() {
         fourth_version_entries(),
         fifth_version_entries(),
         sixth_version_entries(),
-        vec![Entry::new(Body::Note(Box::new(coterie_common::message::Note::Backup(Actor::default()))))],
+        seventh_version::notes(),
     ]
     .concat();
     assert_eq!(entries.len(), released.lines().count());

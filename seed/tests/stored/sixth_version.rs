@@ -11,29 +11,29 @@ use coterie_common::{Certainty, ConsulFields, Health, InstanceChanges, ServiceIn
 use super::*;
 
 const CLUSTER: ClusterId = ClusterId([0xab; 16]);
-const BALLOT: BallotId = BallotId { term: 2, number: 6 };
+pub(super) const BALLOT: BallotId = BallotId { term: 2, number: 6 };
 
 /// The key of the only voter, and of each member.
-fn key() -> SecretKey {
+pub(super) fn key() -> SecretKey {
     SecretKey::from_bytes([1; 32])
 }
 
-fn token(number: u64) -> Token {
+pub(super) fn token(number: u64) -> Token {
     Token::signed(&key(), number, Timestamp::from_micros(1_000), Token::REUSABLE)
 }
 
-fn votes(subject: Subject, finding: Finding) -> Vec<Vote> {
+pub(super) fn votes(subject: Subject, finding: Finding) -> Vec<Vote> {
     vec![Vote::new(SeedId(0), BALLOT, subject, finding).signed(CLUSTER, &key())]
 }
 
-fn join(port: u16) -> Body {
+pub(super) fn join(port: u16) -> Body {
     let token = Some(Box::new(token(1)));
     let joiner = Joiner { token, ..Joiner::new(at(port), key().public().run_id(at(port))) };
     let votes = votes(Subject::admission(&joiner, Incarnation::NONE), Finding::Alive);
     Body::Join { ballot: BALLOT, joiner, replaces: Incarnation::NONE, votes }
 }
 
-fn record(member: MemberId, sequence: u64, record: Record) -> Body {
+pub(super) fn record(member: MemberId, sequence: u64, record: Record) -> Body {
     own_request(OwnAction::Record(RecordUpdate { member, sequence, record }))
 }
 
@@ -48,7 +48,7 @@ fn instance_with_every_field() -> ServiceInstance {
 }
 
 /// Returns a registry with every kind of state that version 6 adds.
-fn sixth_version_registry() -> Registry {
+pub(super) fn sixth_version_registry() -> Registry {
     let mut registry = registry();
     let [failing, unreachable] =
         [(6004, 11), (6005, 12)].map(|(port, n)| MemberId { address: at(port), incarnation: Incarnation(n) });
