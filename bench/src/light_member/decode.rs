@@ -1,12 +1,18 @@
 //! Decodes a seed's messages for a light member.
 //!
 //! The start of 10,000 members delivers hundreds of millions of tags and service names, and allocating them would take
-//! most of a run. The types here have the encoding of the views and the pushes, but borrow their text.
+//! most of a run. The types here have the encoding of the views and the pushes, but borrow their text. A seed sends the
+//! same push to many members, so the members of one thread expand and decode it once.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::error::Error;
 use std::fmt;
 use std::marker::PhantomData;
 
-use coterie_common::codec::{self, CodecError, VERSION, from_borrowed_bytes};
+use bytes::Bytes;
+use coterie_common::codec::{self, VERSION, from_borrowed_bytes};
+use coterie_common::compression::expand;
 use coterie_common::{Certainty, Epoch, Incarnation, MemberId, Message, RunId, Service, Wire};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -34,34 +40,77 @@ pub(crate) enum Received {
     Other(Option<Box<Message>>),
 }
 
-/// Decodes the payload of a message to the member `own`.
-pub(super) fn decode(payload: &[u8], own: MemberId) -> Result<Received, CodecError> {
-    let is_own_leave =
-        |(_, event): &Change<'_>| matches!(event, Event::Left(id) | Event::Died(id, _) if *id == own);
-    Ok(match payload {
+/// The parts of a push that can concern a member.
+enum Push {
+    Catalog { sequences: Vec<(MemberId, u64)> },
+    Changes { previous: Epoch, epoch: Epoch, removed: Vec<MemberId> },
+}
+
+impl Push {
+    fn received_by(&self, own: MemberId) -> Received {
+        match *self {
+            Push::Catalog { ref sequences } => {
+                Received::Catalog(sequences.iter().find(|(member, _)| *member == own).map(|it| it.1))
+            }
+            Push::Changes { previous, epoch, ref removed } => {
+                Received::Changes { previous, epoch, has_left: removed.contains(&own) }
+            }
+        }
+    }
+}
+
+/// The number of pushes that a thread keeps. It covers a catalog and the changes for each turn of three seeds' round.
+const RECENT_PUSHES_MAX: usize = 192;
+
+thread_local! {
+    /// The payloads of the last pushes with their content, newest first.
+    static RECENT_PUSHES: RefCell<VecDeque<(Bytes, Push)>> = RefCell::default();
+}
+
+/// Decodes the payload of a message to the member `own`. The payload may be compressed.
+pub(super) fn decode(payload: Bytes, own: MemberId) -> Result<Received, Box<dyn Error>> {
+    let known = RECENT_PUSHES.with_borrow(|recent| {
+        recent.iter().find(|(known, _)| *known == payload).map(|(_, push)| push.received_by(own))
+    });
+    if let Some(received) = known {
+        return Ok(received);
+    }
+    let removal = |(_, event): &Change<'_>| match event {
+        Event::Left(id) | Event::Died(id, _) => Some(*id),
+        Event::Joined(_) | Event::Replaced(..) | Event::Updated(_) => None,
+    };
+    let push = match &expand(payload.clone())?[..] {
         [VERSION, SESSION, REGISTERED, ADMITTED, body @ ..] => {
             let (incarnation, roster): (_, &[u8]) = from_borrowed_bytes(body)?;
             let (epoch, _): (_, Discarded<(Member<'_>, u32)>) = from_borrowed_bytes(roster)?;
-            Received::Admitted(incarnation, epoch)
+            return Ok(Received::Admitted(incarnation, epoch));
         }
         [VERSION, SESSION, CATALOG, body @ ..] => {
             let (_, updates): (Epoch, Vec<ServiceUpdate<'_>>) = from_borrowed_bytes(body)?;
-            Received::Catalog(
-                updates.iter().find_map(|(member, sequence, ..)| (*member == own).then_some(*sequence)),
-            )
+            Push::Catalog {
+                sequences: updates.iter().map(|(member, sequence, ..)| (*member, *sequence)).collect(),
+            }
         }
         [VERSION, SESSION, CHANGES, body @ ..] => {
             let (previous, epoch, changes): (_, _, Vec<Change<'_>>) = from_borrowed_bytes(body)?;
-            Received::Changes { previous, epoch, has_left: changes.iter().any(is_own_leave) }
+            Push::Changes { previous, epoch, removed: changes.iter().filter_map(removal).collect() }
         }
         [VERSION, SESSION, COMPACT_CHANGES, body @ ..] => {
             let (previous, epoch, changes): (_, _, Vec<CompactChange<'_>>) = from_borrowed_bytes(body)?;
-            let has_left =
-                changes.iter().any(|it| matches!(it, CompactChange::Full(change) if is_own_leave(change)));
-            Received::Changes { previous, epoch, has_left }
+            let removed = changes.iter().filter_map(|change| match change {
+                CompactChange::Full(change) => removal(change),
+                CompactChange::SameTags(..) => None,
+            });
+            Push::Changes { previous, epoch, removed: removed.collect() }
         }
-        _ => Received::Other(codec::decode(payload)?.message.map(Box::new)),
-    })
+        other => return Ok(Received::Other(codec::decode(other)?.message.map(Box::new))),
+    };
+    let received = push.received_by(own);
+    RECENT_PUSHES.with_borrow_mut(|recent| {
+        recent.truncate(RECENT_PUSHES_MAX - 1);
+        recent.push_front((payload, push));
+    });
+    Ok(received)
 }
 
 type Member<'a> = (MemberId, RunId, Wire, Discarded<(&'a str, &'a str)>, Epoch);
@@ -110,6 +159,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Discarded<T> {
 mod tests {
     use std::sync::Arc;
 
+    use coterie_common::compression::Compressor;
     use coterie_common::message::{CompactChange, Registration, Roster, SessionMessage};
     use coterie_common::{Advertisement, CatalogUpdate, Change, Event, Member, ServiceUpdate};
 
@@ -154,8 +204,27 @@ mod tests {
             ),
         ] {
             let frame = codec::encode(&Message::Session(message), Wire::Native, id.address);
-            assert_eq!(decode(&frame[4..], id).unwrap(), expected);
-            assert!(decode(&frame[4..frame.len() - 1], id).is_err(), "{expected:?}");
+            assert_eq!(decode(frame.slice(4..), id).unwrap(), expected);
+            assert!(decode(frame.slice(4..frame.len() - 1), id).is_err(), "{expected:?}");
         }
+    }
+
+    #[test]
+    fn shared_push_has_its_own_meaning_for_each_member() {
+        let id =
+            |number| MemberId { address: "127.0.0.1:1".parse().unwrap(), incarnation: Incarnation(number) };
+        let (previous, epoch) = (Epoch(4), Epoch(900));
+        let changes = (1..=200).map(|number| Change { epoch, event: Event::Left(id(number)) }).collect();
+        let message = Message::Session(SessionMessage::Changes { previous, epoch, changes });
+        let plain = codec::encode(&message, Wire::Native, id(1).address);
+        let frame = Compressor::default().compress(plain.clone());
+        assert!(frame.len() < plain.len());
+        for (number, has_left) in [(1, true), (201, false), (200, true)] {
+            assert_eq!(
+                decode(frame.slice(4..), id(number)).unwrap(),
+                Received::Changes { previous, epoch, has_left }
+            );
+        }
+        assert_eq!(RECENT_PUSHES.with_borrow(VecDeque::len), 1);
     }
 }

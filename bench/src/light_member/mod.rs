@@ -188,7 +188,7 @@ impl<'a> LightMember<'a> {
             return Ok(None);
         };
         let received =
-            decode::decode(&payload, self.id).map_err(|error| format!("cannot decode a message: {error}"))?;
+            decode::decode(payload, self.id).map_err(|error| format!("cannot decode a message: {error}"))?;
         match received {
             Received::Admitted(incarnation, epoch) => {
                 (self.id.incarnation, self.epoch) = (incarnation, epoch);

@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use coterie_common::compression::expand;
 use coterie_common::fragment::{FRAGMENT_BYTES, Reassembler};
 use coterie_common::frame::Frames;
 use coterie_common::net::{Authenticator, Identity, Stream};
@@ -71,7 +70,7 @@ impl Socket {
         while !self.is_broken {
             while let Some(frame) = self.frames.next_frame().map_err(|error| error.to_string())? {
                 if let Some(payload) = self.reassembler.push(frame).map_err(|error| error.to_string())? {
-                    return Poll::Ready(expand(payload).map(Some).map_err(|error| error.to_string()));
+                    return Poll::Ready(Ok(Some(payload)));
                 }
             }
             if !self.frames.is_inside_frame() {
