@@ -286,6 +286,25 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
 }
 
 #[test]
+fn admissions_wait_only_to_share_a_long_compression() {
+    for (long_tags, version, expected) in
+        [(20, Version::SEVENTH, &[1, 4][..]), (20, Version::SIXTH, &[1; 5]), (2, Version::SEVENTH, &[1; 5])]
+    {
+        let mut fleet = Fleet::new(10, 0);
+        (0..long_tags).for_each(|number| fleet.commit(admission(100 + number, 10_000)));
+        fleet.advance(100 * MS);
+        fleet.take();
+        for number in 1..=5 {
+            fleet.open(5_000 + number, version);
+            fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
+        }
+        fleet.advance(15 * MS);
+        let catalogs = fleet.take().into_iter().filter(|(_, it)| matches!(it, SessionMessage::Catalog(_)));
+        assert_eq!(catalogs.map(|(to, _)| to.len()).collect::<Vec<_>>(), expected, "{long_tags}, {version}");
+    }
+}
+
+#[test]
 fn full_batch_of_admissions_does_not_wait() {
     let mut fleet = Fleet::new(2_000, 0);
     let mut admissions_after = |number| {

@@ -19,6 +19,9 @@ const IPV4_MEMBER_BYTES: usize = 42;
 /// The same for an IPv6 address.
 const IPV6_MEMBER_BYTES: usize = 54;
 
+/// The typical encoding of an advertised service, with its share of the member's ID.
+const SERVICE_BYTES: usize = 20;
+
 /// The shortest length whose encoding takes three bytes instead of one.
 const LONG_LENGTH: usize = 251;
 
@@ -93,6 +96,11 @@ impl Registry {
             ("instances", self.services.count() + registered.count(), limits.instances),
             ("instance_bytes", registered.bytes(), limits.instance_bytes),
         ]
+    }
+
+    /// Estimates the size of the view and the catalog that a joiner gets, before compression.
+    pub(crate) fn admission_bytes(&self) -> usize {
+        self.view_size.encoded + self.services.count() * SERVICE_BYTES + self.records.instances().bytes()
     }
 
     /// Returns how full the view and the catalog are.

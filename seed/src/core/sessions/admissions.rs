@@ -1,15 +1,15 @@
 //! Answers successful registrations.
 //!
-//! An answer carries the whole view and catalog, or their digest. In a large cluster, both take milliseconds, so answers
-//! that follow each other closely wait and share one encoding.
+//! An answer carries the whole view and catalog, or their digest. In a large cluster, both take milliseconds. So does
+//! the compression of a long view or catalog. Answers that follow each other closely then wait, and share that work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{Registration, SessionMessage, TransferMessage};
-use coterie_common::{Epoch, Instant, MemberId};
+use coterie_common::{Epoch, Instant, MemberId, Version, Wire};
 
-use super::Sessions;
+use super::{Session, Sessions};
 use crate::core::coalesce::Coalescer;
 use crate::core::context::Context;
 use crate::core::effect::SessionId;
@@ -19,6 +19,10 @@ use crate::core::registry::Registry;
 /// The longest wait of an answer: per session, and in total. The total is a quarter of the time after which the leader
 /// finds a member without a session absent.
 const WAIT: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(500));
+
+/// The bytes of a compressed answer that lengthen the wait as much as one session. Their compression takes about an eighth
+/// of that wait.
+const BYTES_PER_WAIT: usize = 400;
 
 /// The maximum number of answers that wait. Each takes a copy of the view until it is written.
 const BATCH_MAX: usize = 32;
@@ -61,11 +65,21 @@ impl Sessions {
 
     /// Removes and returns the queued admissions if they are due.
     #[must_use]
-    pub(crate) fn poll_admissions(&mut self, now: Instant) -> Option<BTreeMap<SessionId, MemberId>> {
+    pub(crate) fn poll_admissions(
+        &mut self,
+        now: Instant,
+        registry: &Registry,
+    ) -> Option<BTreeMap<SessionId, MemberId>> {
         if self.admissions.waiting.is_empty() {
             return None;
         }
-        let size = if self.is_large() { self.all.len() } else { 0 };
+        let mut size = if self.is_large() { self.all.len() } else { 0 };
+        let gets_compressed_view = |it: &Session| {
+            it.wire == Wire::Native && it.version >= Version::SEVENTH && it.resumes_from.is_none()
+        };
+        if self.admissions.waiting.keys().filter_map(|id| self.all.get(id)).any(gets_compressed_view) {
+            size = size.max(registry.admission_bytes() / BYTES_PER_WAIT);
+        }
         let Admissions { waiting, coalescer } = &mut self.admissions;
         if waiting.len() >= BATCH_MAX {
             coalescer.clear_pending();
