@@ -4,6 +4,7 @@
 //! If the release has shard groups and registered instances, every peer owns shards and has an instance. One more
 //! peer then serves Consul's API and DNS, exchanges broadcasts, and is upgraded with its registrations file.
 //! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
+//! Two Python members then stay through the upgrade too. They need `python3` with `cryptography`.
 //!
 //! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_F8074E71`.
 //! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
@@ -13,6 +14,7 @@
 mod features;
 mod integrations;
 mod operators;
+mod python;
 mod raft;
 
 use std::collections::BTreeMap;
@@ -31,6 +33,7 @@ use tokio::runtime::Runtime;
 use crate::common::http::{get, http_address};
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, became_true, command, unique_ip, wait_until};
 use crate::features::{HEALTH_FILE, SHARDS, Turns};
+use crate::python::PythonMember;
 use crate::raft::{old_and_new_programs, snapshots_installed};
 
 /// A seed takes a snapshot every 5,000 entries and keeps at most 1,256 entries before it. A seed that misses this many
@@ -117,6 +120,7 @@ struct Mixed {
     owners: Vec<Value>,
     /// The peer that serves Consul's API and DNS.
     agent: Option<usize>,
+    python: Vec<PythonMember>,
 }
 
 impl Mixed {
@@ -163,6 +167,7 @@ impl Mixed {
             turns,
             owners: Vec::new(),
             agent: None,
+            python: Vec::new(),
         };
         if has_shards {
             mixed.add_agent();
@@ -262,6 +267,7 @@ impl Mixed {
         if self.has_leases {
             self.wait_for_leases();
         }
+        self.check_python_members();
         self.write(1);
     }
 
@@ -342,6 +348,9 @@ fn upgrade_from(release: Release, secure: bool) {
     let (old, new) = (mixed.old.clone(), mixed.new.clone());
     if mixed.has_shards {
         mixed.check_shards_and_instances();
+    }
+    if mixed.has_files {
+        mixed.add_python_members();
     }
     let history = mixed.has_files.then(|| mixed.cluster_events(0));
 

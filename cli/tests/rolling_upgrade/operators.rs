@@ -12,10 +12,15 @@ use crate::{F8074E71, Mixed, start_seed, text};
 
 impl Mixed {
     /// Runs a command of `program`. Returns whether it has succeeded, and its output.
-    fn run(&self, program: &Path, args: &str) -> (bool, String) {
+    pub(crate) fn run(&self, program: &Path, args: &str) -> (bool, String) {
         let output =
             Command::new(program).args(args.split(' ')).current_dir(self.cluster.path()).output().unwrap();
         (output.status.success(), text(&output))
+    }
+
+    /// Returns the name of the first seed's key file.
+    pub(crate) fn key_file(&self) -> String {
+        format!("seed_{}_{}.key", self.cluster.ip, self.cluster.address(0).port())
     }
 
     /// Checks that an operator's token gives no rights at an old program, and that old commands read what it has done.
@@ -25,7 +30,7 @@ impl Mixed {
             assert!(is_done, "{args}: {text}");
             text
         };
-        let key = format!("seed_{}_{}.key", self.cluster.ip, self.cluster.address(0).port());
+        let key = self.key_file();
         succeed(&self.new, &format!("token --key-file {key} --name alice --drain --backup --to alice.token"));
         succeed(&self.new, "backup save alice.backup --token-file alice.token");
         let port = free_base_port(self.cluster.ip, 1).unwrap();
