@@ -406,6 +406,9 @@ fn upgrade_from(release: Release, secure: bool) {
         assert!(text(drain.as_ref().unwrap()).contains(outcome), "{drain:?}");
     }
     mixed.add_peer(&old);
+    if mixed.has_files {
+        mixed.add_python_member("a-late", python::CLIENT.as_ref());
+    }
     mixed.wait_for_agreement();
 
     mixed.check_version_5_works();

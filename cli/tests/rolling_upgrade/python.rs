@@ -1,7 +1,7 @@
 //! Python members with the release's client and with this one. In a secure cluster, they join with a scoped token that the
 //! release has created.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use coterie_local_cluster::NodeProcess;
@@ -12,6 +12,9 @@ use crate::common::http::{get, http_address};
 use crate::common::wait_until;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The directory of this commit's client.
+pub(crate) const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python");
 
 /// A process of `member.py`.
 pub(crate) struct PythonMember {
@@ -40,24 +43,21 @@ impl Mixed {
         assert!(
             Command::new("tar").args(["-xzf", &archive]).current_dir(&released).status().unwrap().success()
         );
-        for (name, client) in [("a-old", released), ("a-new", PathBuf::from(ROOT).join("clients/python"))] {
-            let mut command = Command::new("python3");
-            command
-                .args([
-                    "-B",
-                    &format!("{ROOT}/cli/tests/rolling_upgrade/member.py"),
-                    &self.cluster.ip.to_string(),
-                    name,
-                ])
-                .env("PYTHONPATH", client)
-                .current_dir(self.cluster.path())
-                .stdin(Stdio::piped());
-            self.python.push(PythonMember {
-                name,
-                port: 8_000,
-                process: NodeProcess::spawn(&mut command).unwrap(),
-            });
-        }
+        self.add_python_member("a-old", &released);
+        self.add_python_member("a-new", CLIENT.as_ref());
+    }
+
+    /// Starts a member with the package in the directory `client`.
+    pub(crate) fn add_python_member(&mut self, name: &'static str, client: &Path) {
+        let mut command = Command::new("python3");
+        command
+            .args(["-B", &format!("{ROOT}/cli/tests/rolling_upgrade/member.py")])
+            .args([&self.cluster.ip.to_string(), name])
+            .env("PYTHONPATH", client)
+            .current_dir(self.cluster.path())
+            .stdin(Stdio::piped());
+        let process = NodeProcess::spawn(&mut command).unwrap();
+        self.python.push(PythonMember { name, port: 8_000, process });
         self.check_python_members();
     }
 
@@ -69,7 +69,7 @@ impl Mixed {
             *port += 1;
             process.write_line(&port.to_string()).unwrap();
             let mut report = None;
-            wait_until("the report of a Python member", || {
+            wait_until(&format!("the report of {name}"), || {
                 assert!(process.is_alive(), "{name} has exited");
                 report = self.writers[0].view().members().map(|member| member.tags.clone()).find(|tags| {
                     tags.get("name").is_some_and(|it| it == name) && tags["port"] == port.to_string()
@@ -84,7 +84,7 @@ impl Mixed {
                 assert_eq!(report["other_team"], "accepted");
             }
             for node in &nodes {
-                wait_until("the instance of a Python member", || {
+                wait_until(&format!("the instance of {name} at {node}"), || {
                     let (_, _, body) = get(*node, &format!("/v1/services/{name}"));
                     serde_json::from_str::<Value>(&body).unwrap()["instances"][0]["port"] == *port
                 });
