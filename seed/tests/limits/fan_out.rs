@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::limits::{CHANGES_BYTES_MAX, TAG_BYTES_MAX};
 use coterie_common::message::{
-    CompactChange, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate,
+    CompactChange, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate, TransferMessage,
 };
 use coterie_common::{
     Advertisement, Build, Instant, Message, SecretKey, Service, ServiceUpdate, Version, Wire,
@@ -259,8 +259,7 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
     let mut fleet = Fleet::new(2_000, 0);
     // A repeated registration needs no ballot.
     for number in 1..=6 {
-        fleet.open(5_000 + number, Version::FIFTH);
-        fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
+        fleet.register(number, Version::FIFTH);
     }
     let answers = |fleet: &mut Fleet| -> Vec<String> {
         let describe = |(to, message): (Vec<SessionId>, _)| match message {
@@ -285,22 +284,74 @@ fn admissions_share_a_catalog_in_a_large_cluster() {
     );
 }
 
-#[test]
-fn admissions_wait_only_to_share_a_long_compression() {
-    for (long_tags, version, expected) in
-        [(20, Version::SEVENTH, &[1, 4][..]), (20, Version::SIXTH, &[1; 5]), (2, Version::SEVENTH, &[1; 5])]
-    {
+impl Fleet {
+    /// Returns ten members with sessions, in a view of about `bytes`.
+    fn with_view_of(bytes: usize) -> Self {
         let mut fleet = Fleet::new(10, 0);
-        (0..long_tags).for_each(|number| fleet.commit(admission(100 + number, 10_000)));
+        (0..bytes / 10_000).for_each(|number| fleet.commit(admission(100 + number, 10_000)));
         fleet.advance(100 * MS);
         fleet.take();
-        for number in 1..=5 {
-            fleet.open(5_000 + number, version);
-            fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
-        }
+        fleet
+    }
+
+    /// Repeats the registration of member `number` on the new session `5_000 + number`.
+    fn register(&mut self, number: usize, version: Version) {
+        self.open(5_000 + number, version);
+        self.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
+    }
+
+    /// Returns the number of recipients of each catalog since the last `take`.
+    fn take_catalogs(&mut self) -> Vec<usize> {
+        let catalogs = self.take().into_iter().filter(|(_, it)| matches!(it, SessionMessage::Catalog(_)));
+        catalogs.map(|(to, _)| to.len()).collect()
+    }
+}
+
+#[test]
+fn admissions_share_the_compression_of_a_long_view() {
+    for (bytes, expected) in [(200_000, &[1, 4][..]), (70_000, &[1; 5])] {
+        let mut fleet = Fleet::with_view_of(bytes);
+        (1..=5).for_each(|number| fleet.register(number, Version::SEVENTH));
         fleet.advance(15 * MS);
-        let catalogs = fleet.take().into_iter().filter(|(_, it)| matches!(it, SessionMessage::Catalog(_)));
-        assert_eq!(catalogs.map(|(to, _)| to.len()).collect::<Vec<_>>(), expected, "{long_tags}, {version}");
+        assert_eq!(fleet.take_catalogs(), expected, "{bytes}");
+    }
+}
+
+#[test]
+fn older_joiner_and_rejoiner_wait_for_no_compression() {
+    let mut fleet = Fleet::with_view_of(200_000);
+    (1..=3).for_each(|number| fleet.register(number, Version::SEVENTH));
+    assert_eq!(fleet.take_catalogs(), [1]);
+    fleet.register(4, Version::SIXTH);
+    assert_eq!(fleet.take_catalogs(), [1]);
+
+    fleet.open(5_005, Version::SEVENTH);
+    let fetch = TransferMessage::Fetch(Some(fleet.seed.registry().epoch()));
+    for message in [
+        SessionMessage::Transfer(TransferMessage::Hold),
+        SessionMessage::Register(joiner(5, 20)),
+        SessionMessage::Transfer(fetch),
+    ] {
+        fleet.send(5_005, Message::Session(message));
+    }
+    assert!(
+        fleet
+            .take()
+            .iter()
+            .any(|(_, it)| matches!(it, SessionMessage::Transfer(TransferMessage::Resumed(..))))
+    );
+
+    fleet.advance(15 * MS);
+    assert_eq!(fleet.take_catalogs(), [2]);
+}
+
+#[test]
+fn pause_between_single_joiners_does_not_grow() {
+    let mut fleet = Fleet::with_view_of(200_000);
+    for number in 1..=8 {
+        fleet.register(number, Version::SEVENTH);
+        fleet.advance(15 * MS);
+        assert_eq!(fleet.take_catalogs(), [1], "{number}");
     }
 }
 
@@ -308,8 +359,7 @@ fn admissions_wait_only_to_share_a_long_compression() {
 fn full_batch_of_admissions_does_not_wait() {
     let mut fleet = Fleet::new(2_000, 0);
     let mut admissions_after = |number| {
-        fleet.open(5_000 + number, Version::FIFTH);
-        fleet.send(5_000 + number, Message::Session(SessionMessage::Register(joiner(number, 20))));
+        fleet.register(number, Version::FIFTH);
         let sent = fleet.take();
         sent.iter()
             .filter(|(_, it)| matches!(it, SessionMessage::Registered(Registration::Admitted { .. })))

@@ -469,7 +469,7 @@ impl Seed {
     }
 
     pub(in crate::core) fn poll_admissions(&mut self) {
-        if let Some(due) = self.sessions.poll_admissions(self.cx.now, &self.registry) {
+        if let Some(due) = self.sessions.poll_admissions(&self.cx, &self.registry) {
             self.send_admissions(due);
         }
     }

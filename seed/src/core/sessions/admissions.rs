@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::message::{Registration, SessionMessage, TransferMessage};
-use coterie_common::{Epoch, Instant, MemberId, Version, Wire};
+use coterie_common::{Epoch, MemberId, Version, Wire};
 
 use super::{Session, Sessions};
 use crate::core::coalesce::Coalescer;
@@ -16,8 +16,8 @@ use crate::core::effect::SessionId;
 use crate::core::presence::Presence;
 use crate::core::registry::Registry;
 
-/// The longest wait of an answer: per session, and in total. The total is a quarter of the time after which the leader
-/// finds a member without a session absent.
+/// The longest wait of an answer: per session, and in total. The total is a quarter of the default time after which the
+/// leader finds a member without a session absent.
 const WAIT: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(500));
 
 /// The bytes of a compressed answer that lengthen the wait as much as one session. Their compression takes about an eighth
@@ -32,6 +32,10 @@ const BATCH_MAX: usize = 32;
 pub(super) struct Admissions {
     waiting: BTreeMap<SessionId, MemberId>,
     pub(super) coalescer: Coalescer,
+}
+
+fn gets_compressed_view(session: &Session) -> bool {
+    session.wire == Wire::Native && session.version >= Version::SEVENTH && session.resumes_from.is_none()
 }
 
 impl Sessions {
@@ -67,25 +71,38 @@ impl Sessions {
     #[must_use]
     pub(crate) fn poll_admissions(
         &mut self,
-        now: Instant,
+        cx: &Context,
         registry: &Registry,
     ) -> Option<BTreeMap<SessionId, MemberId>> {
         if self.admissions.waiting.is_empty() {
             return None;
         }
-        let mut size = if self.is_large() { self.all.len() } else { 0 };
-        let gets_compressed_view = |it: &Session| {
-            it.wire == Wire::Native && it.version >= Version::SEVENTH && it.resumes_from.is_none()
-        };
-        if self.admissions.waiting.keys().filter_map(|id| self.all.get(id)).any(gets_compressed_view) {
-            size = size.max(registry.admission_bytes() / BYTES_PER_WAIT);
-        }
+        let is_large = self.is_large();
         let Admissions { waiting, coalescer } = &mut self.admissions;
         if waiting.len() >= BATCH_MAX {
             coalescer.clear_pending();
             return Some(std::mem::take(waiting));
         }
-        coalescer.try_send(now, WAIT.0, WAIT.1, size).then(|| std::mem::take(waiting))
+        let (mut size, mut longest) = (registry.admission_bytes() / BYTES_PER_WAIT, WAIT.1);
+        if is_large {
+            size = size.max(self.all.len());
+        } else {
+            let is_plain =
+                |id: &SessionId, _: &mut MemberId| !self.all.get(id).is_some_and(gets_compressed_view);
+            let plain: BTreeMap<_, _> = waiting.extract_if(.., is_plain).collect();
+            if waiting.is_empty() {
+                coalescer.clear_pending();
+            }
+            if !plain.is_empty() {
+                return Some(plain);
+            }
+            // Joiners that come one after another share nothing, so their pause does not grow.
+            if waiting.len() == 1 && cx.now >= coalescer.next() {
+                *coalescer = Coalescer::default();
+            }
+            longest = longest.min(cx.config.timeouts().scale(longest));
+        }
+        coalescer.try_send(cx.now, WAIT.0, longest, size).then(|| std::mem::take(waiting))
     }
 
     /// Sends each session its new incarnation, with either the catalog and the roster, or the changes that it lacks.
