@@ -1,6 +1,7 @@
 """A member of team a: `member.py IP NAME`. It runs until its stdin closes.
 
-For each number on stdin, it moves its instance to that port, tries to register another team's service, and reports in its tags.
+For each number on stdin, it moves its instance to that port, tries to register another team's service,
+and reports in its tags.
 """
 
 import sys
