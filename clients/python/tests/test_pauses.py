@@ -2,10 +2,12 @@
 
 import asyncio
 import math
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from support import ClusterTest, FaultTest, until, wait_until
+from test_member import DEADLINE, PROGRAM
 
 import coterie
 
@@ -40,6 +42,9 @@ class TolerantPauseTest(ClusterTest):
         worker = self.scenario("pauses_with_tolerance")
         member = worker.read()["id"]
         wait_until(lambda: self.watcher.catalog().available("tolerant"), "the service")
+        # The tolerance has its own entry, which can follow that of the service.
+        members = [PROGRAM, "members", "--seeds", ",".join(self.nodes.seeds)]
+        wait_until(lambda: b"pause_tolerance=60s" in subprocess.check_output(members, timeout=DEADLINE), "its commit")
         worker.proceed()
         worker.read()
         wait_until(lambda: not self.watcher.catalog().available("tolerant"), "the mark")
