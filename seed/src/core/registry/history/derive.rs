@@ -43,10 +43,13 @@ struct Recorder<'a> {
 impl Recorder<'_> {
     /// Adds an event. `subjects` are the keys under which the member's claim about it can be, in order.
     fn push(&mut self, kind: EventKind, cause: EventCause, subjects: &[&str]) {
-        let claims = self.request.map(|it| &it.claims).filter(|claims| claims.is_valid());
-        let claim =
-            claims.and_then(|claims| subjects.iter().find_map(|subject| claims.get(subject))).cloned();
-        self.history.push(self.moment, &HistoryEvent { kind, cause, claim, actor: self.actor.clone() });
+        let mut event = HistoryEvent { kind, cause, claim: None, actor: self.actor.clone() };
+        if let Some(OwnRequest { claims, .. }) = self.request
+            && claims.is_valid()
+        {
+            event.claim = subjects.iter().find_map(|subject| claims.get(subject)).cloned();
+        }
+        self.history.push(self.moment, &event);
     }
 
     fn push_member(&mut self, member: MemberId, event: MemberEvent, body: &Body) {

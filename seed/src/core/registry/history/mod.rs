@@ -153,7 +153,13 @@ impl Stream {
 
 impl Log {
     fn push(&mut self, class: Class, name: &str, moment: Moment, event: &HistoryEvent) {
-        let stream = match self.streams.get_mut(name) {
+        // Every join and removal goes to the unnamed stream. It sorts first, so it needs no search.
+        let existing = if name.is_empty() {
+            self.streams.first_entry().filter(|it| it.key().is_empty()).map(|it| it.into_mut())
+        } else {
+            self.streams.get_mut(name)
+        };
+        let stream = match existing {
             Some(stream) => stream,
             None => {
                 self.bytes += STREAM_BYTES + name.len();
