@@ -53,7 +53,7 @@ impl Validity {
         Some(Validity { not_before, not_after })
     }
 
-    fn warning(self, now: Timestamp) -> Option<String> {
+    pub(crate) fn warning(self, now: Timestamp) -> Option<String> {
         // A short-lived certificate that is renewed in time must raise no warning.
         let warning_time = WARNING_TIME_MAX.min(self.not_after.since(self.not_before) / 10);
         let verb = if now > self.not_after { "expired" } else { "expires" };

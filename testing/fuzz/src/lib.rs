@@ -5,6 +5,7 @@
 
 mod backups;
 mod ballots;
+mod certificates;
 mod checks;
 mod codecs;
 mod command_lines;
@@ -40,7 +41,7 @@ pub const TARGETS: [Target; 19] = [
     ("scopes", scopes::target),
     ("backups", backups::target),
     ("migration", coterie_seed::raft::fuzz::migrate),
-    ("certificates", coterie_common::net::fuzz::certificate),
+    ("certificates", certificates::target),
     ("checks", checks::target),
     ("dns", dns::target),
     ("files", files::target),

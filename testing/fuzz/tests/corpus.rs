@@ -82,6 +82,11 @@ fn framing_is_independent_of_chunking() {
 }
 
 #[test]
+fn compressed_frames_round_trip_and_expand_within_the_limit() {
+    run_target("compression");
+}
+
+#[test]
 fn decoded_messages_round_trip() {
     run_target("codecs");
 }
