@@ -13,8 +13,9 @@ from unittest import mock
 import simulated_loop
 
 import coterie
-from coterie import aio, closed, tokens, wire
+from coterie import aio, closed, join_token, tokens, wire
 from coterie.gossip import core
+from coterie.options import Options
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -26,11 +27,13 @@ CALL_ERRORS = (coterie.DeadlineError, coterie.UnsupportedError, coterie.Rejected
 
 
 def files(data: bytes) -> None:
-    """Reads `data` as a token, which never fails, and as a seed list, which may raise `ValueError`."""
+    """Reads `data` as a token, which never fails, and as a token file and a seed list, which may raise `ValueError`."""
     tokens.is_restricted(data.hex())
     tokens.is_restricted(data.decode(errors="surrogateescape"))
     with tempfile.NamedTemporaryFile(buffering=0) as file:
         file.write(data)
+        with contextlib.suppress(ValueError):
+            tokens.is_restricted(join_token.read_token(Path(file.name)))
         try:
             seeds = wire.seeds(coterie.read_seeds(file.name))
         except ValueError:
@@ -56,7 +59,9 @@ class Pipe:
     def get_write_buffer_size(self) -> int:
         return 0
 
-    def get_extra_info(self, name: str) -> None: ...
+    def get_extra_info(self, name: str) -> tuple[str, int] | None:
+        return {"sockname": wire.split(OWN), "peername": wire.split(PEER)}.get(name)
+
     def write(self, data: bytes) -> None: ...
     async def wait_closed(self) -> None: ...
 
@@ -99,8 +104,10 @@ def frames(data: bytes) -> aio.Member:
     - `S`, `P`, `D`: bytes from the same senders, without an added length.
     - `w`: a second passes.
     - `k`: in the first line, the cluster is secure.
+    - `o`: as a whole line, the member has a pause tolerance and accepts drains.
     """
-    member = aio.Member([f"{'ab' * 32}@{SEED}" if data.startswith(b"k") else SEED], None)
+    options = Options(pause_tolerance=6, accept_changes_from="anywhere") if b"o" in data.split(b"\n") else Options()
+    member = aio.Member([f"{'ab' * 32}@{SEED}" if data.startswith(b"k") else SEED], None, options)
     pipes: dict[bytes, Pipe] = {}
 
     def connect(address: str) -> wire.Connection:
@@ -226,6 +233,30 @@ def gossip_inputs() -> list[bytes]:
     return [*inputs, *(b"k\n" + it.replace(b'"proof": null', b'"proof": "%s"' % (b"ab" * 96)) for it in inputs)]
 
 
+def seventh_version_inputs() -> list[bytes]:
+    """Returns inputs with marks, a tolerance, a token's renewal, a resumed view and an operator's drain."""
+    pong = frame("s", "PONG", ready=True)
+    extended = frame("s", "COTERIE_EXTENDED", version=7) + frame("s", "COTERIE_CLUSTER", cluster="ab" * 16)
+    start = b"o\n" + admission().replace(b'"version": 5', b'"version": 7')
+    start += frame("s", "COTERIE_CLUSTER_VERSION", version=7) + pong + pong
+    left = frame("s", "COTERIE_CHANGES", previous=5, epoch=6, changes=[entry(PEER, 4, what="left", epoch=6)])
+    view = frame("s", "COTERIE_VIEW", epoch=6, members=[entry(OWN, 5)])
+    offer = b"s\nw\n" + extended + frame("s", "COTERIE_OFFER")
+    resumed = frame("s", "COTERIE_RESUMED", incarnation=5, epoch=6, digest="00000000000000ff")
+    order = {"draining": True, "resigns": True, "reason": "new disk", "operator": "alice", "proof": "ab" * 96}
+    drain = frame("p", "COTERIE_DRAIN", **OWN_ID, **order)
+    endings = [
+        frame("s", "COTERIE_MARKS", epoch=6, members=1, includes_receiver=True) + left,
+        frame("s", "COTERIE_RECORD_UPDATED", kind="pause_tolerance", sequence=5, refused=[]),
+        frame("s", "COTERIE_TOKEN_RENEWED", sequence=0, reason="not_allowed", detail="expired"),
+        offer + left + resumed,
+        offer + view + resumed,
+        drain,
+        frame("p", "COTERIE_CHALLENGE_REQUEST") + drain,
+    ]
+    return [mode + start + ending for mode in (b"", b"k\n") for ending in endings]
+
+
 def frame_inputs() -> list[bytes]:
     recorded = (ROOT / "released/5f91e979/extension.txt").read_bytes().splitlines()
     pushes = [b"s" + line.split(b" ", 2)[2] + b"\n" for line in recorded if line.startswith(b"<")]
@@ -266,6 +297,7 @@ def frame_inputs() -> list[bytes]:
     return [
         *(admission() + pong + pong + push + update for push in pushes),
         *(sixth_admission + pong + pong + push + update for push in pushes),
+        *seventh_version_inputs(),
         *(admission() + hello + link for link in links),
         *(mode + admission() + hello + sync_frames("d") + sync_frames("p") + update for mode in (b"", b"k\n")),
         b"k\n" + admission() + hello + signed + update,
