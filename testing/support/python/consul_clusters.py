@@ -143,7 +143,17 @@ class Consul(Cluster):
             tokens = {"master": self.token, "agent": self.token}
             settings["acl"] = {"enabled": True, "default_policy": "deny", "tokens": tokens}
         file = self.programs.write(f"consul-{agent.name}.json", settings)
-        return self.programs.start(f"consul-{agent.name}", "consul", "agent", "-config-file", file, *options)
+        process = self.programs.start(f"consul-{agent.name}", "consul", "agent", "-config-file", file, *options)
+        if self.token:
+            wait_for(f"the start of {agent.name}", partial(self.is_started, process))
+        return process
+
+    @staticmethod
+    def is_started(process: Process) -> bool:
+        """Restarts the agent after a race that can crash Consul 1.7.3 with ACLs (hashicorp/consul#7955)."""
+        if process.child.poll() is not None and "monitorACLMode" in process.output():
+            process.start()
+        return "Consul agent running!" in process.output()
 
 
 class ClusterTest(ProgramsTest):
