@@ -9,6 +9,7 @@ use clap::Args;
 use coterie_common::Instant;
 use coterie_common::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
+use coterie_local_cluster::process::DIES_WITH;
 
 /// The timeout for the child's answer. It is long, because the child may have gigabytes to fill.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,6 +63,7 @@ impl HeldProcess {
         }
         let child = command
             .args(["bench", "hold", &address, "--memory", &memory.to_string()])
+            .env_remove(DIES_WITH)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use coterie_common::Version;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
+use coterie_local_cluster::process::DIES_WITH;
 
 use super::operations::{Operation, join};
 use super::updates::{UPDATES, Update};
@@ -142,6 +143,7 @@ fn count_instructions(args: &[&str], times: usize) -> Result<f64, Failure> {
         .arg(std::env::current_exe()?)
         .args(["bench", "instructions", "--times", &times.to_string()])
         .args(args)
+        .env_remove(DIES_WITH)
         .stdin(Stdio::null())
         .output();
     let output = output.map_err(|error| {

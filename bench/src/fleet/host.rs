@@ -16,6 +16,7 @@ use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::{Address, Epoch, PublicKey};
 use coterie_local_cluster::NodeProcess;
+use coterie_local_cluster::process::DIES_WITH;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 use tokio::sync::{Semaphore, mpsc};
@@ -147,6 +148,7 @@ impl Host {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(["bench", "light-members"])
+            .env_remove(DIES_WITH)
             .args(args.seed.iter().map(|seed| format!("--seed={seed}")))
             .args(args.seed_key.iter().map(|key| format!("--seed-key={key}")))
             .args(args.token_file.iter().flat_map(|file| ["--token-file".as_ref(), file.as_os_str()]))

@@ -1,18 +1,16 @@
 //! Runs `coterie bench`, for the small runs in `cli/tests/bench.rs` and the large ones in
 //! `cli/tests/benchmarks`.
 
-use std::process::Command;
-
 use serde_json::Value;
 
-use crate::{Observed, program};
+use crate::{Observed, command};
 
 /// The benchmarks that no release has, and that therefore have no released keys.
 const UNRELEASED: [&str; 0] = [];
 
 /// Runs a benchmark, which must succeed, and returns its output.
 pub fn text_results(args: &[&str]) -> String {
-    let output = Command::new(program()).arg("bench").args(args).output().unwrap();
+    let output = command().arg("bench").args(args).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     text
