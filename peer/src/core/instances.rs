@@ -30,6 +30,15 @@ pub type InstanceErrors = BTreeMap<String, ServiceError>;
 /// The number of incomplete updates whose revision is kept. Without a quorum, every change adds one.
 const OPEN_UPDATES_MAX: usize = 64;
 
+/// An update that is not complete.
+#[derive(Clone, Copy, Debug)]
+struct OpenUpdate {
+    sequence: u64,
+    revision: u64,
+    /// Whether a seed has answered it without a refusal.
+    is_accepted: bool,
+}
+
 /// This peer's record of instances.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Instances {
@@ -45,8 +54,8 @@ pub(crate) struct Instances {
     pub(crate) claims: Claims,
     /// The number of times that the application has set `desired`.
     revision: u64,
-    /// The sequence number and the revision of each update that is not complete, oldest first.
-    open: VecDeque<(u64, u64)>,
+    /// The updates that are not complete, oldest first.
+    open: VecDeque<OpenUpdate>,
     /// The last revision that the seeds have accepted without a refusal.
     accepted: u64,
     sender: RecordSender,
@@ -181,6 +190,9 @@ impl Instances {
         match result {
             Ok(refused) => {
                 if sequence < self.sender.next_sequence() {
+                    if let Some(update) = self.open.iter_mut().find(|it| it.sequence == sequence) {
+                        update.is_accepted = refused.is_empty();
+                    }
                     self.answer = Some((sequence, refused));
                     self.complete(now);
                 }
@@ -210,18 +222,19 @@ impl Instances {
         self.sender.expedite();
     }
 
-    /// Completes the answered update, if the catalog shows it.
+    /// Completes the answered updates that the catalog shows.
     fn complete(&mut self, now: Instant) {
-        let Some((sequence, refused)) = self.answer.as_ref().filter(|(sequence, _)| *sequence <= self.shown)
-        else {
-            return;
-        };
-        self.sender.confirm(*sequence);
-        while let Some((sent, revision)) = self.open.pop_front_if(|(sent, _)| *sent <= *sequence) {
-            if sent == *sequence && refused.is_empty() {
-                self.accepted = revision;
+        let Some((sequence, refused)) = &self.answer else { return };
+        // Under steady changes, a late catalog may never show the last answered update.
+        while let Some(update) = self.open.pop_front_if(|it| it.sequence <= self.shown.min(*sequence)) {
+            if update.is_accepted {
+                self.accepted = update.revision;
             }
         }
+        if *sequence > self.shown {
+            return;
+        }
+        self.sender.confirm(*sequence);
         if self.sender.is_current(*sequence) {
             let items = self.sent_changes.as_ref().unwrap_or(&self.desired);
             let errors = refused.iter().filter_map(|(position, rejection)| {
@@ -303,7 +316,7 @@ impl Instances {
             }
             // An update that omits an instance does not make its revision accepted.
             if self.unsupported.is_empty() {
-                self.open.push_back((sequence, self.revision));
+                self.open.push_back(OpenUpdate { sequence, revision: self.revision, is_accepted: false });
             }
             let changes = base.and_then(|base| {
                 InstanceChanges::of(base, differing_ids(&self.shown_instances, &self.desired), &self.desired)

@@ -16,10 +16,14 @@ fn pair(port: u16) -> Vec<Arc<ServiceInstance>> {
     [ServiceInstance::new("api", 1), ServiceInstance::new("web", port)].map(Arc::new).into()
 }
 
-fn commit(own: &mut Instances, sequence: u64, instances: Vec<Arc<ServiceInstance>>, refused: Refusals) {
+fn show(own: &mut Instances, sequence: u64, instances: Vec<Arc<ServiceInstance>>) {
     let mut cx = Context::new(me().address, Config::default(), [1; 32]);
     let instances = vec![Arc::new(MemberInstances { member: me(), sequence, instances })];
     own.handle_catalog(&mut cx, &CatalogUpdate { instances, ..CatalogUpdate::default() }, Epoch(9));
+}
+
+fn commit(own: &mut Instances, sequence: u64, instances: Vec<Arc<ServiceInstance>>, refused: Refusals) {
+    show(own, sequence, instances);
     own.handle_answer(NOW, sequence, Ok(refused));
 }
 
@@ -88,6 +92,20 @@ fn revision_is_accepted_only_without_refusals() {
     assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
     commit(&mut own, 3, pair(81), Vec::new());
     assert_eq!(own.changes_since_accepted(), 0);
+}
+
+#[test]
+fn revisions_are_accepted_while_the_catalog_trails_the_answers() {
+    let mut own = with_changes_in_flight();
+    own.handle_answer(NOW, 2, Ok(Vec::new()));
+    for (sequence, port) in (3..).zip(82..90) {
+        own.set(pair(port));
+        assert_sends_whole(&mut own, sequence, true);
+        own.handle_answer(NOW, sequence, Ok(Vec::new()));
+        assert_eq!(own.changes_since_accepted(), 2, "the application could not read its change yet");
+        show(&mut own, sequence - 1, pair(port - 1));
+        assert_eq!(own.changes_since_accepted(), 1);
+    }
 }
 
 #[test]
