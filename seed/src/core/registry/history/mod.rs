@@ -11,6 +11,7 @@ mod query;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::OccupiedEntry;
 
 use coterie_common::codec::append_bytes;
 use coterie_common::history::{
@@ -155,7 +156,7 @@ impl Log {
     fn push(&mut self, class: Class, name: &str, moment: Moment, event: &HistoryEvent) {
         // Every join and removal goes to the unnamed stream. It sorts first, so it needs no search.
         let existing = if name.is_empty() {
-            self.streams.first_entry().filter(|it| it.key().is_empty()).map(|it| it.into_mut())
+            self.streams.first_entry().filter(|it| it.key().is_empty()).map(OccupiedEntry::into_mut)
         } else {
             self.streams.get_mut(name)
         };
