@@ -184,6 +184,30 @@ async fn invalid_registrations_are_rejected_and_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn service_commits_while_another_one_keeps_changing() {
+    let cluster = TestCluster::start(3).await.unwrap();
+    let member = join(&cluster).await;
+    let churn = async {
+        for port in (1..=u16::MAX).cycle() {
+            member.advertise("api", port).now_or_never();
+            tokio::task::yield_now().await;
+        }
+    };
+    let changes = async {
+        for port in 80..85 {
+            member.advertise("web", port).await.unwrap();
+            assert_eq!(ports(&member.catalog()), [port]);
+        }
+        member.withdraw("web").await.unwrap();
+        assert_eq!(ports(&member.catalog()), [0; 0]);
+    };
+    tokio::select! {
+        () = churn => unreachable!(),
+        () = changes => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn registration_commits_while_another_instance_keeps_changing() {
     let cluster = TestCluster::start(3).await.unwrap();
     let member = join(&cluster).await;

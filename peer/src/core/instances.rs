@@ -27,16 +27,27 @@ use crate::core::resend::REJECTED_RESEND;
 /// The error of each instance that the seeds have not accepted, by ID.
 pub type InstanceErrors = BTreeMap<String, ServiceError>;
 
-/// The number of incomplete updates whose revision is kept. Without a quorum, every change adds one.
-const OPEN_UPDATES_MAX: usize = 64;
+/// The number of incomplete updates that are kept. Without a quorum, every change adds one, with up to a whole record.
+const OPEN_UPDATES_MAX: usize = 8;
 
 /// An update that is not complete.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct OpenUpdate {
     sequence: u64,
     revision: u64,
-    /// Whether a seed has answered it without a refusal.
-    is_accepted: bool,
+    /// Its items, until a seed answers it. The refusals are positions in them.
+    unanswered: Option<Vec<Arc<ServiceInstance>>>,
+    /// The errors of the instances that it omits, and of those that the answer refuses.
+    errors: InstanceErrors,
+}
+
+/// Returns the errors for `refused`, whose positions are those in `items`.
+fn errors_of(items: &[Arc<ServiceInstance>], refused: &Refusals) -> InstanceErrors {
+    let errors = refused.iter().filter_map(|(position, rejection)| {
+        let instance = items.get(usize::try_from(*position).ok()?)?;
+        Some((instance.id.clone(), rejection.into()))
+    });
+    errors.collect()
 }
 
 /// This peer's record of instances.
@@ -56,8 +67,8 @@ pub(crate) struct Instances {
     revision: u64,
     /// The updates that are not complete, oldest first.
     open: VecDeque<OpenUpdate>,
-    /// The last revision that the seeds have accepted without a refusal.
-    accepted: u64,
+    /// The revision and the errors of the last complete update.
+    decided: Option<(u64, InstanceErrors)>,
     sender: RecordSender,
     /// The member ID under which an update was last sent. The seeds have no instances of any later one.
     sent_as: Option<MemberId>,
@@ -88,6 +99,7 @@ impl Instances {
     /// Chooses whether the record is limited to what cluster version 5 can store.
     pub(crate) fn set_basic(&mut self, is_basic: bool) {
         if std::mem::replace(&mut self.is_basic, is_basic) != is_basic {
+            self.forget_decisions();
             self.update_desired();
         }
     }
@@ -120,6 +132,18 @@ impl Instances {
         self.sender.mark_changed();
     }
 
+    /// Forgets the results of earlier updates, because the seeds may decide otherwise about the same instances.
+    fn forget_decisions(&mut self) {
+        self.open.clear();
+        self.decided = None;
+    }
+
+    /// Records that the catalog shows none of the updates sent.
+    fn forget_shown(&mut self) {
+        self.shown = 0;
+        self.forget_decisions();
+    }
+
     /// Returns whether the catalog shows an update of `me`.
     pub(crate) fn is_in_catalog(&self, me: MemberId) -> bool {
         self.has_sent_as(me) && self.shown > 0
@@ -139,9 +163,13 @@ impl Instances {
         Some(errors)
     }
 
-    /// Returns how many times the application has set the instances since those that the seeds last accepted completely.
-    pub(crate) fn changes_since_accepted(&self) -> u64 {
-        self.revision - self.accepted
+    /// Returns how many times the application has set the instances since the last complete update, and its errors.
+    ///
+    /// Refusals apply only to their member ID. An acceptance outlasts a removal, so that a repeated call does not wait for
+    /// the seeds.
+    pub(crate) fn last_decision(&self, me: Option<MemberId>) -> Option<(u64, &InstanceErrors)> {
+        let (revision, errors) = self.decided.as_ref()?;
+        (errors.is_empty() || self.sent_as == me).then_some((self.revision - revision, errors))
     }
 
     /// Describes one error of the last outcome, if there is any.
@@ -173,8 +201,10 @@ impl Instances {
     ) {
         let own =
             update.and_then(|update| update.instances.iter().find(|it| Some(it.member) == self.sent_as));
-        if own.map_or(0, |own| own.sequence) < self.shown {
-            self.shown = 0;
+        let sequence = own.map_or(0, |own| own.sequence);
+        self.open.retain(|it| it.unanswered.is_some() || it.sequence <= sequence);
+        if sequence < self.shown {
+            self.forget_shown();
             self.restart();
         }
         if let Some(update) = update {
@@ -190,8 +220,10 @@ impl Instances {
         match result {
             Ok(refused) => {
                 if sequence < self.sender.next_sequence() {
-                    if let Some(update) = self.open.iter_mut().find(|it| it.sequence == sequence) {
-                        update.is_accepted = refused.is_empty();
+                    if let Some(update) = self.open.iter_mut().find(|it| it.sequence == sequence)
+                        && let Some(items) = update.unanswered.take()
+                    {
+                        update.errors.extend(errors_of(&items, &refused));
                     }
                     self.answer = Some((sequence, refused));
                     self.complete(now);
@@ -203,12 +235,13 @@ impl Instances {
                 self.send_whole();
             }
             Err(rejection)
-                if self.sender.is_current(sequence) && rejection.reason == RejectReason::BadRequest =>
+                if sequence == self.sender.next_sequence() - 1
+                    && rejection.reason == RejectReason::BadRequest =>
             {
                 if self.is_extended() {
                     self.set_basic(true);
                     self.sender.expedite();
-                } else {
+                } else if self.sender.is_current(sequence) {
                     self.reject(now, &rejection);
                 }
             }
@@ -227,8 +260,8 @@ impl Instances {
         let Some((sequence, refused)) = &self.answer else { return };
         // Under steady changes, a late catalog may never show the last answered update.
         while let Some(update) = self.open.pop_front_if(|it| it.sequence <= self.shown.min(*sequence)) {
-            if update.is_accepted {
-                self.accepted = update.revision;
+            if update.unanswered.is_none() {
+                self.decided = Some((update.revision, update.errors));
             }
         }
         if *sequence > self.shown {
@@ -237,11 +270,7 @@ impl Instances {
         self.sender.confirm(*sequence);
         if self.sender.is_current(*sequence) {
             let items = self.sent_changes.as_ref().unwrap_or(&self.desired);
-            let errors = refused.iter().filter_map(|(position, rejection)| {
-                let instance = items.get(usize::try_from(*position).ok()?)?;
-                Some((instance.id.clone(), rejection.into()))
-            });
-            self.set_outcome(now, errors.collect());
+            self.set_outcome(now, errors_of(items, refused));
         }
     }
 
@@ -299,7 +328,7 @@ impl Instances {
         allows_changes: bool,
     ) -> (usize, RecordUpdate) {
         if self.sent_as.replace(me) != Some(me) {
-            self.shown = 0;
+            self.forget_shown();
             self.restart();
         } else if self.retry_at.take_if(|at| now >= *at).is_some() {
             self.sender.mark_changed();
@@ -311,17 +340,18 @@ impl Instances {
         // The seeds may or may not commit an update that the catalog does not show yet.
         let base = Some(self.shown).filter(|shown| allows_changes && *shown > 0 && *shown == sequence - 1);
         self.sender.next_update(now, me, || {
-            if self.open.len() == OPEN_UPDATES_MAX {
-                self.open.pop_front();
-            }
-            // An update that omits an instance does not make its revision accepted.
-            if self.unsupported.is_empty() {
-                self.open.push_back(OpenUpdate { sequence, revision: self.revision, is_accepted: false });
-            }
             let changes = base.and_then(|base| {
                 InstanceChanges::of(base, differing_ids(&self.shown_instances, &self.desired), &self.desired)
             });
             self.sent_changes = changes.as_ref().map(|it| it.changed.clone());
+            // The oldest updates stay, because they complete first.
+            self.open.truncate(OPEN_UPDATES_MAX - 1);
+            self.open.push_back(OpenUpdate {
+                sequence,
+                revision: self.revision,
+                unanswered: Some(self.sent_changes.as_ref().unwrap_or(&self.desired).clone()),
+                errors: self.unsupported.clone(),
+            });
             let whole =
                 || Record::Instances(self.desired.iter().map(|it| ServiceInstance::clone(it)).collect());
             changes.map_or_else(whole, Record::InstanceChanges)
@@ -331,7 +361,7 @@ impl Instances {
     /// Forgets the updates sent, because the seeds have another history in which member IDs may repeat.
     pub(crate) fn forget_history(&mut self) {
         self.sent_as = None;
-        self.shown = 0;
+        self.forget_shown();
     }
 }
 

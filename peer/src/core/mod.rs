@@ -75,6 +75,7 @@ pub use effect::{
     DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
 };
 pub use instances::InstanceErrors;
+pub use services::AdvertisementProgress;
 
 use context::Context;
 use demo::Demo;
@@ -280,6 +281,12 @@ impl Peer {
         self.services.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
     }
 
+    /// Compares the catalog with the desired advertisement. While that keeps changing, this advances although there is no
+    /// [outcome](Self::services_outcome).
+    pub fn advertisement_progress(&self) -> AdvertisementProgress {
+        self.services.progress(self.member())
+    }
+
     /// Returns the error of each service that the last committed advertisement lacks because of the token's scope or
     /// quota, by name. The [outcome](Self::services_outcome) of such an advertisement is `Ok`.
     pub fn refused_services(&self) -> BTreeMap<String, ServiceError> {
@@ -295,10 +302,10 @@ impl Peer {
         })
     }
 
-    /// Returns the number of [`Input::SetInstances`] since the last one that the seeds have accepted completely. While the
-    /// instances keep changing, this shows progress although there is no [outcome](Self::instances_outcome).
-    pub fn instance_changes_since_accepted(&self) -> u64 {
-        self.instances.changes_since_accepted()
+    /// Returns the number of [`Input::SetInstances`] since the last one that the seeds have decided, and the errors of
+    /// that one. While the instances keep changing, this advances although there is no [outcome](Self::instances_outcome).
+    pub fn last_instances_decision(&self) -> Option<(u64, &InstanceErrors)> {
+        self.instances.last_decision(self.member())
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

@@ -22,6 +22,31 @@ use crate::core::context::Context;
 use crate::core::effect::{SeedSlot, ServiceNotes};
 use crate::core::resend::{REJECTED_RESEND, Resend};
 
+/// How far the catalog has followed this peer's advertisement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AdvertisementProgress {
+    /// The sequence number of the desired advertisement.
+    pub sequence: u64,
+    /// The sequence number that the catalog shows for the present member ID, if it has the desired maintenance mode.
+    shown: Option<u64>,
+    /// The desired services that the catalog lacks.
+    missing: Vec<String>,
+    late_refusals: (u64, BTreeMap<String, Rejection>),
+}
+
+impl AdvertisementProgress {
+    /// Returns the result of the update with `sequence` or of a later one, or `None` if that is open. With a `service` that
+    /// is still desired, it is the result of that service.
+    pub fn result_of(&self, sequence: u64, service: Option<&str>) -> Option<Result<(), &Rejection>> {
+        self.shown.filter(|shown| *shown >= sequence)?;
+        let (refused_sequence, refusals) = &self.late_refusals;
+        match self.missing.iter().find(|name| Some(name.as_str()) == service) {
+            Some(name) => refusals.get(name).filter(|_| *refused_sequence >= sequence).map(Err),
+            None => Some(Ok(())),
+        }
+    }
+}
+
 /// This peer's part in service discovery.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Services {
@@ -32,6 +57,8 @@ pub(crate) struct Services {
     has_omitted_reasons: bool,
     /// The sequence number of `desired`.
     sequence: u64,
+    /// The sequence number at which the maintenance mode last started or ended.
+    mode_sequence: u64,
     /// The member ID under which an update was last sent. The seeds have no services of any later one.
     sent_as: Option<MemberId>,
     /// The last update from this peer's address that the catalog shows.
@@ -42,6 +69,8 @@ pub(crate) struct Services {
     unexplained: Vec<String>,
     /// The reasons that a seed has sent for the current update. They may precede the catalog.
     reasons: BTreeMap<String, Rejection>,
+    /// The last reasons that arrived after a further change, with the sequence number of their update.
+    late_refusals: (u64, BTreeMap<String, Rejection>),
     /// The refused services of the last update that is committed and explained.
     refused: BTreeMap<String, Rejection>,
     /// When to send `desired` again, because a quota refused a part of it.
@@ -149,8 +178,11 @@ impl Services {
             if advertisement.is_draining != self.desired.is_draining || has_new_cause {
                 self.notes.claims = notes.claims;
             }
-            (self.desired, self.notes.reasons) = (advertisement, notes.reasons);
             self.sequence += 1;
+            if advertisement.is_draining != self.desired.is_draining {
+                self.mode_sequence = self.sequence;
+            }
+            (self.desired, self.notes.reasons) = (advertisement, notes.reasons);
             self.refused.retain(|name, _| self.desired.services.contains_key(name));
             self.restart();
         }
@@ -203,6 +235,8 @@ impl Services {
             if !self.unexplained.is_empty() {
                 self.explain_refusals(now);
             }
+        } else if (self.late_refusals.0..self.sequence).contains(&sequence) {
+            self.late_refusals = (sequence, refused.into_iter().collect());
         }
     }
 
@@ -238,6 +272,26 @@ impl Services {
         }
         // Seeds reject an empty advertisement only if they support no services, and then they hold none of this peer.
         self.rejection().map(|rejection| if self.desired.is_empty() { Ok(()) } else { Err(rejection) })
+    }
+
+    /// Returns whether the catalog shows the desired maintenance mode of `me`. No update in flight then has another.
+    pub(crate) fn is_mode_committed(&self, me: MemberId) -> bool {
+        self.committed.is_some_and(|(member, shown)| member == me && shown >= self.mode_sequence)
+    }
+
+    /// Compares the catalog with the desired advertisement of `me`.
+    pub(crate) fn progress(&self, me: Option<MemberId>) -> AdvertisementProgress {
+        let mut progress = AdvertisementProgress { sequence: self.sequence, ..Default::default() };
+        if let Some((member, shown)) = self.committed
+            && me.is_some_and(|me| self.is_mode_committed(me))
+        {
+            let listed = self.catalog.advertised_by(member);
+            let is_missing = |name: &&String| listed.is_none_or(|it| !it.services.contains_key(*name));
+            progress.missing = self.desired.services.keys().filter(is_missing).cloned().collect();
+            progress.shown = Some(shown);
+            progress.late_refusals.clone_from(&self.late_refusals);
+        }
+        progress
     }
 
     /// Returns why the seeds have rejected the desired advertisement.
@@ -318,7 +372,48 @@ impl Services {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::{Address, Incarnation, Service};
+
     use super::*;
+
+    fn me() -> MemberId {
+        MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) }
+    }
+
+    /// Returns a peer with one update for each of `drains`. Each gives `web` another port.
+    fn after_updates(drains: &[bool]) -> Services {
+        let mut own = Services::default();
+        for (port, &is_draining) in (80..).zip(drains) {
+            let services = [("web".to_owned(), Service { port, is_healthy: true })].into();
+            let mut advertisement = Advertisement::default();
+            (advertisement.services, advertisement.is_draining) = (services, is_draining);
+            own.set(advertisement, ServiceNotes::default());
+        }
+        own
+    }
+
+    #[test]
+    fn drain_is_committed_from_its_last_start() {
+        let mut own = after_updates(&[true, false, true, true]);
+        for shown in 1..=3 {
+            own.committed = Some((me(), shown));
+            assert_eq!(own.is_mode_committed(me()), shown == 3);
+            assert_eq!(own.progress(Some(me())).result_of(1, None), (shown == 3).then_some(Ok(())));
+        }
+        assert_eq!(own.progress(Some(me())).result_of(4, None), None);
+        assert_eq!(own.progress(None).result_of(1, None), None);
+    }
+
+    #[test]
+    fn refusal_of_an_earlier_update_ends_only_the_calls_up_to_it() {
+        let mut own = after_updates(&[false; 4]);
+        own.committed = Some((me(), 3));
+        assert_eq!(own.progress(Some(me())).result_of(2, Some("web")), None);
+        let limit = Rejection::from(RejectReason::Limit);
+        own.handle_refused(Instant::START, 2, vec![("web".to_owned(), limit.clone())]);
+        let progress = own.progress(Some(me()));
+        assert_eq!([2, 3].map(|call| progress.result_of(call, Some("web"))), [Some(Err(&limit)), None]);
+    }
 
     #[test]
     fn only_a_final_rejection_of_the_current_update_counts() {

@@ -83,28 +83,70 @@ fn refused_change_names_its_instance_and_is_retried() {
     assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
 }
 
-#[test]
-fn revision_is_accepted_only_without_refusals() {
-    let mut own = with_changes_in_flight();
-    assert_eq!(own.changes_since_accepted(), 1);
-    commit(&mut own, 2, pair(80), vec![(0, RejectReason::Limit.into())]);
-    assert_eq!(own.changes_since_accepted(), 1);
-    assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
-    commit(&mut own, 3, pair(81), Vec::new());
-    assert_eq!(own.changes_since_accepted(), 0);
+/// Returns the number of changes since the last decision, and the IDs that it refused.
+fn decision(own: &Instances) -> Option<(u64, Vec<&str>)> {
+    own.last_decision(Some(me()))
+        .map(|(changes, errors)| (changes, errors.keys().map(String::as_str).collect()))
 }
 
 #[test]
-fn revisions_are_accepted_while_the_catalog_trails_the_answers() {
+fn decision_names_the_refusals_of_its_own_update() {
     let mut own = with_changes_in_flight();
-    own.handle_answer(NOW, 2, Ok(Vec::new()));
-    for (sequence, port) in (3..).zip(82..90) {
-        own.set(pair(port));
-        assert_sends_whole(&mut own, sequence, true);
-        own.handle_answer(NOW, sequence, Ok(Vec::new()));
-        assert_eq!(own.changes_since_accepted(), 2, "the application could not read its change yet");
-        show(&mut own, sequence - 1, pair(port - 1));
-        assert_eq!(own.changes_since_accepted(), 1);
+    assert_eq!(decision(&own), Some((1, vec![])));
+    own.set(pair(82));
+    assert_sends_whole(&mut own, 3, true);
+    // Position 0 is `web` in update 2, and `api` in update 3.
+    commit(&mut own, 2, pair(80), vec![(0, RejectReason::Limit.into())]);
+    assert_eq!(decision(&own), Some((1, vec!["web"])));
+    assert_eq!(own.last_decision(None), None, "the seeds may accept it after a rejoin");
+    commit(&mut own, 3, pair(82), Vec::new());
+    assert_eq!(decision(&own), Some((0, vec![])));
+}
+
+#[test]
+fn decisions_follow_a_catalog_that_trails_the_answers() {
+    for lag in [1, 5, 100] {
+        let mut own = with_changes_in_flight();
+        own.handle_answer(NOW, 2, Ok(Vec::new()));
+        for (sequence, port) in (3..).zip(82..1_000) {
+            own.set(pair(port));
+            assert_sends_whole(&mut own, sequence, true);
+            own.handle_answer(NOW, sequence, Ok(Vec::new()));
+            if sequence > u64::from(lag) {
+                show(&mut own, sequence - u64::from(lag), pair(port - lag));
+                let changes = u16::try_from(decision(&own).unwrap().0).unwrap();
+                assert!((lag..2 * lag).contains(&changes), "{changes} changes with a lag of {lag}");
+            }
+            assert!(own.open.len() <= OPEN_UPDATES_MAX);
+        }
+    }
+}
+
+#[test]
+fn answer_does_not_count_after_the_seeds_have_lost_its_update() {
+    let rejoin = |own: &mut Instances| own.sent_as = Some(MemberId { incarnation: Incarnation(4), ..me() });
+    let recover = |own: &mut Instances| {
+        own.handle_whole_catalog(&mut Context::new(me().address, Config::default(), [1; 32]), None, Epoch(9));
+    };
+    let recover_first_update = |own: &mut Instances| {
+        let instances = vec![Arc::new(MemberInstances { member: me(), sequence: 1, instances: pair(80) })];
+        let mut cx = Context::new(me().address, Config::default(), [1; 32]);
+        own.handle_whole_catalog(
+            &mut cx,
+            Some(&CatalogUpdate { instances, ..CatalogUpdate::default() }),
+            Epoch(9),
+        );
+        own.restart();
+    };
+    for lose in [rejoin, recover, recover_first_update, Instances::forget_history] {
+        let mut own = with_changes_in_flight();
+        own.handle_answer(NOW, 2, Ok(Vec::new()));
+        lose(&mut own);
+        assert_sends_whole(&mut own, 3, true);
+        show(&mut own, 3, pair(81)[..1].to_vec());
+        assert!(decision(&own).is_none_or(|(changes, _)| changes == 1));
+        own.handle_answer(NOW, 3, Ok(vec![(1, RejectReason::Limit.into())]));
+        assert_eq!(decision(&own), Some((0, vec!["web"])));
     }
 }
 
@@ -125,10 +167,22 @@ fn record_is_basic_from_a_rejection_until_the_upgrade() {
     commit(&mut own, 2, pair(80), Vec::new());
     let errors = own.outcome(Some(me())).unwrap();
     assert!(matches!(errors["x_y"], ServiceError::NeedsUpgrade(_)) && errors.len() == 1, "{errors:?}");
-    assert_eq!((own.changes_since_accepted(), own.deadline(me())), (1, Instant::NEVER));
+    assert_eq!((decision(&own), own.deadline(me())), (Some((0, vec!["x_y"])), Instant::NEVER));
 
     own.set_basic(false);
+    assert_eq!(decision(&own), None);
     assert_eq!(own.next_update(NOW, me(), false).1.record, record(&given));
+}
+
+#[test]
+fn record_becomes_basic_although_it_has_changed_before_the_rejection() {
+    let extended = |port| vec![Arc::new(ServiceInstance::new("x_y", port))];
+    let mut own = Instances::default();
+    own.set(extended(80));
+    own.next_update(NOW, me(), false);
+    own.set(extended(81));
+    own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
+    assert!(own.is_basic());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use coterie_common::message::DrainCause;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
-use crate::core::{Input, InstanceErrors, Peer, ServiceNotes};
+use crate::core::{AdvertisementProgress, Input, InstanceErrors, Peer, ServiceNotes};
 
 /// The services that the application wants.
 #[derive(Clone, Debug, Default)]
@@ -38,13 +38,15 @@ struct Revisions {
 struct Progress {
     revisions: Revisions,
     advertisement: Option<Result<(), ServiceError>>,
+    /// The progress of the advertisement while it has no result.
+    open_advertisement: Option<AdvertisementProgress>,
     /// The services that the committed advertisement lacks because of the token, by name.
     refused_services: BTreeMap<String, ServiceError>,
     instances: Option<InstanceErrors>,
     /// The number of times that the core has received the instances.
     instance_inputs: u64,
-    /// The last of those times whose instances the seeds have accepted completely.
-    accepted_input: u64,
+    /// The last of those times whose instances the seeds have decided, with their errors.
+    decided_input: Option<(u64, InstanceErrors)>,
     /// Whether the published catalog is kept while members rejoin.
     is_catalog_kept: bool,
 }
@@ -215,13 +217,19 @@ impl Services {
 
     async fn advertisement_decided(&self, service: Option<&str>) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().revisions.advertisement;
-        let mut progress = self.progress.clone();
-        let decided = progress
-            .wait_for(|it| it.revisions.advertisement >= revision && it.advertisement.is_some())
-            .await;
-        let decided = decided.map_err(|_| ServiceError::Stopped)?;
-        decided.advertisement.clone().unwrap_or(Err(ServiceError::Stopped))?;
-        service.and_then(|name| decided.refused_services.get(name)).cloned().map_or(Ok(()), Err)
+        let mut first_sequence = None;
+        self.wait_for_result(|it| {
+            if it.revisions.advertisement < revision {
+                return None;
+            }
+            if let Some(open) = &it.open_advertisement {
+                let result = open.result_of(*first_sequence.get_or_insert(open.sequence), service)?;
+                return Some(result.map_err(ServiceError::from));
+            }
+            let refusal = service.and_then(|name| it.refused_services.get(name));
+            Some(it.advertisement.clone()?.and(refusal.cloned().map_or(Ok(()), Err)))
+        })
+        .await
     }
 
     /// Waits without a time limit until the seeds have decided about the desired instances, or later ones. If `id` is not
@@ -233,13 +241,31 @@ impl Services {
     /// advertisement.
     pub async fn instance_committed(&self, id: &str) -> Result<(), ServiceError> {
         let revision = self.desired.borrow().revisions.instances;
+        let mut first_input = None;
+        self.wait_for_result(|it| {
+            if it.revisions.instances < revision {
+                return None;
+            }
+            let input = *first_input.get_or_insert(it.instance_inputs);
+            let decided = it.decided_input.as_ref().filter(|(decided, _)| *decided >= input);
+            let errors = it.instances.as_ref().or(decided.map(|(_, errors)| errors))?;
+            Some(errors.get(id).cloned().map_or(Ok(()), Err))
+        })
+        .await
+    }
+
+    /// Passes each new progress to `result_of`, until that returns a result or the peer stops.
+    async fn wait_for_result(
+        &self,
+        mut result_of: impl FnMut(&Progress) -> Option<Result<(), ServiceError>>,
+    ) -> Result<(), ServiceError> {
         let mut progress = self.progress.clone();
-        let received = progress.wait_for(|it| it.revisions.instances >= revision).await;
-        let input = received.map(|it| it.instance_inputs).map_err(|_| ServiceError::Stopped)?;
-        let decided =
-            progress.wait_for(|it| it.instances.is_some() || (input > 0 && it.accepted_input >= input)).await;
-        let errors = decided.map_err(|_| ServiceError::Stopped)?.instances.clone().unwrap_or_default();
-        errors.get(id).cloned().map_or(Ok(()), Err)
+        loop {
+            if let Some(result) = result_of(&progress.borrow_and_update()) {
+                return result;
+            }
+            progress.changed().await.map_err(|_| ServiceError::Stopped)?;
+        }
     }
 }
 
@@ -328,14 +354,18 @@ impl ServiceChannels {
         {
             self.catalog.send_replace(Some(Arc::clone(catalog)));
         }
+        let advertisement = core.services_outcome();
         let progress = Progress {
             is_catalog_kept: core.complete_catalog().is_none(),
             revisions: self.revisions,
-            advertisement: core.services_outcome(),
+            open_advertisement: advertisement.is_none().then(|| core.advertisement_progress()),
+            advertisement,
             refused_services: core.refused_services(),
             instances: core.instances_outcome(),
             instance_inputs: self.instance_inputs,
-            accepted_input: self.instance_inputs.saturating_sub(core.instance_changes_since_accepted()),
+            decided_input: core.last_instances_decision().and_then(|(inputs_since, errors)| {
+                Some((self.instance_inputs.checked_sub(inputs_since)?, errors.clone()))
+            }),
         };
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);
