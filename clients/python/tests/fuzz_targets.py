@@ -103,6 +103,7 @@ def frames(data: bytes) -> aio.Member:
     - `s`, `p`, `d`: the payload of a frame from the seed, from a peer that dialled, or from one that was dialled.
     - `S`, `P`, `D`: bytes from the same senders, without an added length.
     - `w`: a second passes.
+    - `t`: as a whole line, the member reads a new join token.
     - `k`: in the first line, the cluster is secure.
     - `o`: as a whole line, the member has a pause tolerance and accepts drains.
     """
@@ -127,6 +128,8 @@ def frames(data: bytes) -> aio.Member:
         for line in data.split(b"\n")[:64]:
             sender, payload = line[:1].lower(), line[1:]
             await asyncio.sleep(1 if sender == b"w" else 0.001)
+            if line == b"t":
+                member._token._on_read("ab" * 96)
             if calls is None and member.id is not None:
                 calls = asyncio.create_task(use(member))
                 await asyncio.sleep(0.001)
@@ -248,7 +251,7 @@ def seventh_version_inputs() -> list[bytes]:
     endings = [
         frame("s", "COTERIE_MARKS", epoch=6, members=1, includes_receiver=True) + left,
         frame("s", "COTERIE_RECORD_UPDATED", kind="pause_tolerance", sequence=5, refused=[]),
-        frame("s", "COTERIE_TOKEN_RENEWED", sequence=0, reason="not_allowed", detail="expired"),
+        b"t\n" + pong + frame("s", "COTERIE_TOKEN_RENEWED", sequence=1, reason="not_allowed", detail="expired"),
         offer + left + resumed,
         offer + view + resumed,
         drain,

@@ -8,7 +8,7 @@ import unittest
 import test_member  # noqa: F401 (makes the client importable)
 
 # isort: split
-from fuzz_targets import OWN, OWN_ID, PEER, SEED, TARGETS, admission, entry, frame, frames
+from fuzz_targets import OWN, OWN_ID, PEER, SEED, TARGETS, admission, entry, frame, frames, seventh_version_inputs
 
 from coterie import wire
 
@@ -19,6 +19,10 @@ class InvalidFrameTest(unittest.TestCase):
     def setUp(self):
         logging.disable(logging.WARNING)
         self.addCleanup(logging.disable, logging.NOTSET)
+
+    def test_starting_inputs_reach_the_parser_of_a_renewal(self):
+        inputs = [it for it in seventh_version_inputs() if b"TOKEN_RENEWED" in it]
+        self.assertEqual([frames(it)._token._warning for it in inputs], ["the seeds reject the new token: expired"] * 2)
 
     def assert_rejected(self, data):
         with self.subTest(data[-200:]):
