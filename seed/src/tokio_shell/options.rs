@@ -13,6 +13,7 @@ use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
 use coterie_common::net::own_address::{AUTO, Listening, OwnAddress};
+use coterie_common::net::platform::trim_heaps_periodically;
 use coterie_common::net::process::{self, exit, stop_signal};
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::startup::Startup;
@@ -211,6 +212,7 @@ pub fn main() -> ExitCode {
 impl SeedArgs {
     /// Runs the seed until it receives a stop signal or request.
     pub fn execute(self) -> Result<(), Failure> {
+        trim_heaps_periodically();
         process::block_on(self.run())
     }
 

@@ -23,6 +23,8 @@ pub(super) use access::exposed_mode;
 pub use alarm::{Alarm, TaskAlarm};
 #[cfg(feature = "cli")]
 pub(super) use allocator::fix_mmap_threshold;
+#[cfg(feature = "cli")]
+pub use allocator::trim_heaps_periodically;
 pub use file_lock::FileLock;
 pub use log_file::older_log;
 pub(super) use log_file::{is_same_file, open_log, rotate_if_full};
