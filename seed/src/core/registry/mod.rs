@@ -682,7 +682,10 @@ impl Registry {
             all.entry(*epoch).or_insert(past(*epoch)).at = Some(*at);
         }
         for Tombstone { ended, tags, .. } in &self.ended.entries {
-            all.entry(ended.epoch).or_insert(past(ended.epoch)).ended.push((*ended, tags.clone()));
+            let removals = &mut all.entry(ended.epoch).or_insert(past(ended.epoch)).ended;
+            // Most epochs have one removal, and the first push would reserve four.
+            removals.reserve_exact(usize::from(removals.is_empty()));
+            removals.push((*ended, tags.clone()));
         }
         all.into_values()
     }

@@ -198,10 +198,12 @@ impl Seed {
         if let Some(reason) = self.unavailable_reason() {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
-        let past: Vec<_> = self.registry.past().collect();
-        for part in past.chunks(CHUNK_SIZE).chain([[].as_slice()]) {
-            self.sessions.send(&mut self.cx, id, SessionMessage::Past(part.to_vec()));
+        let mut past = self.registry.past().peekable();
+        while past.peek().is_some() {
+            let part = past.by_ref().take(CHUNK_SIZE).collect();
+            self.sessions.send(&mut self.cx, id, SessionMessage::Past(part));
         }
+        self.sessions.send(&mut self.cx, id, SessionMessage::Past(Vec::new()));
     }
 
     pub(super) fn handle_seeds_request(&mut self, id: SessionId) {
