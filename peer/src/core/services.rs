@@ -31,7 +31,7 @@ pub struct AdvertisementProgress {
     shown: Option<u64>,
     /// The desired services that the catalog lacks.
     missing: Vec<String>,
-    late_refusals: (u64, BTreeMap<String, Rejection>),
+    earlier_refusals: (u64, BTreeMap<String, Rejection>),
 }
 
 impl AdvertisementProgress {
@@ -39,7 +39,7 @@ impl AdvertisementProgress {
     /// is still desired, it is the result of that service.
     pub fn result_of(&self, sequence: u64, service: Option<&str>) -> Option<Result<(), &Rejection>> {
         self.shown.filter(|shown| *shown >= sequence)?;
-        let (refused_sequence, refusals) = &self.late_refusals;
+        let (refused_sequence, refusals) = &self.earlier_refusals;
         match self.missing.iter().find(|name| Some(name.as_str()) == service) {
             Some(name) => refusals.get(name).filter(|_| *refused_sequence >= sequence).map(Err),
             None => Some(Ok(())),
@@ -69,8 +69,8 @@ pub(crate) struct Services {
     unexplained: Vec<String>,
     /// The reasons that a seed has sent for the current update. They may precede the catalog.
     reasons: BTreeMap<String, Rejection>,
-    /// The last reasons that arrived after a further change, with the sequence number of their update.
-    late_refusals: (u64, BTreeMap<String, Rejection>),
+    /// The last reasons for an update before the current one, with its sequence number.
+    earlier_refusals: (u64, BTreeMap<String, Rejection>),
     /// The refused services of the last update that is committed and explained.
     refused: BTreeMap<String, Rejection>,
     /// When to send `desired` again, because a quota refused a part of it.
@@ -178,6 +178,9 @@ impl Services {
             if advertisement.is_draining != self.desired.is_draining || has_new_cause {
                 self.notes.claims = notes.claims;
             }
+            if !self.reasons.is_empty() {
+                self.earlier_refusals = (self.sequence, std::mem::take(&mut self.reasons));
+            }
             self.sequence += 1;
             if advertisement.is_draining != self.desired.is_draining {
                 self.mode_sequence = self.sequence;
@@ -235,8 +238,8 @@ impl Services {
             if !self.unexplained.is_empty() {
                 self.explain_refusals(now);
             }
-        } else if (self.late_refusals.0..self.sequence).contains(&sequence) {
-            self.late_refusals = (sequence, refused.into_iter().collect());
+        } else if (self.earlier_refusals.0..self.sequence).contains(&sequence) {
+            self.earlier_refusals = (sequence, refused.into_iter().collect());
         }
     }
 
@@ -289,7 +292,7 @@ impl Services {
             let is_missing = |name: &&String| listed.is_none_or(|it| !it.services.contains_key(*name));
             progress.missing = self.desired.services.keys().filter(is_missing).cloned().collect();
             progress.shown = Some(shown);
-            progress.late_refusals.clone_from(&self.late_refusals);
+            progress.earlier_refusals.clone_from(&self.earlier_refusals);
         }
         progress
     }
@@ -413,6 +416,12 @@ mod tests {
         own.handle_refused(Instant::START, 2, vec![("web".to_owned(), limit.clone())]);
         let progress = own.progress(Some(me()));
         assert_eq!([2, 3].map(|call| progress.result_of(call, Some("web"))), [Some(Err(&limit)), None]);
+
+        // This refusal precedes the next change, but the catalog follows it.
+        own.handle_refused(Instant::START, 4, vec![("web".to_owned(), limit.clone())]);
+        own.set(after_updates(&[false]).desired, ServiceNotes::default());
+        own.committed = Some((me(), 4));
+        assert_eq!(own.progress(Some(me())).result_of(4, Some("web")), Some(Err(&limit)));
     }
 
     #[test]
