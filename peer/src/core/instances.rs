@@ -27,25 +27,31 @@ use crate::core::resend::REJECTED_RESEND;
 /// The error of each instance that the seeds have not accepted, by ID.
 pub type InstanceErrors = BTreeMap<String, ServiceError>;
 
-/// The number of incomplete updates that are kept. Without a quorum, every change adds one, with up to a whole record.
-const OPEN_UPDATES_MAX: usize = 8;
+/// The number of incomplete updates that are kept. Without a quorum, every change adds one.
+const OPEN_UPDATES_MAX: usize = 64;
 
 /// An update that is not complete.
 #[derive(Clone, Debug)]
 struct OpenUpdate {
     sequence: u64,
     revision: u64,
-    /// Its items, until a seed answers it. The refusals are positions in them.
-    unanswered: Option<Vec<Arc<ServiceInstance>>>,
+    /// Whether it has the whole record, and not only changes.
+    is_whole: bool,
+    /// The IDs of its items, until a seed answers it. The refusals are positions in them.
+    unanswered: Option<Vec<String>>,
     /// The errors of the instances that it omits, and of those that the answer refuses.
     errors: InstanceErrors,
 }
 
-/// Returns the errors for `refused`, whose positions are those in `items`.
-fn errors_of(items: &[Arc<ServiceInstance>], refused: &Refusals) -> InstanceErrors {
+fn ids_of(items: &[Arc<ServiceInstance>]) -> Vec<String> {
+    items.iter().map(|it| it.id.clone()).collect()
+}
+
+/// Returns the errors for `refused`, whose positions are those in `ids`.
+fn errors_of(ids: &[String], refused: &Refusals) -> InstanceErrors {
     let errors = refused.iter().filter_map(|(position, rejection)| {
-        let instance = items.get(usize::try_from(*position).ok()?)?;
-        Some((instance.id.clone(), rejection.into()))
+        let id = ids.get(usize::try_from(*position).ok()?)?;
+        Some((id.clone(), rejection.into()))
     });
     errors.collect()
 }
@@ -221,9 +227,9 @@ impl Instances {
             Ok(refused) => {
                 if sequence < self.sender.next_sequence() {
                     if let Some(update) = self.open.iter_mut().find(|it| it.sequence == sequence)
-                        && let Some(items) = update.unanswered.take()
+                        && let Some(ids) = update.unanswered.take()
                     {
-                        update.errors.extend(errors_of(&items, &refused));
+                        update.errors.extend(errors_of(&ids, &refused));
                     }
                     self.answer = Some((sequence, refused));
                     self.complete(now);
@@ -234,11 +240,11 @@ impl Instances {
             {
                 self.send_whole();
             }
-            Err(rejection)
-                if sequence == self.sender.next_sequence() - 1
-                    && rejection.reason == RejectReason::BadRequest =>
-            {
-                if self.is_extended() {
+            Err(rejection) if rejection.reason == RejectReason::BadRequest => {
+                // Under steady changes, the next update leaves before a distant seed's answer arrives.
+                let is_open = sequence == self.sender.next_sequence() - 1
+                    || self.open.iter().any(|it| it.sequence == sequence && it.is_whole);
+                if is_open && self.is_extended() {
                     self.set_basic(true);
                     self.sender.expedite();
                 } else if self.sender.is_current(sequence) {
@@ -270,7 +276,7 @@ impl Instances {
         self.sender.confirm(*sequence);
         if self.sender.is_current(*sequence) {
             let items = self.sent_changes.as_ref().unwrap_or(&self.desired);
-            self.set_outcome(now, errors_of(items, refused));
+            self.set_outcome(now, errors_of(&ids_of(items), refused));
         }
     }
 
@@ -349,7 +355,8 @@ impl Instances {
             self.open.push_back(OpenUpdate {
                 sequence,
                 revision: self.revision,
-                unanswered: Some(self.sent_changes.as_ref().unwrap_or(&self.desired).clone()),
+                is_whole: changes.is_none(),
+                unanswered: Some(ids_of(self.sent_changes.as_ref().unwrap_or(&self.desired))),
                 errors: self.unsupported.clone(),
             });
             let whole =

@@ -105,7 +105,7 @@ fn decision_names_the_refusals_of_its_own_update() {
 
 #[test]
 fn decisions_follow_a_catalog_that_trails_the_answers() {
-    for lag in [1, 5, 100] {
+    for (lag, most) in [(1, 1), (5, 5), (60, 60), (100, 199)] {
         let mut own = with_changes_in_flight();
         own.handle_answer(NOW, 2, Ok(Vec::new()));
         for (sequence, port) in (3..).zip(82..1_000) {
@@ -115,7 +115,7 @@ fn decisions_follow_a_catalog_that_trails_the_answers() {
             if sequence > u64::from(lag) {
                 show(&mut own, sequence - u64::from(lag), pair(port - lag));
                 let changes = u16::try_from(decision(&own).unwrap().0).unwrap();
-                assert!((lag..2 * lag).contains(&changes), "{changes} changes with a lag of {lag}");
+                assert!((lag..=most).contains(&changes), "{changes} changes with a lag of {lag}");
             }
             assert!(own.open.len() <= OPEN_UPDATES_MAX);
         }
@@ -183,6 +183,30 @@ fn record_becomes_basic_although_it_has_changed_before_the_rejection() {
     own.set(extended(81));
     own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
     assert!(own.is_basic());
+}
+
+#[test]
+fn rejection_of_an_earlier_update_makes_the_record_basic_only_before_the_upgrade() {
+    let mut own = Instances::default();
+    for port in 80..83 {
+        own.set(vec![Arc::new(ServiceInstance::new("x_y", port))]);
+        own.next_update(NOW, me(), false);
+    }
+    own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
+    assert!(own.is_basic());
+    own.set_basic(false);
+    own.next_update(NOW, me(), true);
+    own.handle_answer(NOW, 2, Err(RejectReason::BadRequest.into()));
+    assert!(!own.is_basic());
+}
+
+#[test]
+fn rejection_of_earlier_changes_does_not_make_the_record_basic() {
+    let mut own = with_changes_in_flight();
+    own.set(vec![Arc::new(ServiceInstance::new("x_y", 80))]);
+    own.next_update(NOW, me(), true);
+    own.handle_answer(NOW, 2, Err(RejectReason::BadRequest.into()));
+    assert!(!own.is_basic());
 }
 
 #[test]
