@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use coterie_common::codec::to_bytes;
 use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
+use coterie_common::record::RecordKind;
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -71,6 +72,27 @@ enum Header<'a> {
         Cow<'a, Services>,
         BTreeMap<String, Vec<u8>>,
     ),
+}
+
+impl Header<'_> {
+    /// Checks that the stated version can store this state. The next snapshot would otherwise omit a part of it.
+    fn check(&self) -> Result<(), String> {
+        let (version, needed) = match self {
+            Header::Empty | Header::First(_) | Header::Second(..) => return Ok(()),
+            Header::Third(_, version, _) => (*version, Version::THIRD),
+            Header::Fourth(_, version, ..) => (*version, Version::FOURTH),
+            Header::Fifth(_, version, .., sections) => {
+                let kinds = RecordKind::ALL.into_iter().filter(|kind| sections.contains_key(kind.name()));
+                (*version, kinds.map(RecordKind::version).max().unwrap_or(*version))
+            }
+        };
+        if version < needed {
+            return Err(format!(
+                "the snapshot states cluster version {version}, but has data of version {needed}"
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Registry {
@@ -172,6 +194,7 @@ impl Serialize for Registry {
 impl<'de> Deserialize<'de> for Registry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let snapshot = Snapshot::deserialize(deserializer)?;
+        snapshot.header.check().map_err(D::Error::custom)?;
         let base = Registry {
             predecessors: snapshot.predecessors.into_owned(),
             applied: snapshot.applied,
@@ -235,5 +258,28 @@ impl<'de> Deserialize<'de> for Registry {
                 }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::codec::from_bytes;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_with_data_of_a_later_version_is_an_error() {
+        let cluster = Some(ClusterId([9; 16]));
+        for (actual, stated) in [(3, 2), (4, 3), (5, 0), (5, 4), (7, 6)] {
+            let mut bytes = to_bytes(&Registry { cluster, version: Version(actual), ..Registry::default() });
+            from_bytes::<Registry>(&bytes).unwrap();
+            // The version follows the variant and the cluster's ID.
+            assert_eq!(std::mem::replace(&mut bytes[17], stated), actual);
+            let error = from_bytes::<Registry>(&bytes).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("version {stated}, but has data of version {actual}")),
+                "{error}"
+            );
+        }
     }
 }
