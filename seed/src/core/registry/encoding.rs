@@ -83,7 +83,9 @@ impl Header<'_> {
             Header::Fourth(_, version, ..) => (*version, Version::FOURTH),
             Header::Fifth(_, version, .., sections) => {
                 let kinds = RecordKind::ALL.into_iter().filter(|kind| sections.contains_key(kind.name()));
-                (*version, kinds.map(RecordKind::version).max().unwrap_or(*version))
+                let has_earlier_header = (Version::FIRST..Version::FIFTH).contains(version);
+                let at_least = if has_earlier_header { Version::FIFTH } else { *version };
+                (*version, kinds.map(RecordKind::version).fold(at_least, Version::max))
             }
         };
         if version < needed {
@@ -280,6 +282,19 @@ mod tests {
                 error.contains(&format!("version {stated}, but has data of version {actual}")),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn sections_without_records_need_the_fifth_version() {
+        // No kind of record exists at version 0, so its snapshot has only the other sections.
+        let cluster = Some(ClusterId([9; 16]));
+        let mut bytes = to_bytes(&Registry { cluster, version: Version(0), ..Registry::default() });
+        from_bytes::<Registry>(&bytes).unwrap();
+        for stated in 1..5 {
+            bytes[17] = stated;
+            let error = from_bytes::<Registry>(&bytes).unwrap_err().to_string();
+            assert!(error.contains(&format!("version {stated}, but has data of version 5")), "{error}");
         }
     }
 }
