@@ -210,7 +210,9 @@ impl Links {
                 return Some(Duration::ZERO);
             }
             let link = state.links.get(&seed).filter(|_| Some(seed) != without)?;
-            let answers = link.steady_until.is_some() || link.has_answered(now, self.options.lease());
+            let lease = self.options.lease();
+            let answers =
+                link.steady_until.is_some_and(|due| now <= due + lease) || link.has_answered(now, lease);
             answers.then(|| link.round_trip().min(ROUND_TRIP_CAP))
         };
         state.voter_sets.iter().try_fold(Duration::ZERO, |longest, voters| {
@@ -223,7 +225,7 @@ impl Links {
     /// Returns the time that `seed` would need for a commit. For an older seed, its distance from this one is the estimate.
     pub(super) fn commit_time(&self, seed: SeedId) -> Duration {
         let link = self.state().links.get(&seed).copied().unwrap_or_default();
-        // On steady links, a report can be two pauses old. This seed's own calls show a new delay at once, and a seed
+        // On steady links, a report can be two pauses old. This seed's own calls show a new delay sooner, and a seed
         // beside it is hardly nearer to a quorum.
         let at_least = self.quorum_round_trip(None).unwrap_or_default().saturating_sub(link.round_trip());
         link.quorum_round_trip.unwrap_or(link.round_trip()).max(at_least)
@@ -252,7 +254,11 @@ impl Links {
 
     /// Has every link measured soon. A follower makes no calls, so a gap in its leader's messages is its only sign of a delay.
     pub(super) fn measure_soon(&self) {
-        self.state().links.values_mut().for_each(|link| link.steady_until = None);
+        let now = self.clock.now();
+        // A steady link's last answer may be old, so the link stays steady until the ping decides.
+        for due in self.state().links.values_mut().filter_map(|link| link.steady_until.as_mut()) {
+            *due = now.min(*due);
+        }
     }
 
     /// Measures the round trip to `seed`, unless the link is steady. Returns the pause before the next call.
@@ -378,6 +384,19 @@ mod tests {
         assert_eq!(commit_times(&[(1, None), far, far, far]), [79, 1], "an older seed");
         assert_eq!(commit_times(&[(40, Some(40)), far, far, far]), [40, 1], "a seed halfway");
         assert_eq!(commit_times(&[(1, Some(1)), (80, Some(80))]), [1, 80], "a quorum of two neighbours");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn steady_link_counts_for_a_quorum_until_its_ping_is_overdue() {
+        let links = Links::new(SeedId(0), Options::default(), Arc::new(Delayed::default()));
+        links.state().voter_sets = vec![[0, 1].into()];
+        links.ping(OTHER).await;
+        sleep(Duration::from_secs(7)).await;
+        links.measure_soon();
+        assert_eq!(links.quorum_round_trip(None), Some(Duration::ZERO));
+        sleep(links.options.lease() + ROUND_TRIP_STEP).await;
+        links.measure_soon();
+        assert_eq!(links.quorum_round_trip(None), None);
     }
 
     #[tokio::test(start_paused = true)]
