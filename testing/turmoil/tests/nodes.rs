@@ -40,6 +40,12 @@ fn two_lease_waits_at_one_address_are_proportionate() {
     assert_invariants_hold(1_249_565_530, 1);
 }
 
+/// A seed is removed just before a dead member's lease ends, so the voters wait for another lease.
+#[test]
+fn lease_wait_across_a_change_of_voters_is_proportionate() {
+    assert_invariants_hold(1_378_679_542, 1);
+}
+
 /// In the run that this test repeats, Raft's stream of results for a batch ends before every entry has a result.
 #[test]
 fn unanswered_batch_does_not_panic() {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coterie_common::message::SeedId;
 use coterie_common::{Address, Instant, MemberId};
 
 use super::knob_slack;
@@ -54,6 +55,25 @@ struct Second {
     more_ballots: u64,
 }
 
+/// A seed withholds its votes for one lease after its start and after a change of voters. The leader then repeats its
+/// ballots beyond the member's own lease.
+#[derive(Default)]
+struct RestartedWait {
+    since: Instant,
+    voter_sets: Vec<BTreeSet<SeedId>>,
+    last_ballots: BTreeMap<MemberId, Instant>,
+}
+
+impl RestartedWait {
+    /// Records a ballot. Returns whether it repeats one during the wait, and after the leader's full pause.
+    fn record_ballot(&mut self, now: Instant, dead: MemberId, lease: Duration) -> bool {
+        let shortest_pause = Duration::from_secs(1) / BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE as u32;
+        let pause = shortest_pause.max(lease / BALLOTS_PER_LEASE as u32);
+        let last = self.last_ballots.insert(dead, now);
+        now.since(self.since) < lease && last.is_some_and(|at| now.since(at) >= pause)
+    }
+}
+
 /// The start time and link count of each active cut. The two ends suspect each other repeatedly, with exponential
 /// backoff. So a cut link adds one budget unit, and one more each time its age doubles.
 #[derive(Default)]
@@ -71,6 +91,7 @@ impl Cuts {
 #[derive(Default)]
 pub(super) struct Proportion {
     second: Second,
+    wait: RestartedWait,
     /// Peers that were ever started.
     population: BTreeSet<Host>,
     last: Instant,
@@ -84,7 +105,7 @@ pub(super) struct Proportion {
 }
 
 impl Second {
-    /// Checks the per-second limits, which no fault raises. `more_ballots` is added to that of the ballots.
+    /// Checks the per-second limits. `more_ballots` is added to that of the ballots.
     fn observe(
         &mut self,
         now: Instant,
@@ -143,7 +164,12 @@ impl Invariant for Proportion {
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
         // A seed with a longer lease than the log records withholds its votes for that time after its start.
         let has_unknown_lease = self.longest_lease > truth.registry().lease();
+        if self.wait.voter_sets != truth.registry().voter_sets() {
+            self.wait.voter_sets = truth.registry().voter_sets().to_vec();
+            self.wait.since = now;
+        }
         match observed {
+            Observed::Started { host: Host::Seed(_) } => self.wait.since = now,
             Observed::LeaseConfigured { lease } => self.longest_lease = self.longest_lease.max(*lease),
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
             Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
@@ -157,9 +183,13 @@ impl Invariant for Proportion {
                 self.costs[0] += 1;
                 self.costs[1] += *connections as u64;
             }
-            Observed::Ballot { .. } => {
+            Observed::Ballot { dead } => {
                 self.costs[2] += 1;
                 self.budget += f64::from(has_unknown_lease);
+                if self.wait.record_ballot(now, *dead, truth.registry().lease()) {
+                    self.second.subjects.insert(*dead);
+                    return Ok(());
+                }
             }
             Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
@@ -211,5 +241,17 @@ mod tests {
             assert_eq!(ballots(&mut second, 2, BALLOTS_PER_LEASE, has_leases).is_ok(), has_leases);
             assert!(ballots(&mut second, 2, 1, has_leases).is_err());
         }
+    }
+
+    #[test]
+    fn restarted_wait_covers_only_paced_repeats_within_one_lease() {
+        let dead = MemberId { address: Host::Peer(0).address(), incarnation: Incarnation(1) };
+        let covered = |lease_ms| {
+            let (mut wait, lease) = (RestartedWait::default(), Duration::from_millis(lease_ms));
+            [100, 150, 199, 350, 400]
+                .map(|ms| wait.record_ballot(Instant::START + Duration::from_millis(ms), dead, lease))
+        };
+        assert_eq!(covered(400), [false, true, false, true, false]);
+        assert_eq!(covered(0), [false; 5]);
     }
 }
