@@ -353,14 +353,15 @@ impl Simulation {
         self.request_revocation(revoked, run_id);
     }
 
-    /// Stops each revoked peer that too few of its seeds can reject. A peer exits only when a majority of its list has
-    /// rejected it, and a former member gets no newer list.
+    /// Stops each peer that is revoked or has a revoked token, if too few of its seeds can reject it. A peer exits only
+    /// when a majority of its list has rejected it, and a former member gets no newer list.
     pub(super) fn stop_revoked_peers_without_seeds(&mut self) {
-        for index in
-            (0..self.peers.len()).filter(|index| self.operator.has_revoked(*index)).collect::<Vec<_>>()
-        {
+        for index in 0..self.peers.len() {
             let registry = self.checker.truth().registry();
             let Some(core) = &self.peers[index].core else { continue };
+            if !self.operator.has_revoked(index) && !self.operator.has_seen_revoked_token(core.run_id()) {
+                continue;
+            }
             let known = core.seeds();
             let is_known = |seed: &&SeedHost| known.contains(&seed.process.address.to_string());
             let intact = self.seeds.iter().filter(is_known).filter(|seed| seed.is_intact());

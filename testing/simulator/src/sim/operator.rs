@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::Instant;
 use coterie_common::knob::max_scaled;
 use coterie_common::message::ClusterId;
+use coterie_common::{Instant, RunId};
 
 use super::seed_host::HostBackup;
 use crate::check::truth::History;
@@ -52,6 +52,8 @@ pub(super) struct Operator {
     seeds_down_until: Instant,
     /// The peers at whose address a member was revoked.
     revoked: BTreeSet<usize>,
+    /// The runs of peers that have logged a rejection of their revoked token. Another member may have shared it.
+    runs_with_revoked_token: BTreeSet<RunId>,
     /// The token in the peers' file.
     pub(super) token: Option<coterie_common::Token>,
 }
@@ -153,6 +155,14 @@ impl Operator {
 
     pub(super) fn has_revoked(&self, peer: usize) -> bool {
         self.revoked.contains(&peer)
+    }
+
+    pub(super) fn record_revoked_token(&mut self, run_id: RunId) {
+        self.runs_with_revoked_token.insert(run_id);
+    }
+
+    pub(super) fn has_seen_revoked_token(&self, run_id: RunId) -> bool {
+        self.runs_with_revoked_token.contains(&run_id)
     }
 
     pub(super) fn record_impostor(&mut self, peer: usize) {

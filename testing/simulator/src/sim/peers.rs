@@ -22,6 +22,9 @@ use crate::model::machine::Work;
 use crate::model::tcp::{Packet, Purpose, TcpEnd};
 use crate::plan::injected_bug::InjectedBug;
 
+/// The words that all rejections for a revocation share.
+const REVOKED: &str = "was revoked";
+
 impl Simulation {
     pub(super) fn start_peer(&mut self, index: usize) {
         if self.peers[index].core.is_some() {
@@ -265,7 +268,7 @@ impl Simulation {
                 let in_use = RejectReason::AddressInUse.as_str();
                 let is_displaced = self.operator.has_impersonated(index)
                     && result.as_ref().is_err_and(|reason| reason.contains(in_use));
-                let is_revoked = result.as_ref().is_err_and(|reason| reason.contains("was revoked"));
+                let is_revoked = result.as_ref().is_err_and(|reason| reason.contains(REVOKED));
                 if is_revoked {
                     self.tally.marks.hit("revoked_peers_rejected");
                 }
@@ -279,7 +282,12 @@ impl Simulation {
             }
             Effect::ReadToken => self.read_token(index),
             Effect::Log(line) => self.record_line(host, &line),
-            Effect::Warn(text) => self.record_warning(host, &text),
+            Effect::Warn(text) => {
+                if let Some(core) = self.peers[index].core.as_ref().filter(|_| text.contains(REVOKED)) {
+                    self.operator.record_revoked_token(core.run_id());
+                }
+                self.record_warning(host, &text);
+            }
             Effect::Active(activity) => self.note_activity(index, activity),
             Effect::Campaign(id, state) => self.note_campaign(index, id, &state),
             Effect::Candidacy(id, event) => self.note_candidacy(index, id, event),

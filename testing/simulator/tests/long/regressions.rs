@@ -133,6 +133,14 @@ fn revoked_peer_without_most_of_its_seeds_stays_out() {
     assert_eq!(run_pinned("revoked_peer_without_most_of_its_seeds").marks.get("revoked_peers_stopped"), 1);
 }
 
+/// A peer is declared dead, and a member that shares its reusable token is then revoked. Only one of the three seeds that
+/// the peer knows is left, so the peer keeps retrying. The operator stops both it and the revoked peer.
+#[test]
+fn peer_with_shared_revoked_token_and_without_most_of_its_seeds_stays_out() {
+    let marks = run_pinned("shared_revoked_token_without_most_seeds").marks;
+    assert_eq!(marks.get("revoked_peers_stopped"), 2);
+}
+
 /// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
 /// that ID. They dropped the new process's first broadcast as a replay.
 #[test]
