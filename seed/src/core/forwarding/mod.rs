@@ -71,6 +71,16 @@ impl PendingRequest {
     }
 }
 
+/// Another seed's request that waits until this seed leads.
+#[derive(Clone, Debug)]
+struct EarlyRequest {
+    forwarded: ForwardedRequest,
+    /// The encoded size of the request.
+    size: usize,
+    /// When its latest copy arrived.
+    received_at: Instant,
+}
+
 /// Requests that have timed out.
 #[derive(Debug, Default)]
 pub(crate) struct Expired {
@@ -94,8 +104,8 @@ pub(crate) struct Forwarding {
     expiry: VecDeque<(Instant, u64)>,
     /// Answers that wait for their entry to be applied here, by log index and request number.
     answered: BTreeMap<(u64, u64), (PendingRequest, Answer)>,
-    /// Requests from seeds that learned of this seed's leadership before it did, with their sizes.
-    early: Vec<(Instant, RequestId, usize, ForwardedRequest)>,
+    /// Requests from seeds that learned of this seed's leadership before it did.
+    early: BTreeMap<RequestId, EarlyRequest>,
     /// When each request is resent. An answered request stays here until its time comes.
     resends: VecDeque<(Instant, u64)>,
 }
@@ -185,27 +195,29 @@ impl Forwarding {
 
     // ---- requests from other seeds ----
 
-    /// Buffers a request that arrived before this seed knew that it leads.
+    /// Buffers a request that arrived before this seed knew that it leads. It keeps one copy of each request, because
+    /// a leader that resumes after a pause receives a copy for each second of that pause.
+    ///
+    /// A request that does not fit is dropped. That is safe, because its seed resends it within a second.
     pub(crate) fn buffer_early(&mut self, now: Instant, request: RequestId, forwarded: ForwardedRequest) {
-        // Dropping a request is safe, because its seed resends it within a second.
-        if self.early.len() < BALLOTS_MAX.get()
-            && fits(&forwarded, self.early.iter().map(|(_, _, size, _)| *size), WAITING_BYTES_MAX)
+        if let Some(known) = self.early.get_mut(&request) {
+            known.received_at = now;
+        } else if self.early.len() < BALLOTS_MAX.get()
+            && fits(&forwarded, self.early.values().map(|it| it.size), WAITING_BYTES_MAX)
         {
-            self.early.push((now, request, encoded_size(&forwarded), forwarded));
+            let size = encoded_size(&forwarded);
+            self.early.insert(request, EarlyRequest { forwarded, size, received_at: now });
         }
     }
 
-    /// Removes and returns the buffered requests in arrival order. A resent request appears more than once.
+    /// Removes and returns the buffered requests. Those of one seed are in the order in which it numbered them.
     pub(crate) fn take_early(&mut self) -> Vec<(RequestId, ForwardedRequest)> {
-        std::mem::take(&mut self.early)
-            .into_iter()
-            .map(|(_, request, _, forwarded)| (request, forwarded))
-            .collect()
+        std::mem::take(&mut self.early).into_iter().map(|(request, it)| (request, it.forwarded)).collect()
     }
 
     /// Drops the buffered requests that have timed out.
     pub(crate) fn expire_early(&mut self, now: Instant) {
-        self.early.retain(|(at, ..)| now.since(*at) < REGISTRATION_TIME_MAX.get());
+        self.early.retain(|_, it| now.since(it.received_at) < REGISTRATION_TIME_MAX.get());
     }
 
     /// Returns the earliest expiry time. It may belong to a request that is already answered.
@@ -320,6 +332,21 @@ mod tests {
         let limit = Instant::START + REGISTRATION_TIME_MAX.get();
         assert_eq!(early(&mut forwarding, Instant::from_nanos(limit.as_nanos() - 1)), 1);
         assert_eq!(early(&mut forwarding, limit), 0);
+    }
+
+    #[test]
+    fn resent_early_request_is_kept_once_until_its_last_copy_expires() {
+        let id = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(1) };
+        let requests =
+            [(1, 4), (1, 5), (2, 4)].map(|(seed, number)| RequestId { seed: SeedId(seed), number });
+        let mut forwarding = Forwarding::default();
+        for resends in 0..8 {
+            for request in requests {
+                forwarding.buffer_early(Instant::START + RESEND_EVERY.get() * resends, request, leave(id));
+            }
+        }
+        forwarding.expire_early(Instant::START + REGISTRATION_TIME_MAX.get());
+        assert_eq!(forwarding.take_early(), requests.map(|request| (request, leave(id))));
     }
 
     #[test]
