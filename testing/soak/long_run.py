@@ -18,7 +18,10 @@ from programs import NotOk, Programs
 from sampler import Sampler
 from verdict import exceeds_limit, judge
 
-FULL_SECONDS = 900
+# The time in which every history wraps often enough. A seed's heaps are still filling up until then.
+WRAP_SECONDS = 900
+# The verdict judges growth in the second half, so that half begins after the wraps.
+DEFAULT_SECONDS = 2 * WRAP_SECONDS
 FORMER_MEMBERS = 10_000
 SAMPLE_INTERVAL = 2
 STATUS_INTERVAL = 30
@@ -68,7 +71,7 @@ def record(arguments: argparse.Namespace) -> None:
     with Programs(program=arguments.program) as programs, arguments.samples.open("w") as file:
         try:
             churn = Churn(FullCluster(programs))
-            fill_former_members(churn, FORMER_MEMBERS * min(arguments.seconds, FULL_SECONDS) // FULL_SECONDS, timeout)
+            fill_former_members(churn, FORMER_MEMBERS * min(arguments.seconds, WRAP_SECONDS) // WRAP_SECONDS, timeout)
             churn.cluster.start_members()
         except AssertionError as error:
             sys.exit(f"the cluster did not start: {error}{programs.log_tails()}")
@@ -84,7 +87,7 @@ def main() -> int:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("program", type=Path, nargs="?", help="the coterie program")
     mode.add_argument("--judge", type=Path, metavar="FILE", help="judge the samples of an earlier run")
-    parser.add_argument("--seconds", type=int, default=FULL_SECONDS, help="planned duration (default: %(default)s)")
+    parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="planned duration (default: %(default)s)")
     parser.add_argument("--timeout", type=int, help="seconds after which a slow run fails (default: 4 times as many)")
     parser.add_argument("--samples", type=Path, default="target/soak.jsonl", help="output file (default: %(default)s)")
     parser.add_argument("--keep-going", action="store_true", help="continue after a node has exceeded a limit")
