@@ -33,7 +33,10 @@ build_image() {
   mkdir -p target/image
   export COTERIE_TESTED_PROGRAM=$PWD/target/image/coterie
   container=$(docker create $COTERIE_IMAGE)
-  docker cp "$container:/coterie" "$COTERIE_TESTED_PROGRAM"
+  docker cp "$container:/coterie" target/image/built
+  # An equal program stays, because another call may be running it.
+  cmp -s target/image/built "$COTERIE_TESTED_PROGRAM" || mv target/image/built "$COTERIE_TESTED_PROGRAM"
+  rm -f target/image/built
   docker rm "$container" >/dev/null
   has_image=1
 }
