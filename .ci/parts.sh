@@ -15,7 +15,7 @@ RESULTS=$PWD/target/${0##*/}-results.txt
 build_image() {
   [ -z "${has_image:-}" ] || return 0
   require_docker
-  local builder container
+  local builder container built=target/image/built-$$
   if [ -n "$OWN_PROGRAM" ]; then
     deploy/tests/image $COTERIE_IMAGE "$OWN_PROGRAM"
   else
@@ -33,10 +33,9 @@ build_image() {
   mkdir -p target/image
   export COTERIE_TESTED_PROGRAM=$PWD/target/image/coterie
   container=$(docker create $COTERIE_IMAGE)
-  docker cp "$container:/coterie" target/image/built
+  docker cp "$container:/coterie" "$built"
   # An equal program stays, because another call may be running it.
-  cmp -s target/image/built "$COTERIE_TESTED_PROGRAM" || mv target/image/built "$COTERIE_TESTED_PROGRAM"
-  rm -f target/image/built
+  if cmp -s "$built" "$COTERIE_TESTED_PROGRAM"; then rm "$built"; else mv "$built" "$COTERIE_TESTED_PROGRAM"; fi
   docker rm "$container" >/dev/null
   has_image=1
 }

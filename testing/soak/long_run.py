@@ -18,7 +18,7 @@ from programs import NotOk, Programs
 from sampler import Sampler
 from verdict import exceeds_limit, judge
 
-# The time in which every history wraps often enough. A seed's heaps are still filling up until then.
+# The time in which every history wraps often enough. A seed's memory rises until then.
 WRAP_SECONDS = 900
 # The verdict judges growth in the second half, so that half begins after the wraps.
 DEFAULT_SECONDS = 2 * WRAP_SECONDS
