@@ -66,9 +66,16 @@ def use_local_resolver(host):
     host.run("rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf")
 
 
+def wait_for_records(host, server, ips):
+    """A seed's DNS server can get its first view later than `coterie services`, and answers SERVFAIL until then."""
+    wait_until("the seed's records", lambda: set(dig(host, f"{server} {WEB}")) == set(ips))
+
+
 def start_cluster(host, ips=("10.0.0.11", "10.0.0.12")):
     host.start_seed("--dns 8600")
-    return host.start_instances(ips)
+    peers = host.start_instances(ips)
+    wait_for_records(host, "@127.0.0.1 -p 8600", ips)
+    return peers
 
 
 def assert_both_domains_resolve(host):
@@ -187,6 +194,7 @@ def test_unbound_that_validates_and_filters_serves_both_domains(host):
 def test_bind_loads_a_stub_zone_from_the_ns_record(host):
     host.start_seed(f"--dns {IP}:53")
     host.start_instances(["10.0.0.11"])
+    wait_for_records(host, f"@{IP}", ["10.0.0.11"])
     host.path("/etc/bind/named.conf").write_text(f"""
         options {{ directory "/var/cache/bind"; listen-on {{ 127.0.0.1; }}; dnssec-validation no; }};
         zone "." {{ type primary; file "/etc/bind/db.empty"; }};
@@ -200,6 +208,7 @@ def test_bind_loads_a_stub_zone_from_the_ns_record(host):
 def test_udp_answer_comes_from_the_asked_address(host, bound):
     host.start_seed(f"--dns {bound}:8600")
     host.start_instances(["10.0.0.11"])
+    wait_for_records(host, "@127.0.0.1 -p 8600", ["10.0.0.11"])
     host.run("ip address add 10.0.0.99/24 dev eth0")
     assert dig(host, f"+notcp -b {IP} @10.0.0.99 -p 8600 {WEB}") == ["10.0.0.11"]
     assert dig(host, f"+notcp -b {IP} @10.0.0.99 -p 8600 ns.coterie") == ["10.0.0.99"]
@@ -210,6 +219,7 @@ def test_limit_spreads_the_first_choices_of_glibc(host):
     ips = ["10.0.0.6", "10.0.0.12", "10.0.0.21", "10.0.0.40"]
     host.start_seed("--dns 127.0.0.2:53")
     host.start_instances(ips)
+    wait_for_records(host, "@127.0.0.2", ips)
     # glibc sorts by the source address, which for a local destination would be the destination itself.
     host.run("\n".join(f"ip route replace table local local {ip} dev eth0 src {IP}" for ip in ips))
     host.start(f"coterie peer {IP} 6001 --dns 127.0.0.3:53 {documented_limit('glibc')}")
