@@ -39,7 +39,7 @@ class FullCluster(Nodes):
         )
         self.servers = list(self.all)
         script = Path(__file__).absolute().with_name("python_member.py")
-        # The programs set this threshold themselves. Without it, the heap keeps the space of the largest send buffers.
+        # The programs set this threshold themselves. Without it, the heap keeps the space of freed large buffers.
         variables = {"PYTHONPATH": str(ROOT / "clients/python"), "MALLOC_MMAP_THRESHOLD_": str(128 * KIB)}
         python = self.programs.start("python", sys.executable, script, **variables)
         self.all.append(Node("python", "python", {}, python))

@@ -18,10 +18,10 @@ from programs import NotOk, Programs
 from sampler import Sampler
 from verdict import exceeds_limit, judge
 
-# The time in which every history wraps often enough. A seed's memory rises until then.
+# The time in which every history wraps often enough.
 WRAP_SECONDS = 900
-# The verdict judges growth in the second half, so that half begins after the wraps.
-DEFAULT_SECONDS = 2 * WRAP_SECONDS
+# A seed's memory in use rises for up to 600 s, while its histories fill. The verdict judges growth in the second half.
+DEFAULT_SECONDS = 1_200
 FORMER_MEMBERS = 10_000
 SAMPLE_INTERVAL = 2
 STATUS_INTERVAL = 30

@@ -1,11 +1,12 @@
 """Measures the cluster of the long run."""
 
+import heap
 import usage
 from churn import Churn
 from full_cluster import LOG_FILE
 from nodes import Node
 from pacing import Workload
-from samples import Sample
+from samples import IN_USE, Sample
 
 SEED_TOTALS = {
     "members": "coterie_members",
@@ -17,6 +18,9 @@ SEED_TOTALS = {
     "died": "coterie_members_died_total",
 }
 
+# A reading of all heaps takes much longer than the other measures, so it has its own interval, in seconds.
+HEAP_INTERVAL = 8
+
 
 class Sampler:
     def __init__(self, churn: Churn, workloads: list[Workload]) -> None:
@@ -24,9 +28,15 @@ class Sampler:
         self._cluster = churn.cluster
         self._workloads = workloads
         self._totals: dict[str, float] = {}
+        self._next_heap_reading = 0.0
 
     def take(self, seconds: float, progress: float) -> Sample:
         nodes = {node.name: self._measure(node) for node in self._cluster.all}
+        if seconds >= self._next_heap_reading:
+            self._next_heap_reading = seconds + HEAP_INTERVAL
+            for node in self._cluster.all:
+                if (used := heap.memory_in_use(node.process.child.pid)) is not None:
+                    nodes[node.name][IN_USE] = used
         # A backup holds the registry, as a snapshot does.
         self._record("snapshot bytes", self._churn.backup_bytes)
         self._record("broadcast bytes", self._churn.broadcast_bytes)

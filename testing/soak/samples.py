@@ -10,6 +10,9 @@ MIB = 1 << 20
 # The size at which a node rotates its event log.
 LOG_FILE_BYTES = 64 * MIB
 
+# The measure of heap.py. The measure "memory" is the resident private memory.
+IN_USE = "memory in use"
+
 
 @dataclasses.dataclass
 class Sample:

@@ -7,10 +7,17 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 
-from samples import KIB, MIB, Sample, load
+from samples import IN_USE, KIB, MIB, Sample, load
 from verdict import HISTORIES, exceeds_limit, judge
 
-LEVELS: dict[str, float] = {"memory": 20 * MIB, "disk": 16 * MIB, "descriptors": 40, "threads": 6, "series": 900}
+LEVELS: dict[str, float] = {
+    IN_USE: 20 * MIB,
+    "memory": 30 * MIB,
+    "disk": 16 * MIB,
+    "descriptors": 40,
+    "threads": 6,
+    "series": 900,
+}
 
 
 def steady_run() -> list[Sample]:
@@ -49,31 +56,55 @@ def step(height: float, start: float) -> Callable[[float], float]:
 
 class GrowthTest(unittest.TestCase):
     def test_leak_of_each_measure_fails(self) -> None:
-        leaks = {"memory": 5 * MIB, "disk": 20 * MIB, "descriptors": 30, "threads": 9, "series": 200}
+        leaks = {IN_USE: 5 * MIB, "memory": 25 * MIB, "disk": 20 * MIB, "descriptors": 30, "threads": 9, "series": 200}
         for measure, total in leaks.items():
             self.assertEqual(failures_with(measure, ramp(total)), [f"seed {measure} still grows"])
 
     def test_sawtooth_passes(self) -> None:
         for period in range(10, 100, 7):
-            self.assertEqual(failures_with("memory", sawtooth(8 * MIB, period)), [], period)
+            self.assertEqual(failures_with(IN_USE, sawtooth(8 * MIB, period)), [], period)
 
     def test_leak_under_sawtooth_fails(self) -> None:
         # The rule needs two cycles in a window.
         for period in range(10, 75, 7):
-            found = failures_with("memory", sawtooth(8 * MIB, period), ramp(10 * MIB))
-            self.assertEqual(found, ["seed memory still grows"], period)
+            found = failures_with(IN_USE, sawtooth(8 * MIB, period), ramp(10 * MIB))
+            self.assertEqual(found, ["seed memory in use still grows"], period)
 
     def test_warm_up_passes(self) -> None:
-        self.assertEqual(failures_with("memory", lambda seconds: 30 * MIB * min(1, seconds / 450)), [])
-        self.assertEqual(failures_with("memory", lambda seconds: 30 * MIB * (1 - math.exp(-seconds / 150))), [])
+        self.assertEqual(failures_with(IN_USE, lambda seconds: 30 * MIB * min(1, seconds / 450)), [])
+        self.assertEqual(failures_with(IN_USE, lambda seconds: 30 * MIB * (1 - math.exp(-seconds / 150))), [])
 
     def test_single_step_passes(self) -> None:
         for start in range(450, 900, 75):
-            self.assertEqual(failures_with("memory", step(4 * MIB, start)), [])
+            self.assertEqual(failures_with(IN_USE, step(4 * MIB, start)), [])
             self.assertEqual(failures_with("disk", step(16 * MIB, start)), [])
 
     def test_large_late_step_fails(self) -> None:
-        self.assertEqual(failures_with("memory", step(10 * MIB, 760)), ["seed memory still grows"])
+        self.assertEqual(failures_with(IN_USE, step(10 * MIB, 760)), ["seed memory in use still grows"])
+
+    def test_fragmentation_passes(self) -> None:
+        self.assertEqual(failures_with("memory", step(1.5 * MIB, 600), step(1.5 * MIB, 750)), [])
+
+    def test_store_that_returns_to_its_peak_passes(self) -> None:
+        for period in range(100, 600, 50):
+            self.assertEqual(failures_with("disk", sawtooth(14 * MIB, period)), [], period)
+
+    def test_leak_under_the_cycle_of_a_store_fails(self) -> None:
+        for period in (30, 50, 75, 150):
+            found = failures_with("disk", sawtooth(14 * MIB, period), ramp(20 * MIB))
+            self.assertEqual(found, ["seed disk still grows"], period)
+
+    def test_early_peak_hides_no_leak_of_a_store(self) -> None:
+        found = failures_with("disk", lambda seconds: 20 * MIB * (seconds < 60), ramp(20 * MIB))
+        self.assertEqual(found, ["seed disk still grows"])
+
+    def test_memory_in_use_needs_only_some_samples(self) -> None:
+        for interval, expected in ((12, []), (30, ["seed memory in use has too few samples"])):
+            samples = steady_run()
+            for sample in samples:
+                if sample.seconds % interval != 3:
+                    del sample.nodes["seed"][IN_USE]
+            self.assertEqual(failures(samples), expected)
 
     def test_bursts_pass(self) -> None:
         rng = random.Random(0)
@@ -86,7 +117,7 @@ class LimitTest(unittest.TestCase):
             ("seed", "memory", 64 * MIB + 480 * KIB + 1_000_000),
             ("seed", "store", 74 * MIB),
             ("seed", "group series", 1_536),
-            ("peer", "memory", 44 * MIB + 40 * KIB + 500_000),
+            ("peer", "memory", 52 * MIB + 40 * KIB + 500_000),
             ("peer", "event log", 130 * MIB),
         ):
             samples = steady_run()

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from samples import KIB, LOG_FILE_BYTES, MIB, Sample
+from samples import IN_USE, KIB, LOG_FILE_BYTES, MIB, Sample
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
@@ -16,7 +16,9 @@ WINDOW_SAMPLES_MIN = 10
 
 # The rise of each measure that counts as noise: an amount or a share of the level, whichever is more.
 TOLERANCES = {
-    "memory": (MIB, 0.05),
+    IN_USE: (MIB, 0.05),
+    # Resident memory includes the heaps' free space, so it can rise by 10% while the memory in use is level.
+    "memory": (MIB, 0.15),
     "disk": (MIB, 0.2),
     "descriptors": (8, 0.1),
     "threads": (2, 0.0),
@@ -70,7 +72,7 @@ class Verdict:
 
 
 def show(measure: str, value: float) -> str:
-    return f"{value / MIB:.1f} MiB" if measure in ("memory", "disk", "store", "event log") else f"{value:.0f}"
+    return f"{value / MIB:.1f} MiB" if measure in (IN_USE, "memory", "disk", "store", "event log") else f"{value:.0f}"
 
 
 def limits(sample: Sample, node: str) -> dict[str, float]:
@@ -88,7 +90,10 @@ def limits(sample: Sample, node: str) -> dict[str, float]:
     if node.startswith("peer"):
         broadcasts = sample.nodes[node]["broadcast histories"] * BROADCAST_HISTORY_BYTES
         churn = 12 * MIB
-        return {"memory": 16 * MIB + members * 4 * KIB + 10 * instances + broadcasts + churn, "event log": event_log}
+        # The answers on Consul's port have no instances, so the manual's term for those is 0.
+        rendered_answers = 8 * MIB
+        memory = 16 * MIB + members * 4 * KIB + 10 * instances + broadcasts + rendered_answers + churn
+        return {"memory": memory, "event log": event_log}
     return {}
 
 
@@ -112,9 +117,20 @@ def _judge_limits(samples: list[Sample], verdict: Verdict) -> None:
                 verdict.failures.append(f"{node} {measure} exceeds its limit: {amounts}")
 
 
+def _values(samples: list[Sample], node: str, measure: str) -> list[float]:
+    return [sample.nodes[node][measure] for sample in samples if measure in sample.nodes[node]]
+
+
 def _level(values: list[float]) -> float:
     """Returns the lower quartile, which ignores peaks and a few dips."""
     return sorted(values)[len(values) // 4]
+
+
+def _rise_of_peak(samples: list[Sample], node: str, measure: str) -> float:
+    """Compares the last third with the earlier run. It omits the first sixth, which follows the burst of joins."""
+    earlier = _values([sample for sample in samples if 1 < sample.progress * 6 <= 4], node, measure)
+    late = _values([sample for sample in samples if sample.progress * 6 > 4], node, measure)
+    return max(late) - max(earlier)
 
 
 def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
@@ -125,15 +141,22 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
     verdict.report.append(f"\n{'Level in each sixth':40}{'fourth':>12}{'fifth':>12}{'last':>12}{'tolerance':>12}")
     for node, measures in samples[0].nodes.items():
         for measure, (amount, share) in TOLERANCES.items():
-            if measure not in measures:
+            # Only some samples have the memory in use, but every node needs it.
+            if measure not in measures and measure != IN_USE:
                 continue
-            first, second, last = (_level([sample.nodes[node][measure] for sample in window]) for window in windows)
+            if min(len(_values(window, node, measure)) for window in windows) < WINDOW_SAMPLES_MIN:
+                verdict.failures.append(f"{node} {measure} has too few samples")
+                continue
+            first, second, last = (_level(_values(window, node, measure)) for window in windows)
             tolerance = max(amount, share * first)
             cells = [show(measure, value) for value in (first, second, last, tolerance)]
             verdict.report.append(f"{node:14}{measure:26}" + "".join(f"{cell:>12}" for cell in cells))
             is_steady_rise = last - first > tolerance and min(second - first, last - second) > tolerance / 4
             is_late_jump = last - max(first, second) > 6 * tolerance
-            if is_steady_rise or is_late_jump:
+            # redb shrinks its file only when the file's end is free. That cycle can be longer than a window.
+            is_store = measure == "disk" and node.startswith("seed")
+            is_in_cycle = is_store and _rise_of_peak(samples, node, measure) <= tolerance / 2
+            if (is_steady_rise or is_late_jump) and not is_in_cycle:
                 verdict.failures.append(f"{node} {measure} still grows: {', '.join(cells[:3])}")
 
 
