@@ -86,13 +86,20 @@ def _used_bytes(heap: bytes) -> int | None:
     return None
 
 
-def _read(memory: int, mapping: Mapping) -> int | None:
+def _mappings(pid: int) -> list[Mapping]:
+    return parse_mappings(Path(f"/proc/{pid}/smaps").read_text())
+
+
+def _read(pid: int, memory: int, mapping: Mapping) -> int | None:
     for _ in range(READ_ATTEMPTS):
         if not (length := _heap_length(memory, mapping)):
             return mapping.private_bytes
         heap = os.pread(memory, length, mapping.start)
         if len(heap) == length and (used := _used_bytes(heap)) is not None:
             return used
+        # The main heap has no header, so only the list of mappings shows that its end has moved.
+        if mapping.name == "[heap]":
+            mapping = next((it for it in _mappings(pid) if it.name == mapping.name), mapping)
     return None
 
 
@@ -104,8 +111,7 @@ def memory_in_use(pid: int) -> int | None:
     """
     try:
         with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
-            mappings = parse_mappings(Path(f"/proc/{pid}/smaps").read_text())
-            parts = [_read(memory.fileno(), mapping) for mapping in mappings]
+            parts = [_read(pid, memory.fileno(), mapping) for mapping in _mappings(pid)]
     except PermissionError:
         raise
     except OSError:

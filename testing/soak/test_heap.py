@@ -5,6 +5,7 @@ import platform
 import subprocess
 import sys
 import unittest
+from unittest import mock
 
 from heap import Mapping, memory_in_use, parse_mappings
 from samples import KIB, MIB
@@ -61,6 +62,19 @@ class MemoryInUseTest(unittest.TestCase):
 
     def test_buffers_outside_the_heaps_count(self) -> None:
         self.assertEqual(self.rises(2 * MIB, in_thread=False), [(16, 16), (8, 8)])
+
+    def test_main_heap_may_grow_after_the_mappings_are_read(self) -> None:
+        outdated: list[Mapping] = []
+
+        def parse(smaps: str) -> list[Mapping]:
+            mappings = parse_mappings(smaps)
+            if not outdated:
+                outdated.extend(mapping for mapping in mappings if mapping.name == "[heap]")
+                outdated[0].end -= 4 * KIB
+            return mappings
+
+        with mock.patch("heap.parse_mappings", parse):
+            self.assertEqual(self.rises(2 * KIB, in_thread=False), [(16, 16), (8, 16)])
 
     def test_process_that_has_exited_has_no_measure(self) -> None:
         with subprocess.Popen(["true"]) as child:
