@@ -4,5 +4,6 @@
 
 mod bytes;
 mod json_extension;
+mod observer;
 mod probe;
 mod wire;

@@ -18,6 +18,7 @@ use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
 use crate::seed_list::{parse_port, split_host_port};
 use crate::shard_group::GroupSummary;
+use crate::transfer::PROGRESS_NONCE;
 use crate::{Address, Build, Instant, MemberId, Message, Token, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.
@@ -186,8 +187,8 @@ impl Observer {
                         }
                         return Ok(Some(message));
                     }
-                    // A seed pings only while a long request arrives.
-                    Message::Ping { .. } => {
+                    // A long request is still arriving. The seed's other pings only measure the round trip.
+                    Message::Ping { nonce: PROGRESS_NONCE } => {
                         self.record_progress();
                         continue;
                     }

@@ -238,17 +238,14 @@ async fn open(seed: &str, time_limit: Duration) -> Option<Observer> {
     timeout(time_limit, Observer::open(&Authenticator::default(), seed)).await.ok()?.ok()
 }
 
-/// Waits up to `time_limit` for the first message that `wanted` maps to an answer.
+/// Waits for the first message that `wanted` maps to an answer.
 async fn wait(
     session: &mut Observer,
     time_limit: Duration,
     wanted: impl Fn(SessionMessage) -> Option<Answer>,
 ) -> Answer {
-    // A seed's ping extends `wait_for`, and a seed keeps pinging the member's session that a leave opens.
-    match timeout(time_limit, session.wait_for(time_limit, wanted)).await {
-        Ok(answer) => answer.unwrap_or_else(|failure| Answer::Unknown(format!("{failure:?}"))),
-        Err(elapsed) => Answer::Unknown(elapsed.to_string()),
-    }
+    let answer = session.wait_for(time_limit, wanted).await;
+    answer.unwrap_or_else(|failure| Answer::Unknown(format!("{failure:?}")))
 }
 
 pub(crate) fn random_duration(rng: &mut StdRng, millis: std::ops::Range<u64>) -> Duration {
