@@ -9,6 +9,7 @@ use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, V
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
+use super::lease_wait::LeaseWait;
 use crate::core::Counter;
 use crate::core::ballot::Ballot;
 use crate::core::context::Context;
@@ -52,6 +53,7 @@ pub(super) struct DeathBallot {
     pub(super) stages: Stages,
     /// The backoff between retries.
     pub(super) backoff: Backoff,
+    pub(super) lease_wait: LeaseWait,
     /// Whether at least one round has started.
     pub(super) has_started: bool,
     /// Whether a peer reported a broken connection while the seeds were voting on the member's silence.
@@ -193,6 +195,7 @@ mod tests {
             jurors: Vec::new(),
             stages: Stages::default(),
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
+            lease_wait: LeaseWait::default(),
             has_started: true,
             broke_since: false,
         };

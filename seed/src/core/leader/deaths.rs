@@ -32,8 +32,9 @@ use coterie_common::{
 
 use super::ballot_limit::{BallotLimit, BallotLimiter};
 use super::death_ballot::{BALLOT_BACKOFF, BallotState, DeathBallot, Report};
+use super::lease_wait::LeaseWait;
 use super::pending_removals::PendingRemovals;
-use super::{lease_wait, reports};
+use super::reports;
 use crate::core::Counter;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
 use crate::core::coalesce::Coalescer;
@@ -153,6 +154,7 @@ impl Deaths {
             jurors: Vec::new(),
             stages,
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
+            lease_wait: LeaseWait::default(),
             has_started: starts_now,
             broke_since: false,
         };
@@ -234,6 +236,9 @@ impl Deaths {
         let ballot = new_ballot(cx, registry, dead);
         let Some(open) = self.open.get_mut(&dead) else { panic!("no open ballot about {dead}") };
         assert_ne!(open.state, BallotState::Voting, "the seeds are already voting on {dead}");
+        if !open.ballot.waits_for_lease() {
+            open.lease_wait = LeaseWait::default();
+        }
         open.id = id;
         open.ballot = ballot;
         open.state = BallotState::Voting;
@@ -335,7 +340,7 @@ impl Deaths {
                     if open.ballot.waits_for_lease()
                         && let BallotState::Waiting(until) = &mut open.state
                     {
-                        *until = (*until).min(cx.now + lease_wait::pause(cx, registry));
+                        *until = (*until).min(open.lease_wait.next_round(cx, registry));
                     }
                 }
             }
@@ -511,6 +516,7 @@ mod tests {
             jurors: Vec::new(),
             stages: Stages::default(),
             backoff: Backoff::new(BALLOT_BACKOFF.get().0, BALLOT_BACKOFF.get().1),
+            lease_wait: LeaseWait::default(),
             has_started: true,
             broke_since: false,
         };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use coterie_common::Instant;
+
 use crate::core::context::Context;
 use crate::core::registry::Registry;
 
@@ -11,10 +13,32 @@ const BALLOTS_PER_LEASE: u32 = 8;
 /// The longest pause, for long leases.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest pause. It applies if another seed runs with leases and the leader does not.
+/// The shortest pause. It is also the first one if another seed runs with leases and the leader does not.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// Returns the pause, which is an eighth of the longest lease.
 pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
-    (registry.longest_lease(cx.config.lease) / BALLOTS_PER_LEASE).clamp(PAUSE_MIN, PAUSE_MAX)
+    pause_for(registry.longest_lease(cx.config.lease))
+}
+
+fn pause_for(lease: Duration) -> Duration {
+    (lease / BALLOTS_PER_LEASE).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+/// The consecutive rounds of one ballot in which seeds withheld their votes.
+///
+/// A voter may have a longer lease than the leader knows of, for example while an operator enables leases seed by seed.
+/// The leader cannot tell when that lease ends, so the pause grows with the wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LeaseWait {
+    /// When the first of these rounds ended.
+    since: Option<Instant>,
+}
+
+impl LeaseWait {
+    /// Records the end of such a round, and returns the time of the next one.
+    pub(super) fn next_round(&mut self, cx: &Context, registry: &Registry) -> Instant {
+        let waited = cx.now.since(*self.since.get_or_insert(cx.now));
+        cx.now + pause(cx, registry).max(pause_for(waited))
+    }
 }

@@ -29,6 +29,7 @@ use coterie_common::{Instant, MemberId};
 pub(crate) use ballot_limit::BallotLimit;
 pub(crate) use death_ballot::Report;
 pub(crate) use deaths::{ClosedBallot, Suspicion};
+pub(crate) use lease_wait::LeaseWait;
 pub(crate) use registrations::{RegistrationOutcome, RegistrationStart};
 pub(crate) use reports::too_many_votes;
 pub(crate) use seed_changes::{SeedChangeStart, check as check_seed_change};

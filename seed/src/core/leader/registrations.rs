@@ -25,7 +25,7 @@ use coterie_common::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
 use super::joiner_queue::{JoinerQueue, merge_requests};
-use super::lease_wait;
+use super::lease_wait::LeaseWait;
 use super::pending_removals::PendingRemovals;
 use crate::core::Counter;
 use crate::core::ballot::{Ballot, BallotNumbers, Proposal, Verdict};
@@ -57,6 +57,7 @@ struct RegistrationBallot {
     ballot: Ballot,
     /// The requests to answer, without duplicates.
     requests: Vec<RequestId>,
+    lease_wait: LeaseWait,
     stage: Stage,
 }
 
@@ -96,7 +97,7 @@ pub(crate) enum RegistrationOutcome {
     /// The join was rejected. The caller answers these requests.
     Rejected(Vec<RequestId>, Rejection),
     /// The ballot is out of date. The caller registers the joiner again.
-    Outdated(Joiner, Vec<RequestId>),
+    Outdated(Joiner, Vec<RequestId>, LeaseWait),
 }
 
 impl Registrations {
@@ -109,6 +110,7 @@ impl Registrations {
         registry: &Registry,
         joiner: Joiner,
         requests: Vec<RequestId>,
+        lease_wait: LeaseWait,
     ) -> RegistrationStart {
         let key = (joiner.address, joiner.run_id);
         if let Some(ballot) = self.by_joiner.get(&key).and_then(|id| self.open.get_mut(id)) {
@@ -131,9 +133,9 @@ impl Registrations {
             return RegistrationStart::Answered(requests, Answer::Rejected(rejection));
         }
         if self.has_capacity() && self.queue.len() == 0 {
-            return self.start_ballot(cx, numbers.next(), registry, joiner, requests);
+            return self.start_ballot(cx, numbers.next(), registry, joiner, requests, lease_wait);
         }
-        self.queue.push(cx.now, joiner, requests);
+        self.queue.push(cx.now, joiner, requests, lease_wait);
         RegistrationStart::Waits
     }
 
@@ -145,11 +147,12 @@ impl Registrations {
         numbers: &mut BallotNumbers,
         registry: &Registry,
     ) -> Option<RegistrationStart> {
-        let (joiner, requests) = if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
+        let (joiner, requests, lease_wait) =
+            if self.has_capacity() { self.queue.pop(cx.now)? } else { return None };
         let rejected = || self.check_tags(registry, &joiner).err().map(Answer::Rejected);
         Some(match answer_if_member(registry, &joiner).or_else(rejected) {
             Some(answer) => RegistrationStart::Answered(requests, answer),
-            None => self.start_ballot(cx, numbers.next(), registry, joiner, requests),
+            None => self.start_ballot(cx, numbers.next(), registry, joiner, requests, lease_wait),
         })
     }
 
@@ -174,12 +177,14 @@ impl Registrations {
         registry: &Registry,
         joiner: Joiner,
         requests: Vec<RequestId>,
+        lease_wait: LeaseWait,
     ) -> RegistrationStart {
         let replaces = registry.at(joiner.address).map_or(Incarnation::NONE, |member| member.id.incarnation);
         let ends = cx.now + cx.ballot_time(joiner.address);
         let ballot = Ballot::new(registry.voter_sets().to_vec(), ends);
         self.by_joiner.insert((joiner.address, joiner.run_id), id);
-        let open = RegistrationBallot { joiner, replaces, ballot, requests, stage: Stage::Voting };
+        let open =
+            RegistrationBallot { joiner, replaces, ballot, requests, lease_wait, stage: Stage::Voting };
         let proposal = open.proposal(registry, id);
         self.open.insert(id, open);
         self.voting += 1;
@@ -249,7 +254,7 @@ impl Registrations {
                 RegistrationOutcome::Open
             }
             Verdict::Undecided(_) if open.ballot.waits_for_lease() => {
-                let until = cx.now + lease_wait::pause(cx, registry);
+                let until = open.lease_wait.next_round(cx, registry);
                 open.stage = Stage::WaitsForLease(until);
                 self.voting -= 1;
                 self.retries.insert((until, id));
@@ -271,9 +276,11 @@ impl Registrations {
     #[must_use]
     pub(crate) fn take_for_retry(&mut self, cx: &mut Context, id: BallotId) -> RegistrationOutcome {
         match self.take(id) {
-            Some(RegistrationBallot { joiner, requests, .. }) => {
+            Some(RegistrationBallot { joiner, requests, lease_wait, stage, .. }) => {
                 cx.count(Counter::AdmissionsRetried);
-                RegistrationOutcome::Outdated(joiner, requests)
+                let is_waiting = matches!(stage, Stage::WaitsForLease(_));
+                let lease_wait = if is_waiting { lease_wait } else { LeaseWait::default() };
+                RegistrationOutcome::Outdated(joiner, requests, lease_wait)
             }
             None => RegistrationOutcome::Open,
         }

@@ -13,8 +13,8 @@ use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::ballot::Proposal;
 use crate::core::leader::{
-    BallotLimit, ClosedBallot, Leader, RegistrationOutcome, RegistrationStart, Report, SeedChangeStart,
-    Suspicion,
+    BallotLimit, ClosedBallot, Leader, LeaseWait, RegistrationOutcome, RegistrationStart, Report,
+    SeedChangeStart, Suspicion,
 };
 use crate::core::request::RequestId;
 use crate::core::voter::{Permission, ProbeOutcome, VoteInputs};
@@ -81,7 +81,9 @@ impl Seed {
             return self.cx.count(Counter::RequestsBeforeLeading);
         }
         match forwarded {
-            ForwardedRequest::Register(joiner) => self.open_registration(joiner, vec![request]),
+            ForwardedRequest::Register(joiner) => {
+                self.open_registration(joiner, vec![request], LeaseWait::default());
+            }
             ForwardedRequest::Own(own_request) => self.open_own_request(own_request, request),
             ForwardedRequest::Revoke(Revocation { seed, revoked, .. })
                 if self.registry.is_revocation_redundant(seed, revoked) =>
@@ -292,12 +294,12 @@ impl Seed {
         }
     }
 
-    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>) {
+    pub(super) fn open_registration(&mut self, joiner: Joiner, requests: Vec<RequestId>, wait: LeaseWait) {
         if let Some(rejection) = self.former_leases_delay_join(joiner.address) {
             return self.reply_to_all(requests, &Answer::Rejected(rejection));
         }
         let Leader { registrations, numbers, .. } = &mut self.leader;
-        let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests);
+        let opened = registrations.open(&self.cx, numbers, &self.registry, joiner, requests, wait);
         self.handle_registration_start(opened);
     }
 
@@ -317,7 +319,9 @@ impl Seed {
             RegistrationOutcome::Rejected(requests, rejection) => {
                 self.reply_to_all(requests, &Answer::Rejected(rejection));
             }
-            RegistrationOutcome::Outdated(joiner, requests) => self.open_registration(joiner, requests),
+            RegistrationOutcome::Outdated(joiner, requests, wait) => {
+                self.open_registration(joiner, requests, wait);
+            }
         }
     }
 

@@ -255,3 +255,10 @@ fn joiner_keeps_the_added_seeds_over_a_restore() {
     let report = run_pinned("joiner_notices_a_restore_with_added_seeds");
     assert!(report.simulated < std::time::Duration::from_secs(300), "{:?}", report.simulated);
 }
+
+/// Two seeds restart with a lease that the leader does not know, and then most peers restart. The leader repeated each
+/// join ballot after 25 ms, and every round probed the joiner.
+#[test]
+fn joins_back_off_for_an_unknown_lease() {
+    run_pinned("joins_back_off_for_an_unknown_lease");
+}
