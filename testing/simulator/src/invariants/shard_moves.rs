@@ -1,7 +1,8 @@
 //! From a balanced state, one join or departure moves shards only to or from that member. Without one, no shard moves.
 //!
 //! The check of a group pauses until its next balanced state if a second change overlaps the first, if a change meets
-//! an unreachable candidate, or if an application releases a shard without a request.
+//! an unreachable candidate, or if an application releases a shard without a request. A state with an
+//! unreachable candidate does not count as balanced, because a shard may return when the mark ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +102,9 @@ impl Invariant for ShardMoves {
                         Some(before) => self.check_group(name, before, after, truth)?,
                         None => drop(self.checked.remove(name)),
                     }
-                    if after.is_balanced() {
+                    let marks = truth.registry().marks();
+                    let is_marked = after.candidates.iter().any(|it| marks.is_unreachable(it.id.member));
+                    if after.is_balanced() && !is_marked {
                         self.checked.insert(name.clone(), None);
                     }
                 }

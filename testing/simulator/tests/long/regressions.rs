@@ -262,3 +262,10 @@ fn joiner_keeps_the_added_seeds_over_a_restore() {
 fn joins_back_off_for_an_unknown_lease() {
     run_pinned("joins_back_off_for_an_unknown_lease");
 }
+
+/// A decline ends while the holder of the lent shard is unreachable. That state is not balanced, because the shard returns
+/// when the mark ends.
+#[test]
+fn lent_shard_returns_when_a_mark_ends() {
+    run_pinned("lent_shard_returns_when_a_mark_ends");
+}
