@@ -99,7 +99,8 @@ pub(super) fn compact(cluster: &Cluster, writer: &Api, seed: usize) -> io::Resul
         let meta: BTreeMap<_, _> = keys.zip(random_texts(values, value_bytes - 6)?).collect();
         writer.register(&json!({ "name": "filler", "port": 80, "meta": meta }))?.answer()?;
     }
-    Ok(())
+    // A follower that returns before the purge receives all these entries instead of the snapshot.
+    Timer::start(SETUP_TIMEOUT).wait_for("the leader to purge its log", || cluster.has_purged(seed)).map(drop)
 }
 
 /// Leaves a gap in Consul's log, by restoring a backup. A server whose log ends before the gap needs a snapshot. Without

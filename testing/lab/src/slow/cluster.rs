@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::{Address, Role};
-use coterie_local_cluster::directory::seed_list_path;
+use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 use coterie_local_cluster::{LogEvent, NodeProcess, NodeRecord};
 use serde_json::{Value, json};
 
 use super::api::{Api, TOKEN};
 use super::pace::{Timer, Turn};
-use super::point::System;
+use super::point::{Case, Point, System};
 use crate::loopback::Loopback;
 use crate::tool::run;
 use crate::{HostKind, HostLayout, Lab, within};
@@ -70,6 +70,7 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) lab: Lab,
     pub(super) system: System,
+    case: Case,
     pub(super) program: PathBuf,
     logs: PathBuf,
     /// The names of the nodes that were killed before any removal.
@@ -79,8 +80,9 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the seeds, and waits until all of them vote. `program` is the executable of `system`.
-    pub(super) fn form(system: System, program: &Path, logs: &Path) -> io::Result<Self> {
+    /// Starts the seeds, and waits until all of them vote. `program` is the executable of the point's system.
+    pub(super) fn form(point: Point, program: &Path, logs: &Path) -> io::Result<Self> {
+        let Point { system, case, .. } = point;
         let turn = Turn::take();
         let switch = Loopback::enter_new()?;
         let layout =
@@ -90,6 +92,7 @@ impl Cluster {
             nodes: Vec::new(),
             lab,
             system,
+            case,
             program: program.into(),
             logs: logs.into(),
             killed: Vec::new(),
@@ -172,7 +175,16 @@ impl Cluster {
         let line = format!("--consul {} --http-monitor {monitor_port} {options}", node.api.port);
         let mut args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         args.extend(node.services.iter().map(|directory| format!("--services-dir={}", directory.display())));
-        let record = NodeRecord {
+        let mut program = Command::new(&self.program);
+        if (self.case, node.role) == (Case::Snapshot, Role::Seed) {
+            // `has_purged` needs this level, because no metric or event shows a purge.
+            program.env("RUST_LOG", "info");
+        }
+        coterie_local_cluster::Command::new(program, &self.record(node), self.lab.path(), &args).spawn()
+    }
+
+    fn record(&self, node: &Node) -> NodeRecord {
+        NodeRecord {
             role: node.role.lower().to_owned(),
             address: node.address,
             http: None,
@@ -180,9 +192,7 @@ impl Cluster {
             log: node.log.clone(),
             data: (node.role == Role::Seed).then(|| self.lab.path().join(&node.name)),
             key: None,
-        };
-        coterie_local_cluster::Command::new(Command::new(&self.program), &record, self.lab.path(), &args)
-            .spawn()
+        }
     }
 
     fn spawn_consul(&self, node: &Node) -> io::Result<NodeProcess> {
@@ -236,6 +246,12 @@ impl Cluster {
 
     pub(super) fn log(&self, index: usize) -> io::Result<String> {
         fs::read_to_string(&self.nodes[index].log)
+    }
+
+    /// Returns whether a Coterie seed has discarded entries of its Raft log.
+    pub(super) fn has_purged(&self, seed: usize) -> io::Result<bool> {
+        let stderr = fs::read_to_string(stderr_path(&self.record(&self.nodes[seed])))?;
+        Ok(stderr.lines().any(|line| line.contains("purge log,") && !line.contains("purge_upto: None")))
     }
 
     /// Returns the names of the members that the seeds have declared dead although they were running.

@@ -217,7 +217,7 @@ fn measure(program: &Path, logs: &Path, result: &mut Measurement) -> io::Result<
         fs::remove_dir_all(logs)?;
     }
     fs::create_dir(logs)?;
-    let mut cluster = Cluster::form(result.point.system, program, logs)?;
+    let mut cluster = Cluster::form(result.point, program, logs)?;
     match result.point.case {
         Case::Leader | Case::Follower | Case::Seeds | Case::Peers => distant::measure(&mut cluster, result),
         Case::Site => narrow::measure_site(&mut cluster, result),
