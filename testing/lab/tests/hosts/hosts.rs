@@ -71,13 +71,20 @@ impl Hosts {
         Hosts { lab: Lab::new(kind, &plan).expect("the hosts are created"), seen: Vec::new() }
     }
 
-    /// Starts all nodes, and waits until all peers are members and linked.
+    /// Starts all nodes, and waits until all peers are linked and every seed has applied their joins.
     pub(crate) fn start_all(&mut self) {
         let hosts = self;
         (0..hosts.lab.hosts.len()).for_each(|index| hosts.start(index));
         hosts.wait_for("a leader", 0, &hosts.seeds(), |_, e| e.event == "LEADER");
         hosts.wait_for("all to join", 0, &hosts.peers(), |_, e| e.event == "JOINED");
         hosts.wait_for("a link at each peer", 0, &hosts.peers(), |_, e| e.event == "LINK_UP");
+        // A lagging seed would log a join after the test's first mark, where it looks like a new commit.
+        for peer in hosts.peers() {
+            let address = hosts.address(peer).to_string();
+            hosts.wait_for("the join at every seed", 0, &hosts.seeds(), |_, e| {
+                e.event == "REGISTERED" && e.get("peer") == address
+            });
+        }
     }
 
     pub(crate) fn seeds(&self) -> Vec<usize> {
