@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import socket
 import ssl
-from collections.abc import Callable
 from typing import Any
 
-from . import sockets
+from . import sockets, streams
 
 BACKLOG = 4096
 """The connections that the kernel accepts for a paused member. The probes of a long pause exceed asyncio's 100."""
@@ -30,21 +30,22 @@ class Listener:
         cls,
         family: int,
         address: tuple[Any, ...],
-        accept: Callable[[asyncio.StreamReader, asyncio.StreamWriter], None],
+        accept: streams.Accept,
         tls: ssl.SSLContext | None,
         handshake_timeout: float,
     ) -> Listener:
         listening = sockets.listen(family, address)
+        factory = functools.partial(streams.inbound, accept)
         timeout = handshake_timeout if tls else None
         with contextlib.ExitStack() as on_failure:
             on_failure.callback(listening.close)
-            # A cancelled `start_server` that serves would leave the socket registered with the event loop.
-            server = await asyncio.start_server(
-                accept, sock=listening, ssl=tls, ssl_handshake_timeout=timeout, start_serving=False
+            # A cancelled `create_server` that serves would leave the socket registered with the event loop.
+            server = await asyncio.get_running_loop().create_server(
+                factory, sock=listening, ssl=tls, ssl_handshake_timeout=timeout, start_serving=False
             )
             on_failure.callback(server.close)
             await server.start_serving()
-            # The argument of `start_server` would also make asyncio accept this many in one step.
+            # The argument of `create_server` would also make asyncio accept this many in one step.
             listening.listen(BACKLOG)
             on_failure.pop_all()
         return cls(listening, server)

@@ -10,7 +10,7 @@ import ssl
 import time
 from typing import Any, Iterable, Mapping, Optional, Union
 
-from . import progress, seed_list, sockets
+from . import progress, seed_list, sockets, streams
 
 FRAME_BYTES_MAX = 2 << 20
 WAITING_BYTES_MAX = 8 << 20
@@ -139,11 +139,6 @@ def check_forwardable(message: Json) -> None:
     raise ValueError(f"the message has more than {NESTING_MAX} levels of nesting")
 
 
-def _drop_traceback(error: BaseException) -> None:
-    """Breaks the cycle between a stream and its stored error, which would keep an ended connection's buffers."""
-    error.__traceback__ = None
-
-
 class Connection:
     """One connection with a node."""
 
@@ -189,10 +184,13 @@ class Connection:
         async def start() -> Connection:
             nonlocal is_owned
             is_owned = False
-            return cls(*await asyncio.open_connection(sock=connected, ssl=tls, server_hostname=host if tls else None))
+            return cls(*await streams.outbound(connected, tls, host))
 
         try:
             return await asyncio.wait_for(start(), timeout)
+        except OSError as error:
+            # The traceback would keep the stream in a cycle, as `streams` explains.
+            raise error.with_traceback(None)
         finally:
             # A cancellation can precede the start of the transport, which otherwise closes the socket.
             if is_owned:
@@ -244,7 +242,7 @@ class Connection:
         try:
             await asyncio.wait_for(self._writer.drain(), DRAIN_TIME_MAX)
         except (OSError, asyncio.TimeoutError) as error:
-            _drop_traceback(error)
+            streams.drop_traceback(error)
             return False
         return True
 
@@ -274,7 +272,7 @@ class Connection:
             self._is_within_frame = False
         except (OSError, EOFError, ValueError) as error:
             self.has_timed_out = getattr(error, "errno", None) in (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH)
-            _drop_traceback(error)
+            streams.drop_traceback(error)
             return None
         self.heard_at = time.monotonic()
         return None if self.is_closed else payload
@@ -296,5 +294,5 @@ class Connection:
         try:
             await asyncio.wait_for(self._writer.wait_closed(), CLOSE_TIMEOUT)
         except (OSError, asyncio.TimeoutError) as error:
-            _drop_traceback(error)
+            streams.drop_traceback(error)
             self._abort()

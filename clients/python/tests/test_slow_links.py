@@ -348,7 +348,7 @@ class ProbeTest(unittest.TestCase):
             async def connect(*_):
                 return await asyncio.sleep(delays[0], mock.Mock())
 
-            async def handshake(**_):
+            async def handshake(*_):
                 stream = Stream(SlowNetwork(None), lambda _: stream.answer('{"type": "PONG"}'))
                 stream.network.down.delay = delays[2]
                 return await asyncio.sleep(delays[1], (stream.reader, stream))
@@ -358,7 +358,7 @@ class ProbeTest(unittest.TestCase):
             with (
                 mock.patch.object(wire.Connection, "open", open_connection),
                 mock.patch("coterie.sockets.connect", connect),
-                mock.patch("asyncio.open_connection", handshake),
+                mock.patch("coterie.streams.outbound", handshake),
             ):
                 self.assertEqual(await member._lives(NEIGHBOUR), is_alive, delays)
 
