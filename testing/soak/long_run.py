@@ -20,7 +20,7 @@ from verdict import exceeds_limit, judge
 
 # The time in which every history wraps often enough.
 WRAP_SECONDS = 900
-# A seed's memory in use rises for up to 600 s, while its histories fill. The verdict judges growth in the second half.
+# A seed's memory in use rises fastest in the first 600 s. The verdict judges growth in the second half.
 DEFAULT_SECONDS = 1_200
 FORMER_MEMBERS = 10_000
 SAMPLE_INTERVAL = 2

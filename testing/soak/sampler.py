@@ -1,6 +1,7 @@
 """Measures the cluster of the long run."""
 
 import heap
+import raft_log
 import usage
 from churn import Churn
 from full_cluster import LOG_FILE
@@ -71,6 +72,7 @@ class Sampler:
         }
         if node.role == "seed":
             measures["store"] = sum(file.st_size for file in data)
+            measures["log entries"] = raft_log.entries(self._cluster.programs.directory / node.name / "data/log.redb")
             # A seed drops all empty groups at once. That cycle is longer than a window, so only its bound is checked.
             measures["group series"] = sum(name.startswith("coterie_shard_group_") for name in metrics)
             measures["series"] -= measures["group series"]

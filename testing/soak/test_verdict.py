@@ -23,7 +23,7 @@ LEVELS: dict[str, float] = {
 def steady_run() -> list[Sample]:
     totals = {name: 1e9 for history in HISTORIES for name in history.inputs}
     totals |= {"members": 10, "instance bytes": 50_000, "snapshot bytes": MIB}
-    node = LEVELS | {"store": 0, "group series": 0, "event log": 0, "broadcast histories": 1}
+    node = LEVELS | {"store": 0, "log entries": 0, "group series": 0, "event log": 0, "broadcast histories": 1}
     return [
         Sample(seconds, seconds / 900, dict(totals), {"seed": dict(node), "peer": dict(node)})
         for seconds in range(0, 901, 3)
@@ -94,6 +94,14 @@ class GrowthTest(unittest.TestCase):
             found = failures_with("disk", sawtooth(14 * MIB, period), ramp(20 * MIB))
             self.assertEqual(found, ["seed disk still grows"], period)
 
+    def test_store_may_rise_by_four_snapshots(self) -> None:
+        for rise, expected in ((10 * MIB, []), (11 * MIB, ["seed disk still grows"])):
+            samples = steady_run()
+            for sample in samples:
+                sample.totals["snapshot bytes"] = 2.5 * MIB
+                sample.nodes["seed"]["disk"] += rise / 2 * ((sample.seconds > 600) + (sample.seconds > 750))
+            self.assertEqual(failures(samples), expected)
+
     def test_early_peak_hides_no_leak_of_a_store(self) -> None:
         found = failures_with("disk", lambda seconds: 20 * MIB * (seconds < 60), ramp(20 * MIB))
         self.assertEqual(found, ["seed disk still grows"])
@@ -116,6 +124,7 @@ class LimitTest(unittest.TestCase):
         for node, measure, limit in (
             ("seed", "memory", 64 * MIB + 480 * KIB + 1_000_000),
             ("seed", "store", 74 * MIB),
+            ("seed", "log entries", 8_000),
             ("seed", "group series", 1_536),
             ("peer", "memory", 52 * MIB + 40 * KIB + 500_000),
             ("peer", "event log", 130 * MIB),

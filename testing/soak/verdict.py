@@ -9,6 +9,13 @@ BROADCAST_HISTORY_BYTES = 16 * MIB
 # Each of a seed's shard groups has six metrics.
 GROUP_SERIES_MAX = 256 * 6
 
+# A seed keeps 5,000 entries after a snapshot and 1,000 before it. More arrive until it has taken the next one.
+LOG_ENTRIES_MAX = 5_000 + 1_000 + 2_000
+
+# redb rounds a snapshot's space up to a power of two, and keeps two snapshots while it replaces one. Whenever it picks
+# unused space for those, the disk rises although the store's content does not.
+SNAPSHOTS_OF_SLACK = 4
+
 # The share of a workload's operations that may fail. Some do while the seeds change their leader.
 FAILED_SHARE_MAX = 0.1
 
@@ -76,7 +83,7 @@ def show(measure: str, value: float) -> str:
 
 
 def limits(sample: Sample, node: str) -> dict[str, float]:
-    """Returns the bounds of docs/reference/sizing.md. It has none for a Python member."""
+    """Returns the bounds of sizing.md and limits.md in docs/reference. They have none for a Python member."""
     members, instances = sample.totals["members"], sample.totals["instance bytes"]
     # Each of the two files may end with one write beyond its limit.
     event_log = 2 * (LOG_FILE_BYTES + MIB)
@@ -84,6 +91,7 @@ def limits(sample: Sample, node: str) -> dict[str, float]:
         return {
             "memory": 64 * MIB + members * 48 * KIB + 20 * instances,
             "store": 64 * MIB + 10 * sample.totals["snapshot bytes"],
+            "log entries": LOG_ENTRIES_MAX,
             "group series": GROUP_SERIES_MAX,
             "event log": event_log,
         }
@@ -148,13 +156,14 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
                 verdict.failures.append(f"{node} {measure} has too few samples")
                 continue
             first, second, last = (_level(_values(window, node, measure)) for window in windows)
-            tolerance = max(amount, share * first)
+            is_store = measure == "disk" and node.startswith("seed")
+            slack = SNAPSHOTS_OF_SLACK * samples[-1].totals["snapshot bytes"] if is_store else 0
+            tolerance = max(amount, share * first, slack)
             cells = [show(measure, value) for value in (first, second, last, tolerance)]
             verdict.report.append(f"{node:14}{measure:26}" + "".join(f"{cell:>12}" for cell in cells))
             is_steady_rise = last - first > tolerance and min(second - first, last - second) > tolerance / 4
             is_late_jump = last - max(first, second) > 6 * tolerance
             # redb shrinks its file only when the file's end is free. That cycle can be longer than a window.
-            is_store = measure == "disk" and node.startswith("seed")
             is_in_cycle = is_store and _rise_of_peak(samples, node, measure) <= tolerance / 2
             if (is_steady_rise or is_late_jump) and not is_in_cycle:
                 verdict.failures.append(f"{node} {measure} still grows: {', '.join(cells[:3])}")
