@@ -102,6 +102,13 @@ class GrowthTest(unittest.TestCase):
                 sample.nodes["seed"]["disk"] += rise / 2 * ((sample.seconds > 600) + (sample.seconds > 750))
             self.assertEqual(failures(samples), expected)
 
+    def test_leak_of_the_snapshot_fails(self) -> None:
+        for total, expected in ((MIB / 2, []), (2 * MIB, ["the snapshot still grows"])):
+            samples = steady_run()
+            for sample in samples:
+                sample.totals["snapshot bytes"] += ramp(total)(sample.seconds)
+            self.assertEqual(failures(samples), expected)
+
     def test_early_peak_hides_no_leak_of_a_store(self) -> None:
         found = failures_with("disk", lambda seconds: 20 * MIB * (seconds < 60), ramp(20 * MIB))
         self.assertEqual(found, ["seed disk still grows"])

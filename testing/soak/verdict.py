@@ -16,6 +16,9 @@ LOG_ENTRIES_MAX = 5_000 + 1_000 + 2_000
 # unused space for those, the disk rises although the store's content does not.
 SNAPSHOTS_OF_SLACK = 4
 
+# The share by which the snapshot may grow in the last third. The histories with 50,000 entries add about 5%.
+SNAPSHOT_RISE_MAX = 0.2
+
 # The share of a workload's operations that may fail. Some do while the seeds change their leader.
 FAILED_SHARE_MAX = 0.1
 
@@ -83,7 +86,7 @@ def show(measure: str, value: float) -> str:
 
 
 def limits(sample: Sample, node: str) -> dict[str, float]:
-    """Returns the bounds of sizing.md and limits.md in docs/reference. They have none for a Python member."""
+    """Returns the bounds of docs/reference/sizing.md and this run's own. There are none for a Python member."""
     members, instances = sample.totals["members"], sample.totals["instance bytes"]
     # Each of the two files may end with one write beyond its limit.
     event_log = 2 * (LOG_FILE_BYTES + MIB)
@@ -169,6 +172,15 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
                 verdict.failures.append(f"{node} {measure} still grows: {', '.join(cells[:3])}")
 
 
+def _judge_snapshot(samples: list[Sample], verdict: Verdict) -> None:
+    """The store's limit and tolerance grow with the snapshot, so they cannot detect a leak in it."""
+    late = [sample.totals["snapshot bytes"] for sample in samples if sample.progress * 6 > 4]
+    sizes = f"{show('store', late[0])}, {show('store', late[-1])}"
+    verdict.report.append(f"\nThe snapshot at the start and the end of the last third: {sizes}")
+    if late[-1] > late[0] * (1 + SNAPSHOT_RISE_MAX):
+        verdict.failures.append(f"the snapshot still grows: {sizes}")
+
+
 def _judge_wraps(last: Sample, verdict: Verdict) -> None:
     verdict.report.append(f"\n{'History':40}{'wraps':>12}{'needed':>12}")
     for history in HISTORIES:
@@ -196,6 +208,7 @@ def judge(samples: list[Sample]) -> Verdict:
     _judge_limits(samples, verdict)
     if last.progress >= 1:
         _judge_growth(samples, verdict)
+        _judge_snapshot(samples, verdict)
     else:
         verdict.failures.append(f"the run ended early: {last.progress:.0%} of its work in {last.seconds:.0f} s")
     return verdict
