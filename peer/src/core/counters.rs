@@ -64,7 +64,7 @@ coterie_common::counters! {
     SeedsChanged "seeds_changed" "Times that this peer received a newer seed list";
     SessionFramesOutOfPlace "session_frames_out_of_place"
         "Messages from a seed that were ignored because they are not valid on a session";
-    SessionGaps "session_gaps" "Times that this peer found changes missing and requested them";
+    SessionGaps "session_gaps" "Pushes that this peer discarded because changes were missing";
     SuspectRequestsOverLimit "suspect_requests_over_limit"
         "Requests to confirm a suspicion that got no verdict because too many waited for one probe";
     SuspicionsCoolingDown "suspicions_cooling_down"

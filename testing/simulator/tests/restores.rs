@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::host::Host;
+use coterie_simulator::model::latency::Latency;
 use coterie_simulator::plan::Plan;
 use coterie_simulator::plan::fault::Fault;
 use coterie_simulator::plan::injected_bug::InjectedBug;
@@ -64,6 +65,37 @@ fn peer_behind_restored_seeds_detects_the_restore() {
     for bug in [InjectedBug::HistoryIsNotChecked, InjectedBug::ListsAreNotCompared] {
         assert_found(&plan, bug, "restores", "the seeds have");
     }
+}
+
+/// Peer 0 returns to distant seeds while the other peers keep changing their services. Its view lacks their new
+/// incarnations, so it discards every push. It is killed while the changes continue, and must have reset by then.
+#[test]
+fn distant_peer_detects_the_restore_under_steady_changes() {
+    const PEERS: usize = 6;
+    let seeds = (0..3).map(Host::Seed).collect();
+    let mut faults = vec![
+        (6_000, Fault::BackUpSeeds),
+        (13_900, Fault::Partition(seeds, vec![Host::Peer(0)])),
+        (14_000, Fault::RestoreSeeds(100 * MS)),
+        (25_000, Fault::Heal),
+        (29_000, Fault::Kill(Host::Peer(0))),
+    ];
+    faults.extend((0..30).map(|turn| (6_100 + 200 * turn as u64, Fault::SetTags(turn % PEERS))));
+    faults.extend((0..350).map(|turn| {
+        let services = [0b01, 0b11][turn / (PEERS - 1) % 2];
+        (22_000 + 20 * turn as u64, Fault::Advertise(1 + turn % (PEERS - 1), services))
+    }));
+    faults.sort_by_key(|(at, _)| *at);
+    let swarm = Swarm {
+        chaos: 30_000 * MS,
+        latency: Latency::Uniform(50 * MS, 50 * MS),
+        // The seeds must keep peer 0, because a rejoiner finds the rollback in its admission.
+        pause_tolerances: [(0, 20_000 * MS)].into(),
+        ..Swarm::calm(3, PEERS)
+    };
+    let marks = marks(&Plan::new(0, swarm, faults));
+    assert_eq!(marks.get("epoch_resets"), PEERS as u64);
+    assert!(marks.get("session_gaps") > 0, "no peer has discarded a push");
 }
 
 /// Peer 0 reconnects while it leaves, and gets a whole view without the tags that it set after the backup. No list of

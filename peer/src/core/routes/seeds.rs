@@ -102,7 +102,7 @@ impl Peer {
             SessionMessage::CompactChanges { epoch, previous, changes } => {
                 match CompactChange::expand(changes, self.membership.view()) {
                     Some(changes) => self.handle_changes(seed, previous, epoch, changes),
-                    None => self.request_missed_changes(seed),
+                    None => self.discard_push(seed, epoch),
                 }
             }
             SessionMessage::Whole { roster, ended } => {
@@ -262,7 +262,7 @@ impl Peer {
         let known = self.membership.view().epoch;
         if previous > known || (epoch > known && !self.services.expand_pending(seed)) {
             // Applying them out of order could keep a member that ended in the gap.
-            return self.request_missed_changes(seed);
+            return self.discard_push(seed, epoch);
         }
         if epoch > known {
             self.check_cut_off(&changes);
@@ -281,12 +281,11 @@ impl Peer {
         self.handle_view_delta(Some(delta));
     }
 
-    /// Discards a push that does not continue the view, and requests all later changes in full.
-    fn request_missed_changes(&mut self, seed: SeedSlot) {
+    /// Discards a push up to `epoch` that does not continue the view. A poll requests all later changes in full.
+    fn discard_push(&mut self, seed: SeedSlot, epoch: Epoch) {
         self.services.take_pending(seed);
         self.cx.count(Counter::SessionGaps);
-        let request = SessionMessage::ChangesSince(self.membership.view().epoch);
-        self.seeds.send(&mut self.cx, seed, Message::Session(request));
+        self.seeds.record_gap(seed, epoch);
     }
 
     // ---- the view ----

@@ -10,6 +10,7 @@
 mod clusters;
 mod digest_progress;
 mod digests;
+mod gaps;
 mod lease;
 mod reasons;
 mod registration;
@@ -634,7 +635,8 @@ impl SeedSessions {
 
     /// Returns the next deadline for a peer of cluster `own`.
     pub(crate) fn deadline(&self, now: Instant, own: Option<ClusterId>, has_to_register: bool) -> Instant {
-        let sessions = self.slots.deadline(now, self.quorum()).min(self.history.deadline());
+        let requests = self.history.deadline().min(self.gap_deadline());
+        let sessions = self.slots.deadline(now, self.quorum()).min(requests);
         let other = own.and_then(|own| self.other_cluster(now, own));
         let follows = other.map_or(Instant::NEVER, |other| other.from);
         let due = sessions.min(follows).min(self.leases.published().unwrap_or(Instant::NEVER));

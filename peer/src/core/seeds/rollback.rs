@@ -89,6 +89,8 @@ pub(super) struct HistoryCheck {
     before_read: PartEpochs,
     /// The number of digests that this check may still request in place of the list.
     digests_left: u32,
+    /// Whether a digest is unlikely to match. This outlasts the session, so that a repeated check needs one request less.
+    needs_list: bool,
     /// No check starts before this time.
     not_before: Instant,
     /// When this peer was last admitted.
@@ -156,6 +158,15 @@ impl HistoryCheck {
         {
             *until = time.max(*until);
         }
+    }
+
+    /// Makes the check request the list, which the peer can compare at any epoch.
+    pub(super) fn skip_digests(&mut self) {
+        self.needs_list = true;
+    }
+
+    fn may_request_digest(&self) -> bool {
+        self.digests_left > 0 && !self.needs_list
     }
 
     fn retry(&mut self, now: Instant) {
@@ -241,6 +252,7 @@ impl SeedSessions {
     ) {
         let Some(own) = own.filter(|_| !self.open().any(|seed| self.is_verified(seed))) else {
             self.history.step = Step::Idle;
+            self.history.needs_list = false;
             return;
         };
         let ready = self.introduced().find(|seed| self.slots.get(*seed).is_ready);
@@ -262,7 +274,7 @@ impl SeedSessions {
                 self.history.digests_left = DIGESTS_MAX;
             }
             (Step::ListDue { seed, .. }, _)
-                if self.history.digests_left > 0 && self.version_of(seed) >= Version::SEVENTH =>
+                if self.history.may_request_digest() && self.version_of(seed) >= Version::SEVENTH =>
             {
                 self.history.digests_left -= 1;
                 self.send(
@@ -361,7 +373,7 @@ impl SeedSessions {
         if digest.matches(view, catalog) {
             self.slots.get_mut(from).is_verified = true;
         } else if digest.epoch == view.epoch {
-            self.history.digests_left = 0;
+            self.history.skip_digests();
             self.history.step = Step::ListDue { seed: from, at: cx.now };
         } else {
             let at = cx.now + RETRY_AFTER + list_delay(cx, view.len());

@@ -9,6 +9,7 @@ use coterie_common::message::ClusterId;
 use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
 
 use super::digest_progress::DigestProgress;
+use super::gaps::GapRequests;
 
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).
@@ -86,6 +87,8 @@ pub(super) struct Slot {
     pub(super) sent_warnings: Vec<String>,
     /// The progress of digest reports on this session.
     pub(super) digests: DigestProgress,
+    /// The requests for pushes that this peer has discarded on this session.
+    pub(super) gaps: GapRequests,
     /// Whether the seed's last `PONG` on this session was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known, on this session, to have the history of this peer's view.
@@ -118,6 +121,7 @@ impl Slot {
             sent_health_score: LocalHealth::HEALTHY,
             sent_warnings: Vec::new(),
             digests: DigestProgress::default(),
+            gaps: GapRequests::default(),
             is_ready: false,
             is_verified: false,
             names_unverified_incarnation: false,
@@ -182,6 +186,7 @@ impl Slot {
         self.sent_health_score = LocalHealth::HEALTHY;
         self.sent_warnings.clear();
         self.digests = DigestProgress::default();
+        self.gaps = GapRequests::default();
         self.is_ready = false;
         self.is_verified = false;
         self.names_unverified_incarnation = false;

@@ -249,6 +249,13 @@ fn rejoiner_with_few_views_per_second() {
     run_pinned("rejoiner_with_few_views_per_second");
 }
 
+/// A session may request two views per second. Each history check opened a session and requested the digest, so the seed
+/// closed the session at the request for the list.
+#[test]
+fn rollback_is_found_with_few_views_per_second() {
+    assert_passes_with_reset("rollback_is_found_with_few_views_per_second");
+}
+
 /// A joiner notices a restore and keeps its sessions. Its initial list lacks the seeds that it needs for a lease.
 #[test]
 fn joiner_keeps_the_added_seeds_over_a_restore() {
