@@ -183,6 +183,17 @@ class ApiServer(ExitStack):
         assert status in (200, 404), found
         return found if status == 200 else None
 
+    def delete_pods(self, namespace, *names):
+        """Deletes pods and waits until they are gone. kubectl 1.34 can wait forever for a pod that was replaced."""
+
+        def uids():
+            pods = self.request("GET", f"/api/v1/namespaces/{namespace}/pods")[1]["items"]
+            return {pod["metadata"]["uid"] for pod in pods if pod["metadata"]["name"] in names}
+
+        deleted = uids()
+        self.kubectl("delete", "pod", "-n", namespace, "--wait=false", *names)
+        wait_until(f"the end of {', '.join(names)}", lambda: not deleted & uids())
+
     def wait_for_rollout(self, namespace):
         arguments = ["rollout", "status", "-n", namespace, "statefulset/coterie", f"--timeout={LONG_SECONDS}s"]
         self.kubectl(*arguments, timeout=2 * LONG_SECONDS)

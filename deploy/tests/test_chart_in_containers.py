@@ -116,7 +116,7 @@ def test_insecure_cluster_survives_new_addresses(image):
         run("docker", "stop", "--time=30", *[seed.docker_name for seed in old])
         assert [seed.state()["ExitCode"] for seed in old] == [0, 0, 0]
         assert all(pods[name].passes("livenessProbe") for name in peers)
-        api.kubectl("delete", "pod", "-n", "coterie", *SEEDS)
+        api.delete_pods("coterie", *SEEDS)
         wait_until("the new pods", lambda: all(name in pods.running for name in SEEDS))
         assert not {seed.address for seed in old} & {pods[name].address for name in SEEDS}
         api.wait_for_rollout("coterie")

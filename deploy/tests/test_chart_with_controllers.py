@@ -204,7 +204,7 @@ def test_forced_upgrade_repairs_the_seed_that_is_down(pods):
     release.wait_for_denial("coterie-2")
     # Helm reuses the value, but it does not force another upgrade.
     assert "forceRevision=3" in release.upgrade("image.tag=newer", check=False).stderr
-    release.kubectl("delete", "pod", "coterie-0")
+    pods.api.delete_pods(release.namespace, "coterie-0")
     release.bring_up("coterie-0")
     assert release.settle().stopped() == ["coterie-0", "coterie-2", "coterie-1"]
     release.assert_one_down_at_a_time()
@@ -216,7 +216,7 @@ def test_wrong_image_can_be_corrected(pods):
     wait_until("the last pod", lambda: last in pods.start_times)
     release.upgrade("image.tag=first")
     wait_until("the first restart", release.stopped)
-    release.kubectl("delete", "pod", "coterie-0", "coterie-1")
+    pods.api.delete_pods(release.namespace, "coterie-0", "coterie-1")
     release.settle()
     pods.stops.clear()
 
