@@ -35,7 +35,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: registry.example.com/coterie:0.4.0
+              image: registry.example.com/coterie:0.5.0
               args:
                 - backup
                 - save

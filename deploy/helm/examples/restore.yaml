@@ -33,7 +33,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: registry.example.com/coterie:0.4.0
+          image: registry.example.com/coterie:0.5.0
           args:
             - backup
             - restore

@@ -33,7 +33,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.4.0
+          image: registry.example.com/coterie:0.5.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
@@ -109,7 +109,7 @@ spec:
       initContainers:
         - name: peer
           restartPolicy: Always
-          image: registry.example.com/coterie:0.4.0
+          image: registry.example.com/coterie:0.5.0
           args: [peer, $(POD_IP), "6001"]
           env:
             - name: POD_IP
