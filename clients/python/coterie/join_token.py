@@ -1,6 +1,6 @@
 """A member's join token: reads its file again, and presents a new token so that it readmits the member's address.
 
-The Rust twin is `peer/src/core/token.rs`.
+The Rust twin is `peer/src/core/token/mod.rs`.
 """
 
 from __future__ import annotations

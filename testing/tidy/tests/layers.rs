@@ -222,3 +222,11 @@ fn shipped_crates_exclude_simulator_and_lab() {
         }
     }
 }
+
+#[test]
+fn module_with_children_is_a_mod_file() {
+    let mut files = sources(&root());
+    files.retain(|file| file.with_extension("").is_dir() && !sources(&file.with_extension("")).is_empty());
+    let names: Vec<_> = files.iter().map(|file| relative_path(file)).collect();
+    assert!(names.is_empty(), "move each into its directory as mod.rs: {names:?}");
+}

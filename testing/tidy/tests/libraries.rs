@@ -116,10 +116,10 @@ fn simulation_cfg_stays_in_known_files() {
         "common/src/net/transport/icmp.rs",
         "common/src/net/transport/tcp.rs",
         "peer/src/tokio_shell/mod.rs",
-        "peer/src/tokio_shell/node.rs",
+        "peer/src/tokio_shell/node/mod.rs",
         "seed/src/raft/runtime.rs",
         "seed/src/tokio_shell/mod.rs",
-        "seed/src/tokio_shell/node.rs",
+        "seed/src/tokio_shell/node/mod.rs",
     ];
     let sources = sources_of(&["common/src", "peer/src", "seed/src"]).into_iter();
     let mut found: Vec<PathBuf> =

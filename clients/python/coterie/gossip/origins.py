@@ -1,6 +1,6 @@
 """The table of origins: which have changed, which wait for a repair, and when they expire.
 
-The Rust twin is `peer/src/core/gossip/origins.rs`. Both run `peer/tests/conformance/broadcasts.txt`.
+The Rust twin is `peer/src/core/gossip/origins/mod.rs`. Both run `peer/tests/conformance/broadcasts.txt`.
 """
 
 from __future__ import annotations
