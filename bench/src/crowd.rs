@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::{Clock, sleep_thread, wall};
+use coterie_common::base::clock::{Clock, sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_common::{Address, Instant, Role, Timestamp};
 use rand::seq::IndexedRandom;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Role;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::platform::lower_thread_priority;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::{Clock, entropy};
-use coterie_common::message::{Joiner, Registration, SessionMessage};
+use coterie_common::base::clock::{Clock, entropy};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Failure, Identity, Stream};
+use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
 use coterie_common::{Address, Message, Role, RunId, Wire};
 use tokio::time::timeout;
 

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 
 use super::held_process::{ANSWER_TIMEOUT, HeldProcess, Pages};
 

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::{Clock, sleep_thread};
-use coterie_common::limits::ABSENCE_GRACE;
+use coterie_common::base::clock::{Clock, sleep_thread};
+use coterie_common::base::limits::ABSENCE_GRACE;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Incarnation, Instant};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::{self as peer, Handle, PeerEvent};

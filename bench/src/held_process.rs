@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Instant;
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
 use coterie_local_cluster::process::DIES_WITH;
 

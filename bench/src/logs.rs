@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::{Address, Instant};
 
 use coterie_local_cluster::LogEvent;

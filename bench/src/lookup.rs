@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use coterie_common::Timestamp;
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::base::clock::{sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_integrations::dns::{service_ports, service_query};
 

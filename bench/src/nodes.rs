@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Role};
 use coterie_local_cluster::{Cluster, Directory, Layout};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use coterie_common::codec::{decode, encode};
-use coterie_common::message::{
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::message::{
     BallotId, ClusterId, Joiner, LinkMessage, Registration, Roster, Rumor, RumorId, SeedId, SeedRecord,
     SessionMessage, Subject, Vote,
 };

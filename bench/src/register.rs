@@ -15,13 +15,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::Clock;
-use coterie_common::message::{Answer, Joiner};
+use coterie_common::base::clock::Clock;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::{EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{Answer, Joiner};
 use coterie_common::{Address, Instant, RunId};
 use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Address;
-use coterie_common::clock::Clock;
-use coterie_common::message::SeedStatus;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::SeedStatus;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 

@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::Clock;
-use coterie_common::message::{Joiner, Registration, SessionMessage};
+use coterie_common::base::clock::Clock;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
+use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
 use coterie_common::{Address, Message, RunId, Wire};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, sleep, timeout};
@@ -302,8 +302,8 @@ async fn send_pings(outboxes: Vec<Outbox>, me: Address) {
 mod tests {
     use std::sync::Arc;
 
-    use coterie_common::codec::encode;
-    use coterie_common::message::{CloseReason, Roster};
+    use coterie_common::wire::codec::encode;
+    use coterie_common::wire::message::{CloseReason, Roster};
     use coterie_common::{Epoch, Incarnation, Member, MemberId, Tags};
     use tokio::io::AsyncWriteExt;
     use tokio::net::{TcpListener, TcpStream};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
-use coterie_common::shards::Shards;
+use coterie_common::state::rendezvous::Shards;
 use coterie_common::{Address, Epoch, Incarnation, Instant, Member, MemberId, RunId, View, Wire};
 
 use super::{Results, ResultsArgs, Series};

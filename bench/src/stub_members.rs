@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::CloseReason;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
+use coterie_common::wire::message::CloseReason;
 use coterie_common::{Address, Instant, Message, Tags};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep_until, timeout};

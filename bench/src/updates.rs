@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use clap::ValueEnum;
-use coterie_common::message::{
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::message::{
     BallotId, ClusterId, Joiner, OwnAction, OwnRequest, SeedId, SeedRecord, Subject, TagUpdate, Vote,
 };
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::Candidacy;
 use coterie_common::{
     Address, Advertisement, CampaignUpdate, Finding, Incarnation, MemberId, Pattern, Restriction, Rights,
     Scope, SecretKey, Service, ServiceInstance, ServiceUpdate, Tags, Timestamp, Token, Version,

@@ -1,8 +1,8 @@
 //! `coterie seed-add`, `seed-remove` and `seed-replace`.
 
 use coterie_common::RejectReason;
-use coterie_common::message::{SeedChange, SessionMessage};
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::wire::message::{SeedChange, SessionMessage};
 
 use crate::seed_client::{AnySeed, Attempts, print, wait_for_change};
 use crate::tokens::advice::before_seed_removal;

@@ -8,11 +8,11 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use coterie_bench::{BenchArgs, Tool, ToolArgs};
 use coterie_common::PublicKey;
-use coterie_common::message::SeedChange;
+use coterie_common::identity::seed_list::canonical;
 use coterie_common::net::Failure;
 use coterie_common::net::options::parse_duration;
 use coterie_common::net::process::{block_on, exit};
-use coterie_common::seed_list::canonical;
+use coterie_common::wire::message::SeedChange;
 use coterie_peer::tokio_shell::PeerArgs;
 use coterie_seed::tokio_shell::SeedArgs;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
-use coterie_common::election::{InvalidName, check_name};
-use coterie_common::message::{Failures, SeedStatus, SessionMessage};
+use coterie_common::health::wording::mark;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::wording::mark;
+use coterie_common::state::election::{InvalidName, check_name};
+use coterie_common::wire::message::{Failures, SeedStatus, SessionMessage};
 use coterie_common::{Campaign, Leaders, MemberId, Version, View, format_tags};
 use coterie_integrations::{ElectionJson, ElectionsJson, elections_unsupported};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{Cause, Evidence, Stages};
+use coterie_common::wire::message::{Cause, Evidence, Stages};
 use coterie_common::{Finding, Timestamp};
 
 /// Converts the timestamps of a death to microseconds since its first step.
@@ -139,7 +139,7 @@ pub(crate) fn remarks(evidence: &Evidence, tolerance: Option<Duration>) -> Vec<S
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{BallotId, Cause, JurorVote, SeedFinding};
+    use coterie_common::wire::message::{BallotId, Cause, JurorVote, SeedFinding};
     use coterie_common::{Epoch, Finding, HostEvidence, Incarnation, MemberId};
 
     use super::*;

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::str::FromStr;
 
 use clap::ValueEnum;
-use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Ended, Ending, Incarnation};
 use coterie_integrations::{EvidenceJson, query_confirmation_times};
 

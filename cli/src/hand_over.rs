@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
+use coterie_common::health::wording::counted;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
-use coterie_common::shard_group::GroupSummary;
-use coterie_common::wording::counted;
+use coterie_common::state::shard_group::GroupSummary;
 use coterie_common::{Backoff, Instant, MemberId};
 use tokio::time::sleep;
 

@@ -1,11 +1,11 @@
 //! The options of `coterie explain` that show the seeds' history of events.
 
 use clap::Args;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::history::{HistoryQuery, HistorySubject};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Timestamp, check_catalog_name, election, shard_group};
+use coterie_common::{Timestamp, check_catalog_name, state::election, state::shard_group};
 use coterie_integrations::{HistoryJson, history_unsupported, parse_time};
 
 use crate::member_name::{find_dead_member, resolve_member};

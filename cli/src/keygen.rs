@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use coterie_common::identity::seed_list::set_keys;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, rotate_key};
 use coterie_common::net::options::find_seed_list;
 use coterie_common::net::platform::{Readers, replace_file};
 use coterie_common::net::seed_source::read_bounded;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::seed_list::set_keys;
 
 use crate::seed_client::print;
 

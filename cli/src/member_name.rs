@@ -1,10 +1,10 @@
 //! Finds the member that a word on the command line stands for.
 
-use coterie_common::message::SessionMessage;
+use coterie_common::identity::seed_list::{parse_host, parse_port, split_host_port};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::resolve::resolve_all;
-use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Ending, MemberId, Tags};
 
 use crate::seed_client::{AnySeed, find_member};

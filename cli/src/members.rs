@@ -1,10 +1,10 @@
 //! `coterie members`: lists the members as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
-use coterie_common::log_event::{Value, quoted};
-use coterie_common::message::Roster;
+use coterie_common::base::log_event::{Value, quoted};
+use coterie_common::health::wording::mark;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::wording::mark;
+use coterie_common::wire::message::Roster;
 use coterie_common::{Member, MemberId, Tags, format_tags};
 use coterie_integrations::{BuildJson, DrainJson, MemberJson, NodeBuild};
 use coterie_peer::tokio_shell::parse_tag;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::check::check;
 use coterie_common::net::{Failure, Identity};
 use tokio::task::JoinSet;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie_common::limits::{ADDRESS_BAR_TIME, LEASE_RANGE, REGISTRATION_TIME_MAX};
-use coterie_common::message::{Revoked, SessionMessage};
+use coterie_common::base::limits::{ADDRESS_BAR_TIME, LEASE_RANGE, REGISTRATION_TIME_MAX};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure, diagnostics};
+use coterie_common::wire::message::{Revoked, SessionMessage};
 use coterie_common::{MemberId, RejectReason, Rejection, Version};
 
 use crate::seed_client::{AnySeed, find_member, print};

@@ -1,8 +1,8 @@
 //! `coterie rtt`: measures the round-trip time between two members.
 
-use coterie_common::message::LinkMessage;
 use coterie_common::net::request::request_node;
 use coterie_common::net::{Authenticator, Failure, Identity};
+use coterie_common::wire::message::LinkMessage;
 use coterie_common::{Address, Member, Message, Wire};
 
 use crate::member_name::resolve_member;

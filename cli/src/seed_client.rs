@@ -10,8 +10,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::{Credentials, Roster, SeedStatus, SessionMessage};
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::health::problems::ProblemList;
+use coterie_common::health::wording::UNCONFIRMED;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::options::parse_target;
@@ -19,9 +21,7 @@ use coterie_common::net::problems::fetch_problems;
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::LastToken;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::problems::ProblemList;
-use coterie_common::seed_list::SeedList;
-use coterie_common::wording::UNCONFIRMED;
+use coterie_common::wire::message::{Credentials, Roster, SeedStatus, SessionMessage};
 use coterie_common::{Address, Member, Rejection, SeedKey, Token};
 use tokio::time::timeout;
 
@@ -281,7 +281,7 @@ pub(crate) fn no_seed() -> Failure {
 
 /// Writes a line to stdout. Returns `false` if the pipe is closed, which is not an error.
 pub(crate) fn print(line: &str) -> Result<bool, Failure> {
-    match writeln!(io::stdout(), "{}", coterie_common::log_event::escape_controls_in_lines(line)) {
+    match writeln!(io::stdout(), "{}", coterie_common::base::log_event::escape_controls_in_lines(line)) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error.into()),

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use coterie_common::SeedKey;
+use coterie_common::identity::seed_list::{SeedList, split_host_port};
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
-use coterie_common::seed_list::{SeedList, split_host_port};
 
 /// Returns the key of the seed `name`. Falls back to the key of another seed in `list`, which allows reads only.
 ///

@@ -1,10 +1,10 @@
 //! `coterie status --format seed-list`: prints the seeds and keys that the log has, as a seed list file.
 
 use coterie_common::Version;
-use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::identity::seed_list::split_host_port;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::seed_list::split_host_port;
+use coterie_common::wire::message::{SeedStatus, SessionMessage};
 
 use crate::seed_client::{print, staleness_warning};
 

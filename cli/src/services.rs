@@ -1,7 +1,7 @@
 //! `coterie services`: lists the instances of services as a table, JSON or CSV.
 
 use clap::{Args, ValueEnum};
-use coterie_common::log_event::{Value, quoted};
+use coterie_common::base::log_event::{Value, quoted};
 use coterie_common::net::{Failure, diagnostics};
 use coterie_common::{Endpoint, Health, MemberId, Version, View, check_catalog_name, format_tags};
 use coterie_integrations::ServicesJson;

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
-use coterie_common::message::{Failures, SessionMessage};
+use coterie_common::health::problems::GroupState;
+use coterie_common::health::wording::mark;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::problems::GroupState;
-use coterie_common::record::{Topic, TopicContent, TopicState};
-use coterie_common::shard_group::{CandidateSummary, GroupSummary, Owner, ShardTable, check_group_name};
-use coterie_common::wording::mark;
+use coterie_common::state::record::{Topic, TopicContent, TopicState};
+use coterie_common::state::shard_group::{
+    CandidateSummary, GroupSummary, Owner, ShardTable, check_group_name,
+};
+use coterie_common::wire::message::{Failures, SessionMessage};
 use coterie_common::{MemberId, View};
 use coterie_integrations::{
     ShardGroupJson, ShardGroupsJson, ShardOwnersJson, ShardSelection, shard_groups_unsupported,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use coterie_common::message::{Capacity, ClusterId, SeedStatus};
+use coterie_common::health::problems::GroupState;
+use coterie_common::health::problems::{ElectionState, Workload};
 use coterie_common::net::Failure;
 use coterie_common::net::problems::request_problems;
-use coterie_common::problems::GroupState;
-use coterie_common::problems::{ElectionState, Workload};
+use coterie_common::wire::message::{Capacity, ClusterId, SeedStatus};
 use coterie_integrations::{BuildJson, NodeBuild, VersionSurvey, standard_metric_name};
 use coterie_seed::core::Counter;
 use serde_json::{Value, json};

@@ -3,14 +3,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, wall};
-use coterie_common::message::{Roster, SeedStatus};
+use coterie_common::base::clock::{Clock, wall};
+use coterie_common::health::problems::{ProblemList, Workload, kinds};
+use coterie_common::health::wording::{UNCONFIRMED, describe_unreachable, mark};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::problems::fetch_problems;
 use coterie_common::net::process::stop_signal;
-use coterie_common::problems::{ProblemList, Workload, kinds};
-use coterie_common::wording::{UNCONFIRMED, describe_unreachable, mark};
+use coterie_common::wire::message::{Roster, SeedStatus};
 use coterie_common::{Instant, format_tags};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

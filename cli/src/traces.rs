@@ -1,7 +1,7 @@
 //! Exports the evidence of a death to trace viewers.
 
 use coterie_common::Timestamp;
-use coterie_common::message::{Evidence, Stages};
+use coterie_common::wire::message::{Evidence, Stages};
 use serde_json::{Value, json};
 
 use crate::evidence::DeathClock;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::message::{ClusterId, SeedStatus, SessionMessage};
 use coterie_common::net::observer::ANSWER_TIME_MAX;
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::record::cluster_too_old;
+use coterie_common::state::record::cluster_too_old;
+use coterie_common::wire::message::{ClusterId, SeedStatus, SessionMessage};
 use coterie_common::{Build, Member, RejectReason, Version};
 use coterie_integrations::{NodeBuild, SurveyScope, VersionSurvey};
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::{ClusterId, SessionMessage};
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer, PING_EVERY};
 use coterie_common::net::process::stop_signal;
-use coterie_common::rollback::went_back;
+use coterie_common::state::rollback::went_back;
+use coterie_common::wire::message::{ClusterId, SessionMessage};
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, View};
 use tokio::time::{sleep, timeout_at};
 

@@ -1,118 +1,103 @@
 //! The types, wire formats, limits and networking that seeds and peers share.
 //!
-//! The crate has two halves:
+//! The modules form layers, listed here from the lowest:
 //!
-//! - The top-level modules hold identities, views, messages, codecs, keys, limits and small state machines. They do no
-//!   I/O, so the deterministic cores can use them.
-//! - `net` holds sockets, TLS and process setup: connections, probes, authentication, the event log, command-line
-//!   options and signals. Only the shells and tools use it.
+//! 1. [`base`]: addresses, time, limits, versions and encodings.
+//! 2. [`identity`]: members, seeds, clusters and their keys.
+//! 3. [`detection`]: probes, round trips and timeouts.
+//! 4. [`state`]: views, services, elections and shard groups.
+//! 5. [`access`]: tokens and scopes.
+//! 6. [`wire`]: the messages and their encodings.
+//! 7. [`health`]: warnings, problems and metrics.
+//! 8. `net`: sockets, TLS, the event log, command-line options and signals. Only the shells and tools use it.
 //!
-//! Everything that touches the operating system, including the system clock in `clock`, requires the `net` feature.
+//! Only `net` does I/O, so the deterministic cores can use the others. Everything that touches the operating system,
+//! including the system clock in `base::clock`, requires the `net` feature.
 
-pub mod address;
-pub mod backoff;
-mod binary;
-pub mod budget;
-pub mod clock;
-mod cluster_id;
-pub mod codec;
-pub mod compression;
-pub mod confirmed;
-mod counters;
-pub mod denials;
-pub mod election;
-pub mod extensions;
-pub mod finding;
-pub mod fragment;
-pub mod frame;
-pub mod histogram;
-pub mod json;
-pub mod key;
-pub mod key_change;
-pub mod knob;
-pub mod limits;
-pub mod local_health;
-pub mod log_event;
-pub mod majority;
-pub mod member;
-pub mod message;
-#[cfg(feature = "net")]
-pub mod metric;
+pub mod access;
+pub mod base;
+pub mod detection;
+pub mod health;
+pub mod identity;
 #[cfg(feature = "net")]
 pub mod net;
-pub mod network;
-pub mod probe;
-pub mod probe_table;
-pub mod problems;
-pub mod proof;
-pub mod record;
-pub mod rejection;
-pub mod rejoin;
-pub mod rng;
-pub mod rollback;
-pub mod round_trip;
-pub mod scope;
-pub mod seed_list;
-pub mod service;
-pub mod shard_group;
-pub mod shards;
-pub mod short_line;
-pub mod timeouts;
-pub mod token;
-pub mod transfer;
-pub mod version;
-pub mod view;
-pub mod warnings;
-pub mod wording;
+pub mod state;
+pub mod wire;
 
 // Linking this crate resets the state that the unit tests inherit.
 #[cfg(test)]
 use coterie_test_support as _;
 
-/// The earlier name of [`timeouts`].
-#[deprecated = "use `timeouts`"]
+/// The earlier name of [`detection::timeouts`].
+#[deprecated = "use `detection::timeouts`"]
 pub mod patience {
-    pub use crate::timeouts::{DEFAULT, RANGE, Timeouts as Patience};
+    pub use crate::detection::timeouts::{DEFAULT, RANGE, Timeouts as Patience};
 }
 
 /// The earlier name of [`Timeouts`].
 #[deprecated = "use `Timeouts`"]
 pub type Patience = Timeouts;
 
-pub use address::Address;
-pub use backoff::Backoff;
-pub use budget::Allowance;
-pub use clock::{Instant, Timestamp, WallClock};
-pub use confirmed::ConfirmedDeaths;
-pub use election::{Campaign, CampaignUpdate, KnownLeaders, Leaders};
-pub use extensions::Extensions;
-pub use finding::{Certainty, Finding, HostEvidence};
-pub use histogram::Histogram;
-pub use key::{PublicKey, SecretKey, Signature};
-pub use key_change::{KeyChange, SeedKey};
-pub use local_health::LocalHealth;
-pub use log_event::{EventLine, Role, Value};
-pub use majority::majority;
+pub use access::scope::{Amounts, Pattern, Quota, Scope};
+pub use access::token::{OperatorRights, Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};
+pub use base::address::Address;
+pub use base::backoff::Backoff;
+pub use base::clock::{Instant, Timestamp, WallClock};
+pub use base::extensions::Extensions;
+pub use base::histogram::Histogram;
+pub use base::log_event::{EventLine, Role, Value};
+pub use base::majority::majority;
+pub use base::rng::SeededRng;
+pub use base::version::{Build, Version, VersionRange};
+pub use detection::budget::Allowance;
+pub use detection::confirmed::ConfirmedDeaths;
+pub use detection::finding::{Certainty, Finding, HostEvidence};
+pub use detection::local_health::LocalHealth;
+pub use detection::probe::{Effort, PROBE_CONNECTIONS, PendingProbe, ProbeOrder, ProbeTarget};
+pub use detection::probe_table::{ProbeTable, RunningProbe};
+pub use detection::timeouts::{ProbeConditions, Timeouts};
+pub use health::warnings::Warnings;
+pub use identity::key::{PublicKey, SecretKey, Signature};
+pub use identity::key_change::{KeyChange, SeedKey};
 /// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
-pub use member::RunId as Life;
-pub use member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
-pub use message::Message;
-pub use message::history;
-pub use probe::{Effort, PROBE_CONNECTIONS, PendingProbe, ProbeOrder, ProbeTarget};
-pub use probe_table::{ProbeTable, RunningProbe};
-pub use proof::Proof;
-pub use rejection::{RejectReason, Rejection};
-pub use rng::SeededRng;
-pub use scope::{Amounts, Pattern, Quota, Scope};
-pub use service::{
+pub use identity::member::RunId as Life;
+pub use identity::member::{Epoch, Incarnation, Member, MemberId, RunId, Tags, Wire, format_tags, tag_bytes};
+pub use identity::proof::Proof;
+pub use state::election::{Campaign, CampaignUpdate, KnownLeaders, Leaders};
+pub use state::rejection::{RejectReason, Rejection};
+pub use state::service::{
     Advertisement, Availability, Catalog, CatalogUpdate, ConsulFields, Endpoint, Health, HealthReasons,
     Instance, InstanceChanges, InvalidServiceName, MemberInstanceChanges, MemberInstances, PendingCatalog,
     Service, ServiceError, ServiceInstance, ServiceUpdate, TaggedAddress, check_catalog_name,
     check_instance_totals, check_instances, check_service_name, differing_ids, differing_instances,
     find_instance, health_reason,
 };
-pub use timeouts::{ProbeConditions, Timeouts};
-pub use token::{OperatorRights, Restriction, Rights, Token, TokenId, TokenRenewals, TokenSummary};
-pub use version::{Build, Version, VersionRange};
-pub use view::{Change, Ended, Ending, Event, Past, Tally, View};
-pub use warnings::Warnings;
+pub use state::view::{Change, Ended, Ending, Event, Past, Tally, View};
+pub use wire::message::Message;
+pub use wire::message::history;
+
+// The paths of 0.4.0 and earlier, for programs that were written against them. This workspace does not use them.
+#[doc(hidden)]
+pub use access::{denials, scope, token};
+#[doc(hidden)]
+pub use base::{
+    address, backoff, clock, extensions, histogram, knob, limits, log_event, majority, rng, short_line,
+    version,
+};
+#[doc(hidden)]
+pub use detection::{
+    budget, confirmed, finding, local_health, presets as network, probe, probe_table, round_trip, timeouts,
+};
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub use health::metric;
+#[doc(hidden)]
+pub use health::{problems, warnings, wording};
+#[doc(hidden)]
+pub use identity::{key, key_change, member, proof, seed_list};
+#[doc(hidden)]
+pub use state::{
+    election, record, rejection, rejoin, rendezvous as shards, rollback, service, shard_group, view,
+};
+#[doc(hidden)]
+pub use wire::{codec, compression, fragment, frame, json, message, transfer};

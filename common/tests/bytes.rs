@@ -9,13 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::codec::{self, Decoded};
 use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, Gap, HistoryEvent, HistoryMessage, HistoryPart,
     HistoryQuery, HistorySubject, InstanceChange, InstanceEvent, MemberEvent, Moment, ShardsChange,
     UpdateKind,
 };
-use coterie_common::message::{
+use coterie_common::state::record::{
+    Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
+};
+use coterie_common::state::shard_group::{
+    Candidacy, CandidateId, CandidateSummary, FailingCandidacies, Grant, GroupSummary, ShardChanges,
+};
+use coterie_common::wire::codec::{self, Decoded};
+use coterie_common::wire::message::{
     Answer, BallotId, Capacity, Cause, CloseReason, ClusterId, CompactChange, ContentDigest, Credentials,
     DeathProposal, DeathReport, DirectoryState, Evidence, Expired, Failures, ForwardedRequest, GroupFailures,
     Head, History, Joiner, JurorVote, Lapse, LapseProposal, Lease, LinkMessage, Links, LogHello, LogMessage,
@@ -25,12 +31,6 @@ use coterie_common::message::{
     RumorId, SeedChange, SeedFinding, SeedHello, SeedId, SeedMetrics, SeedRecord, SeedStatus, SessionMessage,
     SharedRoster, SilenceMessage, SoftState, Span, Stages, StateMessage, Subject, SyncMessage, TagUpdate,
     TransferMessage, ViewDigest, Vote, VoteReply,
-};
-use coterie_common::record::{
-    Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
-};
-use coterie_common::shard_group::{
-    Candidacy, CandidateId, CandidateSummary, FailingCandidacies, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::{
     Address, Advertisement, Amounts, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change,
@@ -895,7 +895,7 @@ fn silence_messages_keep_their_bytes() {
 }
 
 fn operator_messages() -> [Message; 6] {
-    use coterie_common::message::{
+    use coterie_common::wire::message::{
         ChangeMessage, DrainCause, MonitorMessage, Note, OperatorMessage, ProblemMessage,
     };
     let member = MemberId { address: at(1), incarnation: Incarnation(3) };
@@ -943,7 +943,7 @@ fn state_messages_keep_their_bytes() {
 
 /// Returns the nested kinds of version 7 that the tests above lack, with a value in every field.
 fn seventh_version() -> Vec<Message> {
-    use coterie_common::message::{
+    use coterie_common::wire::message::{
         Affected, ChangeMessage, ChangeRequest, DrainCause, MonitorMessage, OperatorMessage, Permit,
         PermitSubject, Problem, ProblemList, ProblemMessage, SeedReport, Severity,
     };
@@ -1036,7 +1036,7 @@ fn seventh_version_matches_recorded_bytes() {
 #[test]
 fn recorded_compressed_payload_expands() {
     let payload = Bytes::from_static(b"\xfd\x00\x00\x00\x0e\x02ab\x4b\x4e\x49\x4d\x86\x21\x00");
-    assert_eq!(coterie_common::compression::expand(payload).unwrap(), &b"abcdecdecdecde"[..]);
+    assert_eq!(coterie_common::wire::compression::expand(payload).unwrap(), &b"abcdecdecdecde"[..]);
 }
 
 #[test]

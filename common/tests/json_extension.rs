@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::codec::{Decoded, decode, encode, encode_extended, to_bytes};
-use coterie_common::frame::Frames;
-use coterie_common::limits::{GROUP_SHARDS_MAX, MEMBERS_MAX, TAG_BYTES_MAX};
-use coterie_common::log_event::hex;
-use coterie_common::message::{
+use coterie_common::base::limits::{GROUP_SHARDS_MAX, MEMBERS_MAX, TAG_BYTES_MAX};
+use coterie_common::base::log_event::hex;
+use coterie_common::state::record::{RecordAnswer, RecordKind, Topic, TopicChanges, TopicUpdate};
+use coterie_common::state::shard_group::{CandidateId, Grant, ShardChanges};
+use coterie_common::wire::codec::{Decoded, decode, encode, encode_extended, to_bytes};
+use coterie_common::wire::frame::Frames;
+use coterie_common::wire::message::{
     Cause, CloseReason, ClusterId, ContentDigest, Lease, OwnRequest, Roster, SeedId, SessionMessage,
     TransferMessage,
 };
-use coterie_common::record::{RecordAnswer, RecordKind, Topic, TopicChanges, TopicUpdate};
-use coterie_common::shard_group::{CandidateId, Grant, ShardChanges};
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CatalogUpdate, Certainty, Change, Ended, Ending, Epoch, Event,
     Incarnation, Leaders, Member, MemberId, Message, RejectReason, Rejection, RunId, SecretKey, Service,

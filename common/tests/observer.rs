@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use coterie_common::message::SessionMessage;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
-use coterie_common::transfer::PROGRESS_NONCE;
-use coterie_common::{Address, Message, Wire, codec};
+use coterie_common::wire::message::SessionMessage;
+use coterie_common::wire::transfer::PROGRESS_NONCE;
+use coterie_common::{Address, Message, Wire, wire::codec};
 use coterie_test_support::DEADLINE;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;

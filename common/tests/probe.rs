@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::{Authenticator, Prober};
 use coterie_common::{Address, Effort, Finding, ProbeOrder, RunId, Wire};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::codec::{CodecError, Decoded, VERSION, decode, encode};
-use coterie_common::message::{
+use coterie_common::wire::codec::{CodecError, Decoded, VERSION, decode, encode};
+use coterie_common::wire::message::{
     Cause, CloseReason, ClusterId, DeathReport, JurorVote, LinkMessage, Registration, Roster, Rumor, RumorId,
     SessionMessage,
 };

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use coterie_common::message::ClusterId;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Certainty, Epoch, Event, Member, MemberId, View, tag_bytes};
 use futures_core::Stream;
 

@@ -105,8 +105,8 @@ impl DeathCursor {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::limits::TOMBSTONES_KEPT;
-    use coterie_common::message::ClusterId;
+    use coterie_common::base::limits::TOMBSTONES_KEPT;
+    use coterie_common::wire::message::ClusterId;
     use coterie_common::{Ended, Incarnation, Member, Past, RunId, Tags, Wire};
 
     use super::*;

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coterie_common::election::check_name;
+use coterie_common::state::election::check_name;
 use coterie_common::{KnownLeaders, MemberId, RejectReason, Rejection};
 use coterie_peer::core::{CampaignState, LossReason};
 use coterie_peer::tokio_shell::CampaignHandle;

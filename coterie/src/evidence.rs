@@ -5,5 +5,5 @@
 //! the seeds opens a *ballot*. Each seed probes the member and votes according to its *finding*, the result of its
 //! probe. The ballot passes when a quorum votes yes. [`Evidence`] holds the votes and the times of both steps.
 
-pub use coterie_common::message::{BallotId, Cause, Evidence, JurorVote, SeedFinding, Stages};
+pub use coterie_common::wire::message::{BallotId, Cause, Evidence, JurorVote, SeedFinding, Stages};
 pub use coterie_common::{Finding, HostEvidence, Timestamp};

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
 use coterie_common::net::token_file::read_token;
-use coterie_common::network::NetworkKind;
-use coterie_common::record::check_pause_tolerance;
-use coterie_common::{Role, Timeouts, timeouts};
+use coterie_common::state::record::check_pause_tolerance;
+use coterie_common::{Role, Timeouts, detection::timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::{ChangeSource, Options};
 

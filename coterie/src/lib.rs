@@ -32,14 +32,14 @@ mod thread;
 pub use changes::{Changes, ViewChange, ViewEvent};
 /// The earlier name of [`RunId`]. It is deprecated, but a re-export cannot be marked so.
 pub use coterie_common::RunId as Life;
-pub use coterie_common::message::ClusterId;
-pub use coterie_common::metric::{Metrics, Sample};
-pub use coterie_common::network::NetworkKind;
-pub use coterie_common::service::{
+pub use coterie_common::detection::presets::NetworkKind;
+pub use coterie_common::health::metric::{Metrics, Sample};
+pub use coterie_common::state::rendezvous::{Assignment, InvalidShardCount, Shards};
+pub use coterie_common::state::service::{
     Advertisement, Catalog, Endpoint, Health, Instance, InvalidServiceName, Service, ServiceInstance,
     check_service_name,
 };
-pub use coterie_common::shards::{Assignment, InvalidShardCount, Shards};
+pub use coterie_common::wire::message::ClusterId;
 pub use coterie_common::{Address, Certainty, Epoch, Incarnation, Member, MemberId, RunId, Tags, View, Wire};
 pub use coterie_peer::core::{LossReason, MissCause, Missed};
 pub use coterie_peer::tokio_shell::ChangeSource;

@@ -4,13 +4,13 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::clock::time_including_suspend;
-use coterie_common::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
-use coterie_common::message::SessionMessage;
-use coterie_common::metric::Metrics;
+use coterie_common::base::clock::time_including_suspend;
+use coterie_common::base::limits::{CONTENT_BYTES_MAX, TAG_BYTES_MAX};
+use coterie_common::health::metric::Metrics;
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Epoch, MemberId, RejectReason, Tags, View, tag_bytes};
 use coterie_peer::tokio_shell::{Elections, Handle, Services};
 use tokio::runtime;

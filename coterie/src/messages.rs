@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use coterie_common::MemberId;
-use coterie_common::message::Rumor;
+use coterie_common::wire::message::Rumor;
 use coterie_peer::core::{MissCause, Missed};
 use futures_core::Stream;
 

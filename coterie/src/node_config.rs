@@ -6,13 +6,13 @@ use std::path::PathBuf;
 #[cfg(feature = "seed")]
 use coterie_common::PublicKey;
 use coterie_common::Role;
+use coterie_common::identity::seed_list::{SeedEntry, SeedList, parse_host, parse_port, split_host_port};
 use coterie_common::net::event_log::{EventLogOptions, Events, Format};
 use coterie_common::net::own_address::{Listening, OwnAddress, warn_of_loopback};
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::variables::variable;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::seed_list::{SeedEntry, SeedList, parse_host, parse_port, split_host_port};
 
 use crate::error::Error;
 

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::{FIRST_EPOCH_MAX, LEASE_RANGE};
+use coterie_common::base::limits::{FIRST_EPOCH_MAX, LEASE_RANGE};
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::own_address::Listening;
 use coterie_common::net::startup::Startup;
-use coterie_common::network::NetworkKind;
 use coterie_common::{Address, Epoch, Role};
 use coterie_seed::raft;
 use coterie_seed::tokio_shell::{Handle, Options, start_listening};

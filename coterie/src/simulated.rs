@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
-use coterie_common::clock::seed_entropy;
+use coterie_common::base::clock::seed_entropy;
 use tempfile::TempDir;
 
 use crate::join::{Join, join};

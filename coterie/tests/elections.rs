@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Error, Leader, Leadership, LocalMember, LossReason};
-use coterie_common::clock::time_including_suspend;
-use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, ELECTIONS_MAX};
+use coterie_common::base::clock::time_including_suspend;
+use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, ELECTION_NAME_BYTES_MAX, ELECTIONS_MAX};
 use coterie_test_support::{DEADLINE, with_deadline};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Candidacy, Leadership, LocalMember};
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
 use coterie_test_support::{eventually, with_deadline};

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{LocalMember, MemberId, ViewEvent};
-use coterie_common::clock::{time_including_suspend, wall};
-use coterie_common::message::{Revoked, SessionMessage};
+use coterie_common::base::clock::{time_including_suspend, wall};
 use coterie_common::net::key_file::{generate_key, read_key};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, ports};
+use coterie_common::wire::message::{Revoked, SessionMessage};
 use coterie_common::{RejectReason, Token};
 use coterie_test_support::{DEADLINE, with_deadline};
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Certainty, Changes, Error, LocalMember, MemberId, ViewChange, ViewEvent};
-use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, ports};
+use coterie_common::wire::message::SessionMessage;
 use coterie_test_support::with_deadline;
 
 /// Polls `condition` until it holds. Panics after `DEADLINE`.

@@ -98,7 +98,7 @@ async fn first_epoch_keeps_epochs_rising_and_member_sees_the_new_cluster() {
         let data = directory.path().join("empty");
         coterie::seed(&address).seeds([&address]).data_dir(data).first_epoch(Epoch(epoch))
     };
-    let too_high = empty_seed(coterie_common::limits::FIRST_EPOCH_MAX + 1).await;
+    let too_high = empty_seed(coterie_common::base::limits::FIRST_EPOCH_MAX + 1).await;
     assert!(matches!(&too_high, Err(Error::Usage(text)) if text.contains("first epoch")), "{too_high:?}");
     let seed = start_seed(&address, &directory.path().join("lost")).await;
     let member =

@@ -2,7 +2,7 @@
 
 use coterie::Error;
 use coterie_common::Token;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::key_file::{generate_key, read_key};
 use coterie_common::net::ports::free;
 use coterie_test_support::DEADLINE;

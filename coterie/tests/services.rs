@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coterie::testing::TestCluster;
 use coterie::{Catalog, Endpoint, Error, Health, LocalMember, ServiceInstance};
-use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
+use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_test_support::with_deadline;
 use futures_util::FutureExt;
 

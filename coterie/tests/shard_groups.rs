@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use coterie::testing::TestCluster;
 use coterie::{Candidacy, Error, LocalMember, LossReason, Shard, ShardOwners, Shards, ViewEvent};
-use coterie_common::clock::time_including_suspend;
-use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
+use coterie_common::base::clock::time_including_suspend;
+use coterie_common::base::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
 use coterie_peer::tokio_shell::WATCHED_TOPICS_MAX;
 use coterie_test_support::with_deadline;
 use futures_util::future::join_all;

@@ -1,9 +1,9 @@
 //! Queries the nodes for the time at which each learned of a death.
 
-use coterie_common::clock::wall;
-use coterie_common::message::SeedStatus;
+use coterie_common::base::clock::wall;
 use coterie_common::net::request::request_node;
 use coterie_common::net::{Authenticator, Identity};
+use coterie_common::wire::message::SeedStatus;
 use coterie_common::{Member, MemberId, Message, Timestamp, Wire};
 use futures_util::future::join_all;
 

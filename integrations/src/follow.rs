@@ -6,9 +6,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::SessionMessage;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Catalog, KnownLeaders, PendingCatalog};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

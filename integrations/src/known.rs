@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::clock::entropy;
+use coterie_common::base::clock::entropy;
 use coterie_common::{Catalog, Change, Epoch, Event, View};
 
 use crate::cursor::Cursor;

@@ -1,8 +1,8 @@
 //! Reads the lists that are too long for one message of a seed.
 
-use coterie_common::message::SessionMessage;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::SessionMessage;
 
 /// Requests a list that the seed sends in parts. An empty part ends the list.
 pub(crate) async fn request_parts<T>(

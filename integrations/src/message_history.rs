@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use coterie_common::MemberId;
-use coterie_common::clock::entropy;
-use coterie_common::message::Rumor;
+use coterie_common::base::clock::entropy;
+use coterie_common::wire::message::Rumor;
 
 /// The size at which the oldest entries are evicted. It equals the queue of a reader in the library.
 const HISTORY_BYTES_MAX: usize = 16 << 20;

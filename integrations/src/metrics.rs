@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::metric::Metric;
+use coterie_common::health::metric::Metric;
 use coterie_common::{Build, Epoch, Timestamp, Version};
 use tokio::sync::watch;
 

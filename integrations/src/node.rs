@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::denials::Denial;
-use coterie_common::message::MemberChange;
-use coterie_common::record::{Topic, TopicState};
+use coterie_common::access::denials::Denial;
+use coterie_common::state::record::{Topic, TopicState};
+use coterie_common::wire::message::MemberChange;
 use coterie_common::{Address, Catalog, EventLine, KnownLeaders, Rejection, Token};
 use tokio::sync::watch;
 

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use coterie_common::limits::SUBSCRIPTIONS_MAX;
-use coterie_common::message::SessionMessage;
+use coterie_common::base::limits::SUBSCRIPTIONS_MAX;
 use coterie_common::net::observer::{Observer, PING_EVERY};
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::record::{Topic, TopicState, seeds_too_old};
+use coterie_common::state::record::{Topic, TopicState, seeds_too_old};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{RejectReason, Rejection};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::{ClusterId, MemberReport, SeedStatus, SessionMessage};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::{ClusterId, MemberReport, SeedStatus, SessionMessage};
 use coterie_common::{Build, Member, MemberId, Version, VersionRange, Wire};
 use futures_util::future::join_all;
 use serde::Serialize;

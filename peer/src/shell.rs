@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::tcp::Bound;
 use coterie_common::net::{Authenticator, EventLogOptions, Failure};
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Epoch, Incarnation, MemberId, View};
 use tokio::sync::broadcast;
 use tokio::task::JoinHandle;

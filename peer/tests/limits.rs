@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     CONTENT_BYTES_MAX, HELD_BYTES_MAX, HELD_MAX, HELLO_WAIT_MAX, LINKS_MAX, PROBES_MAX, SUSPICIONS_MAX,
     VIA_BYTES_MAX,
 };
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Cause, CloseReason, ClusterId, LinkMessage, Registration, Roster, Rumor, RumorId, SessionMessage,
 };
 use coterie_common::{

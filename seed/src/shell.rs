@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use coterie_common::message::{Answer, Joiner, SeedId};
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::tcp::Bound;
 use coterie_common::net::{EventLogOptions, Failure};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{Answer, Joiner, SeedId};
 use coterie_common::{Address, Timeouts};
 use tokio::task::JoinHandle;
 

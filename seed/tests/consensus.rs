@@ -3,13 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use coterie_common::clock::Clock;
-use coterie_common::limits::OLDER_RUN_TIME_MAX;
-use coterie_common::message::{Answer, Joiner, SeedId};
+use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::OLDER_RUN_TIME_MAX;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{EventLogOptions, ports, tcp};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{Answer, Joiner, SeedId};
 use coterie_common::{Address, Instant, RejectReason, RunId};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::store::Identity;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use coterie_common::message::{OwnAction, OwnRequest, SeedId, TagUpdate};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SeedId, TagUpdate};
 use coterie_common::{Epoch, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::{Answer, Joiner, SeedStatus};
+use coterie_common::base::clock::Clock;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{Answer, Joiner, SeedStatus};
 use coterie_common::{Address, Instant, RunId};
 use coterie_seed::tokio_shell::{Handle, Options, ProbeMode, start};
 use coterie_test_support::{DEADLINE, eventually};

@@ -3,12 +3,12 @@
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
-use coterie_common::codec::{decode, encode};
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     ALL_TAGS_BYTES_MAX, FRAME_BYTES_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX, TAG_BYTES_MAX,
     TOMBSTONES_KEPT,
 };
-use coterie_common::message::{Roster, SessionMessage, SharedRoster};
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::message::{Roster, SessionMessage, SharedRoster};
 use coterie_common::{
     Address, Certainty, Ended, Ending, Epoch, Incarnation, Member, MemberId, Message, RunId, Tags, Wire,
     tag_bytes,

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::message::SeedId;
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::wire::message::SeedId;
 use coterie_seed::raft::{Consensus, HEARTBEAT, Notice, Options, Owner, Store};
 use coterie_test_support::{DEADLINE, POLL_INTERVAL};
 use redb::backends::InMemoryBackend;

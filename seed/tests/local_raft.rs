@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use coterie_common::message::{OwnAction, OwnRequest, SeedId};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SeedId};
 use coterie_common::{Address, Incarnation, MemberId, SecretKey};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;

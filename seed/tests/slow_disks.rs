@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::message::SeedId;
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::wire::message::SeedId;
 use coterie_seed::raft::{Consensus, Notice, Options, Owner, Store};
 use redb::backends::InMemoryBackend;
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, DeathProposal, DeathReport, ForwardedRequest, Joiner, MeshMessage, SeedId,
     SeedRecord, SessionMessage, Subject, Vote, VoteReply,
 };

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};

@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
-use coterie_common::service::{Advertisement, Catalog, Service};
+use coterie_common::state::service::{Advertisement, Catalog, Service};
 use coterie_common::{Address, Incarnation, Instant, MemberId};
 use coterie_integrations::dns::{Responder, Transport, service_ports, service_query};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coterie::{Instance, LocalMember};
 use coterie_common::Timestamp;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use tokio::time::{MissedTickBehavior, interval};
 use tower::Service;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
 use coterie_common::net::ports::free;

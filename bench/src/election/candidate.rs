@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Address;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::ports::free;
 use coterie_common::net::{Authenticator, EventLogOptions, Failure, tcp};
-use coterie_common::network::NetworkKind;
 use coterie_peer::core::{CampaignState, Config, LossReason};
 use coterie_peer::tokio_shell::{self as peer, CampaignHandle, Handle};
 use serde_json::Value;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_local_cluster::process::DIES_WITH;
 use coterie_local_cluster::{NodeProcess, Tail};

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
-use coterie_common::network::NetworkKind;
 use coterie_local_cluster::Layout;
 
 use super::fault::Fault;

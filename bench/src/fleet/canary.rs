@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::base::clock::{sleep_thread, wall};
 use coterie_common::net::Failure;
 use rand::RngExt;
 

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 
 use clap::Args;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::platform::lower_thread_priority;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, entropy, wall};
-use coterie_common::message::{Cause, DeathReport, OwnAction, OwnRequest, SessionMessage};
+use coterie_common::base::clock::{Clock, entropy, wall};
 use coterie_common::net::Authenticator;
+use coterie_common::wire::message::{Cause, DeathReport, OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{
     Address, Advertisement, Epoch, Instant, MemberId, Message, PublicKey, SecretKey, Service, ServiceUpdate,
     Token,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::message::{Credentials, SeedStatus};
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{Credentials, SeedStatus};
 use coterie_common::{Address, Incarnation, MemberId, Role};
 use coterie_local_cluster::{Cluster, LogEvent};
 use tokio::runtime::Runtime;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::base::clock::{sleep_thread, wall};
 use coterie_common::net::Failure;
 use coterie_common::net::observer::PING_EVERY;
 use coterie_common::{MemberId, Role, Timestamp};
@@ -237,7 +237,8 @@ impl Run<'_> {
             drop(leader.and_then(|leader| fleet.cluster.nodes[leader].process.take()));
             // The new leader removes no absent member before its grace period ends.
             sleep_thread(
-                coterie_common::limits::ABSENCE_GRACE.get() + coterie_common::limits::ABSENCE_TIME.get(),
+                coterie_common::base::limits::ABSENCE_GRACE.get()
+                    + coterie_common::base::limits::ABSENCE_TIME.get(),
             );
             fleet.wait_until_served()
         })

@@ -5,11 +5,11 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::message::SessionMessage;
+use coterie_common::base::clock::sleep_thread;
 use coterie_common::net::Failure;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{
-    Address, CatalogUpdate, Certainty, Change, Epoch, Event, MemberId, Message, Wire, codec,
+    Address, CatalogUpdate, Certainty, Change, Epoch, Event, MemberId, Message, Wire, wire::codec,
 };
 
 use super::host::Order;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::message::SeedStatus;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
+use coterie_common::wire::message::SeedStatus;
 use coterie_common::{Role, Timestamp};
 use coterie_seed::core::Counter;
 

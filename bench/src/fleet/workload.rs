@@ -1,6 +1,6 @@
 //! The tags and services of the fleet's members.
 
-use coterie_common::codec::digest;
+use coterie_common::wire::codec::digest;
 use coterie_common::{Tags, tag_bytes};
 
 /// The size of each member's tags.

@@ -11,8 +11,8 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use coterie_common::codec::{self, VERSION, from_borrowed_bytes};
-use coterie_common::compression::expand;
+use coterie_common::wire::codec::{self, VERSION, from_borrowed_bytes};
+use coterie_common::wire::compression::expand;
 use coterie_common::{Certainty, Epoch, Incarnation, MemberId, Message, RunId, Service, Wire};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -159,8 +159,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Discarded<T> {
 mod tests {
     use std::sync::Arc;
 
-    use coterie_common::compression::Compressor;
-    use coterie_common::message::{CompactChange, Registration, Roster, SessionMessage};
+    use coterie_common::wire::compression::Compressor;
+    use coterie_common::wire::message::{CompactChange, Registration, Roster, SessionMessage};
     use coterie_common::{Advertisement, CatalogUpdate, Change, Event, Member, ServiceUpdate};
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{Lease, SeedId};
+use coterie_common::wire::message::{Lease, SeedId};
 use coterie_common::{Instant, majority};
 
 /// The share of a grant on which a peer relies.

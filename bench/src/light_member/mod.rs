@@ -12,10 +12,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::clock::Clock;
-use coterie_common::message::{CloseReason, ClusterId, Joiner, Links, Registration, SessionMessage};
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::PING_EVERY;
+use coterie_common::wire::message::{CloseReason, ClusterId, Joiner, Links, Registration, SessionMessage};
 use coterie_common::{
     Address, Build, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, RunId, Tags, Token,
     Version, majority,
@@ -249,7 +249,7 @@ async fn receive(sessions: &mut [Session]) -> (usize, Result<Option<Bytes>, Stri
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use coterie_common::codec;
+    use coterie_common::wire::codec;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
     use tokio::time::timeout;

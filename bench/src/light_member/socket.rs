@@ -7,10 +7,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use coterie_common::fragment::{FRAGMENT_BYTES, Reassembler};
-use coterie_common::frame::Frames;
 use coterie_common::net::{Authenticator, Identity, Stream};
-use coterie_common::{Address, Message, Wire, codec};
+use coterie_common::wire::fragment::{FRAGMENT_BYTES, Reassembler};
+use coterie_common::wire::frame::Frames;
+use coterie_common::{Address, Message, Wire, wire::codec};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 

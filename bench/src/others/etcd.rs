@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};

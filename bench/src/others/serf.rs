@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
 use coterie_common::net::ports::free;
 use coterie_common::{Address, Instant};

@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
-use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::net::Failure;
 use coterie_local_cluster::Layout;
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::limits::RELEASES_PER_UPDATE_MAX;
-use coterie_common::message::{
+use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::RELEASES_PER_UPDATE_MAX;
+use coterie_common::net::Failure;
+use coterie_common::state::record::{Record, RecordKind, RecordUpdate};
+use coterie_common::state::shard_group::{Candidacy, ShardTable};
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, SeedId, SeedRecord, Stages, Subject, Vote,
 };
-use coterie_common::net::Failure;
-use coterie_common::record::{Record, RecordKind, RecordUpdate};
-use coterie_common::shard_group::{Candidacy, ShardTable};
 use coterie_common::{Address, Finding, Incarnation, Instant, MemberId, RunId, SecretKey, Timestamp};
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Entry, Registry};

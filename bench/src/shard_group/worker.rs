@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Address;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::Failure;
-use coterie_common::network::NetworkKind;
 use coterie_peer::tokio_shell::{CandidacyState, ShardHandle, ShardState};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::{LocalSet, spawn_local};

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use coterie_common::address::file_name_part;
-use coterie_common::clock::wall;
-use coterie_common::limits::MEMBERS_MAX;
+use coterie_common::base::address::file_name_part;
+use coterie_common::base::clock::wall;
+use coterie_common::base::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::event_log::file_name;
 use coterie_common::net::key_file::{SEED_KEY_FILE, generate_key, key_file_of, read_key};

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, Stdio};
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::notify;
 pub use coterie_common::net::process::DIES_WITH;
 

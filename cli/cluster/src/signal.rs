@@ -64,7 +64,7 @@ pub(super) fn die_with(parent: &str) -> Result<(), String> {
         #[cfg(unix)]
         while std::os::unix::process::parent_id() == parent {
             const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
-            coterie_common::clock::sleep_thread(POLL_INTERVAL);
+            coterie_common::base::clock::sleep_thread(POLL_INTERVAL);
         }
         std::process::exit(1);
     };

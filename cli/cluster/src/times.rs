@@ -6,8 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::net::options::{parse_lease, value_name};
-use coterie_common::network::NetworkKind;
 
 /// Timing options for all nodes of a cluster. They display as a title suffix, such as `, --network lan`.
 #[derive(Args, Clone, Copy, Debug)]

@@ -11,11 +11,11 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use coterie_common::codec::{from_large_bytes, to_bytes};
-use coterie_common::limits::BACKUP_BYTES_MAX;
+use coterie_common::base::limits::BACKUP_BYTES_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::check_not_a_key;
 use coterie_common::net::platform::private_file;
+use coterie_common::wire::codec::{from_large_bytes, to_bytes};
 use coterie_common::{Timestamp, Version};
 use coterie_seed::core::Registry;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! The entry point through which `testing/fuzz` reaches the parser of backups. It is not a stable API.
 
-use coterie_common::codec::to_bytes;
+use coterie_common::wire::codec::to_bytes;
 use coterie_common::{Timestamp, Version};
 use coterie_seed::core::Registry;
 

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use coterie_common::Version;
-use coterie_common::clock::wall;
-use coterie_common::limits::{BACKUP_BYTES_MAX, REGISTRATION_TIME_MAX};
-use coterie_common::message::{ClusterId, SessionMessage};
+use coterie_common::base::clock::wall;
+use coterie_common::base::limits::{BACKUP_BYTES_MAX, REGISTRATION_TIME_MAX};
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::process::{block_on, survive_file_size_limit};
 use coterie_common::net::{Failure, diagnostics};
+use coterie_common::wire::message::{ClusterId, SessionMessage};
 
 use crate::seed_client::{AnySeed, print};
 use file::{Backup, Origin, is_standard_stream};

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use coterie_common::clock::wall;
-use coterie_common::limits::FIRST_EPOCH_MAX;
-use coterie_common::message::SeedRecord;
+use coterie_common::base::clock::wall;
+use coterie_common::base::limits::FIRST_EPOCH_MAX;
+use coterie_common::identity::seed_list::{canonical, parse_port, split_host_port};
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::key_file_of;
-use coterie_common::seed_list::{canonical, parse_port, split_host_port};
+use coterie_common::wire::message::SeedRecord;
 use coterie_common::{PublicKey, Timestamp};
 use coterie_seed::core::Registry;
 use coterie_seed::core::registry::{restored_from, successor_index};
@@ -150,7 +150,7 @@ fn first_epoch(
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::limits::SUCCESSOR_INDEX_GAP;
+    use coterie_common::base::limits::SUCCESSOR_INDEX_GAP;
 
     use super::*;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::{ChangeRequest, MemberChange};
+use coterie_common::base::clock::Clock;
+use coterie_common::health::wording::counted;
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::resolve::resolve_all;
-use coterie_common::wording::counted;
+use coterie_common::wire::message::{ChangeRequest, MemberChange};
 use futures_util::{StreamExt, stream};
 
 use super::request::Requester;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::{ChangeRequest, MemberChange};
 use coterie_common::net::Stream;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{ChangeRequest, MemberChange};
 use coterie_common::{Member, Proof, SeedKey};
 use serde::Deserialize;
 use serde_json::json;

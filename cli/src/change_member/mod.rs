@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Member;
-use coterie_common::clock::Clock;
-use coterie_common::limits::OPERATOR_REASON_BYTES_MAX;
-use coterie_common::message::{ChangeRequest, MemberChange, SeedStatus, TagEdits};
+use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::OPERATOR_REASON_BYTES_MAX;
+use coterie_common::identity::seed_list::parse_host;
 use coterie_common::net::Failure;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::parse_duration;
-use coterie_common::seed_list::parse_host;
+use coterie_common::wire::message::{ChangeRequest, MemberChange, SeedStatus, TagEdits};
 use coterie_peer::tokio_shell::parse_tag;
 
 use crate::hand_over::OwnedShards;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use coterie_common::message::{
-    ChangeMessage, ChangeRequest, CloseReason, LinkMessage, MemberChange, OperatorMessage, Permit,
-    PermitSubject, SeedStatus, SessionMessage, TagEdits,
-};
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::dial::is_hang_up;
 use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Failure, Identity, Stream};
+use coterie_common::wire::message::{
+    ChangeMessage, ChangeRequest, CloseReason, LinkMessage, MemberChange, OperatorMessage, Permit,
+    PermitSubject, SeedStatus, SessionMessage, TagEdits,
+};
 use coterie_common::{Address, Member, Message, Token, Version, Wire};
 use coterie_integrations::VersionSurvey;
 use tokio::time::timeout;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::SessionMessage;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Instant, MemberId};
 use tokio::time::timeout;
 

@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Timestamp;
-use coterie_common::clock::wall;
-use coterie_common::log_event::escape_controls;
-use coterie_common::message::{ClusterId, SeedStatus};
+use coterie_common::base::clock::wall;
+use coterie_common::base::log_event::escape_controls;
+use coterie_common::health::problems::{Problem, ProblemList, Severity, Workload, kinds};
+use coterie_common::health::warnings::CERTIFICATE_WARNING;
+use coterie_common::health::wording::counted;
+use coterie_common::identity::seed_list::{parse_port, split_host_port};
 use coterie_common::net::icmp::Pinger;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::ports::ephemeral_range;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Failure, platform};
-use coterie_common::problems::{Problem, ProblemList, Severity, Workload, kinds};
-use coterie_common::seed_list::{parse_port, split_host_port};
-use coterie_common::warnings::CERTIFICATE_WARNING;
-use coterie_common::wording::counted;
+use coterie_common::wire::message::{ClusterId, SeedStatus};
 use coterie_integrations::open_services_directory;
 
 use crate::seed_client::{AnySeed, print};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::{SessionMessage, StateMessage};
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::{SessionMessage, StateMessage};
 use coterie_common::{Backoff, Extensions, Version};
 use futures_util::future::join_all;
 use tokio::time::sleep;

@@ -57,7 +57,7 @@ impl HealthArgs {
     /// Checks a command that has just started, until it counts as failed. Returns the last failure.
     pub(super) async fn wait_for_failure(self) -> coterie_supervision::CheckFailure {
         let Some(check) = self.health_check else { return std::future::pending().await };
-        let clock = coterie_common::clock::Clock::start();
+        let clock = coterie_common::base::clock::Clock::start();
         let mut counts_from = clock.now() + self.health_start_period;
         let mut failures = 0;
         loop {

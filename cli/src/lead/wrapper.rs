@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_common::history::Claims;
 use coterie_common::net::diagnostics::print_line;
 use coterie_common::net::options::{HostPort, parse_host_port};

@@ -8,7 +8,7 @@ mod scene;
 use std::io::{self, IsTerminal, Stdout, Write};
 use std::time::Duration;
 
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers, poll, read};
 use crossterm::{cursor, execute, terminal};
 use ratatui_core::style::Modifier;

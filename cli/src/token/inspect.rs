@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use coterie_common::Token;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::token_file::read_token;
 use serde_json::json;

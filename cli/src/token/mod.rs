@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use coterie_common::clock::wall;
-use coterie_common::limits::MEMBERS_MAX;
+use coterie_common::base::clock::wall;
+use coterie_common::base::limits::MEMBERS_MAX;
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::options::parse_duration;

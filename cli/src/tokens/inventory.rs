@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::election::check_name;
-use coterie_common::message::SeedStatus;
+use coterie_common::base::clock::wall;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::state::election::check_name;
+use coterie_common::wire::message::SeedStatus;
 use coterie_common::{TokenId, TokenSummary, Version};
 use coterie_seed::tokio_shell::token_use::request_tokens;
 use tokio::task::JoinSet;

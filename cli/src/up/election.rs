@@ -1,7 +1,7 @@
 //! The election of `coterie up --election`: who leads, and how long each takeover took.
 
 use coterie_common::Timestamp;
-use coterie_common::wording::UNCONFIRMED;
+use coterie_common::health::wording::UNCONFIRMED;
 use coterie_local_cluster::LogEvent;
 
 /// The word that names the election's leader at the prompt.

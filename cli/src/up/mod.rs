@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, wall};
+use coterie_common::base::clock::{Clock, wall};
 use coterie_common::net::Failure;
 use coterie_common::net::ports;
 use coterie_common::net::process::stop_signal;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Timestamp;
-use coterie_common::wording::{UNCONFIRMED, counted};
+use coterie_common::health::wording::{UNCONFIRMED, counted};
 use coterie_local_cluster::LogEvent;
 use coterie_peer::tokio_shell::ShardGroupArg;
 

@@ -1,6 +1,6 @@
 //! The node table of `coterie up`.
 
-use coterie_common::wording::describe_unreachable;
+use coterie_common::health::wording::describe_unreachable;
 use coterie_common::{Role, majority};
 
 use super::election::Election;

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::net::TcpListener;
 
-use coterie_common::codec::encode;
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::codec::encode;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Message, Wire};
 
 use super::output::{stderr, stdout};

@@ -1,6 +1,6 @@
 //! Loading of the seed list, and the errors for an invalid one.
 
-use coterie_common::seed_list::SeedList;
+use coterie_common::identity::seed_list::SeedList;
 
 use super::output::stderr;
 use crate::common::{TestCluster, command, run, wait_for_success};

@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{EventLogOptions, Events, Format};
 use coterie_common::net::{Authenticator, tcp};
-use coterie_common::seed_list::SeedEntry;
 use coterie_local_cluster::process::NodeProcess;
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::{Options, start_since};

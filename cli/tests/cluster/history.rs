@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::token_file::write_token;
-use coterie_common::seed_list::SeedList;
 use coterie_common::{Restriction, Rights, Scope, Token};
 use serde_json::{Value, json};
 

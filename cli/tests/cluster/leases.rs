@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 
 use crate::common::{ClusterLogs, TestCluster, wait_for_success};
 

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::common::{ClusterLogs, DEADLINE, POLL_INTERVAL, TestCluster};
-use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::base::limits::CONTENT_BYTES_MAX;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Timeouts};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::{self as peer, Handle};

@@ -1,6 +1,6 @@
 //! Peer failures, departures and broadcasts.
 
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 
 use crate::common::{ClusterLogs, TestCluster, wait_until};
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::problems::kinds;
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::health::problems::kinds;
 use coterie_common::{Role, Token};
 use serde_json::{Value, json};
 

@@ -4,10 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
-use coterie_common::codec::{decode, encode};
-use coterie_common::frame::Frames;
-use coterie_common::message::{Problem, ProblemMessage, SessionMessage};
-use coterie_common::problems::kinds;
+use coterie_common::health::problems::kinds;
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::frame::Frames;
+use coterie_common::wire::message::{Problem, ProblemMessage, SessionMessage};
 use coterie_common::{Address, Message, Wire};
 
 use crate::common::{ClusterLogs, TestCluster, run, succeed, wait_until};

@@ -4,13 +4,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use coterie_common::codec::encode;
-use coterie_common::limits::HANDSHAKES_MAX;
-use coterie_common::message::{Joiner, SessionMessage};
+use coterie_common::base::limits::HANDSHAKES_MAX;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of};
 use coterie_common::net::probe::read_message;
 use coterie_common::net::{Authenticator, Identity};
-use coterie_common::seed_list::SeedList;
+use coterie_common::wire::codec::encode;
+use coterie_common::wire::message::{Joiner, SessionMessage};
 use coterie_common::{Address, Epoch, MemberId, Message, Role, RunId, SecretKey, Wire};
 use tokio::io::AsyncWriteExt;
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::message::SessionMessage;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::SessionMessage;
 use coterie_local_cluster::process::NodeProcess;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

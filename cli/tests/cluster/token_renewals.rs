@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::token_file::{read_token, write_token};
 use coterie_common::{SecretKey, Timestamp, Token};

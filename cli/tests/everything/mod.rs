@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use clap::{Command, CommandFactory};
 use coterie_cli::command::Cli;
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 
 use crate::common::http::json;
 use fixture::Credentials;

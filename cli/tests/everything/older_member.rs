@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coterie_common::detection::timeouts::Timeouts;
 use coterie_common::net::event_log::{EventLogOptions, Events, Format};
 use coterie_common::net::seed_source::SeedSource;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, tcp};
-use coterie_common::timeouts::Timeouts;
 use coterie_common::{Address, Tags, Version};
 use coterie_peer::core::Config;
 use coterie_peer::tokio_shell::{Handle, Options, start};

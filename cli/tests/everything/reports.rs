@@ -1,7 +1,7 @@
 //! The commands that only read.
 
 use coterie_common::Version;
-use coterie_common::seed_list::SeedList;
+use coterie_common::identity::seed_list::SeedList;
 use serde_json::{Value, json};
 
 use super::fixture::{Expected, Fixture, Protocol, RELEASE, fits, latest_build};

@@ -3,7 +3,7 @@
 //! Each line of the list has a direction, a message in the binary protocol, and the frame that means the same. The
 //! binary encodings have their own guard.
 
-use coterie_common::codec::{decode, encode_extended};
+use coterie_common::wire::codec::{decode, encode_extended};
 use coterie_common::{Address, Message};
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use coterie_common::Address;
-use coterie_common::codec::to_bytes;
 use coterie_common::net::ports;
+use coterie_common::wire::codec::to_bytes;
 use coterie_local_cluster::NodeProcess;
 use redb::{Database, Key, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::Value;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::{entropy, wall};
-use coterie_common::limits::SCOPE_BYTES_MAX;
+use coterie_common::base::clock::{entropy, wall};
+use coterie_common::base::limits::SCOPE_BYTES_MAX;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::{Authenticator, Identity, Stream, listener, tcp};
 use coterie_common::{Address, Proof, Restriction, Rights, Scope, SecretKey, Token, Wire};

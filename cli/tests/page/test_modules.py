@@ -165,7 +165,7 @@ class ModulesTest(unittest.TestCase):
 
     def test_the_past_begins_where_the_seeds_remember_everybody(self):
         """Of the epochs before only those were shown who were remembered by chance."""
-        kept = re.search(r"TOMBSTONES_KEPT: usize = ([\d_]+)", (COMMON / "limits.rs").read_text())[1]
+        kept = re.search(r"TOMBSTONES_KEPT: usize = ([\d_]+)", (COMMON / "base/limits.rs").read_text())[1]
         self.assertEqual(self.play(MANY, int(kept)), [1, 101])
 
     def test_history_is_bounded_while_no_seed_answers(self) -> None:
@@ -187,7 +187,7 @@ class ModulesTest(unittest.TestCase):
             self.assertEqual(labels, [*(f"cache-{number}" for number in range(1, 7)), "dead-1", "s1", "s2", "s3"])
 
     def test_every_cause_of_a_death_is_told_in_words(self):
-        causes = re.findall(r'Cause::\w+ => "(\w+)"', (COMMON / "message/link.rs").read_text())
+        causes = re.findall(r'Cause::\w+ => "(\w+)"', (COMMON / "wire/message/link.rs").read_text())
         self.assertIn("connect_refused", causes)
         for cause, told in zip(causes, self.browser.execute_async_script(CAUSES, causes), strict=True):
             self.assertNotIn(f": {cause}.", told)

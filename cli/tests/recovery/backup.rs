@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coterie::{DeathEvent, ViewEvent};
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::{Instant, Role};
 use coterie_local_cluster::directory::seed_list_path;
 use tokio::time::timeout;

@@ -1,8 +1,8 @@
 //! Seeds whose committed logs or states differ, and the repairs that their errors give.
 
-use coterie_common::message::SeedStatus;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::SeedStatus;
 use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 use redb::{ReadableTable, TableDefinition};
 

@@ -1,6 +1,6 @@
 //! `--first-epoch`, with which a new cluster starts above the epochs of a lost one.
 
-use coterie_common::limits::FIRST_EPOCH_MAX;
+use coterie_common::base::limits::FIRST_EPOCH_MAX;
 
 use crate::common::http::{http_address, json, member_count};
 use crate::common::{ClusterLogs, TestCluster, run, wait_for_success, wait_until};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster, run, status, wait_for_success, wait_until};
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_local_cluster::directory::{seed_list_path, stderr_path};
 
 /// Returns the cluster ID as `status` prints it.

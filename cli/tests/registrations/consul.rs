@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use coterie_common::codec::{decode, encode};
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Build, Message, Version, Wire};
 use serde_json::json;
 

@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader};
 
 use coterie_bench::stub_peer::StubPeer;
 use coterie_common::RunId;
-use coterie_common::message::{Joiner, Registration, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::{Joiner, Registration, SessionMessage};
 use serde_json::Value;
 
 use super::http::kill_with_jury;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use coterie_common::RejectReason;
-use coterie_common::codec::from_bytes;
 use coterie_common::net::ports;
+use coterie_common::wire::codec::from_bytes;
 use coterie_local_cluster::NodeProcess;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

@@ -2,9 +2,9 @@
 
 #![allow(deprecated, reason = "the test is about deprecated names")]
 
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::journal::{Events, Format};
 use coterie_common::net::{Failure, JournalOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Life, Patience, PublicKey};
 use coterie_peer::core::Config;
 use coterie_peer::shell as peer;

@@ -1,6 +1,6 @@
 //! Tests of maintenance mode and tag changes, by command and over HTTP.
 
-use coterie_common::limits::TAG_BYTES_MAX;
+use coterie_common::base::limits::TAG_BYTES_MAX;
 use serde_json::{Value, json};
 
 use super::{add_peer, assert_fails, instance, operate, seeds, stdout, wait_for_health};

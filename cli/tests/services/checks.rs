@@ -1,6 +1,6 @@
 //! Tests of `--service` and `--health-check`.
 
-use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
+use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
 
 use super::backend::Backend;
 use super::{add_peer, assert_fails, instance, seeds, stdout, wait_for_health};

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
-use coterie_common::limits::{INSTANCE_BYTES_MAX, INSTANCES_PER_MEMBER_MAX};
+use coterie_common::base::limits::{INSTANCE_BYTES_MAX, INSTANCES_PER_MEMBER_MAX};
 use serde_json::{Value, json};
 
 use super::backend::Backend;

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::key_file::read_key;
 use coterie_common::{Restriction, Rights, Scope, Token};
 

@@ -3,13 +3,13 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 
-use coterie_common::message::{
-    ChangeMessage, ChangeRequest, LinkMessage, MemberChange, Permit, PermitSubject,
-};
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::probe::read_message;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Identity, Stream};
+use coterie_common::wire::message::{
+    ChangeMessage, ChangeRequest, LinkMessage, MemberChange, Permit, PermitSubject,
+};
 use coterie_common::{Address, Incarnation, MemberId, Message, SecretKey, Wire};
 
 use super::read_only::{authenticator, close_reason, observe, presenting, run_with};

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::message::{Credentials, SessionMessage};
+use coterie_common::base::clock::wall;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, ConnectionEvent, connection, listener, tcp};
-use coterie_common::seed_list::SeedList;
+use coterie_common::wire::message::{Credentials, SessionMessage};
 use coterie_common::{
     Build, Epoch, Incarnation, MemberId, Message, Restriction, Rights, Role, Scope, SecretKey, Token,
     TokenSummary, Version, Wire,

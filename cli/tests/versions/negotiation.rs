@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use coterie_common::codec::{decode, encode};
-use coterie_common::frame::Frames;
-use coterie_common::message::{CloseReason, SessionMessage};
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::frame::Frames;
+use coterie_common::wire::message::{CloseReason, SessionMessage};
 use coterie_common::{Build, Message, Version, VersionRange, Wire};
 
 use crate::common::{ClusterLogs, DEADLINE, TestCluster};

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use coterie_common::codec::{decode, encode};
-use coterie_common::message::{Joiner, SessionMessage, ViewDigest};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::message::{Joiner, SessionMessage, ViewDigest};
 use coterie_common::{Address, Epoch, Message, RunId, Wire};
 use serde_json::{Value, json};
 

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::detection::presets::NetworkKind;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, EventLogOptions, tcp};
-use coterie_common::network::NetworkKind;
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Leaders};
 use coterie_seed::core::Registry;
 use coterie_seed::raft::{self, Store};

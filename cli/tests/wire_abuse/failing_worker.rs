@@ -1,8 +1,8 @@
 //! The outputs for a worker that declines its shards. A real member would end each pause, so a stub sends the record.
 
 use coterie_common::Version;
-use coterie_common::record::Record;
-use coterie_common::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::state::record::Record;
+use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 

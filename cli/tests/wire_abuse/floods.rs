@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::limits::WRITE_TIME_MAX;
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::base::limits::WRITE_TIME_MAX;
 use coterie_local_cluster::LogEvent;
 use coterie_test_support::{DEADLINE, POLL_INTERVAL};
 use socket2::{Domain, Socket, Type};

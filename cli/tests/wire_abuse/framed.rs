@@ -1,9 +1,9 @@
 //! A connection of the binary protocol that loses no frame between two reads.
 
-use coterie_common::codec::decode;
-use coterie_common::compression::expand;
-use coterie_common::frame::Frames;
 use coterie_common::net::Stream;
+use coterie_common::wire::codec::decode;
+use coterie_common::wire::compression::expand;
+use coterie_common::wire::frame::Frames;
 use coterie_common::{Address, Message, Wire};
 use tokio::io::AsyncReadExt;
 

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-use coterie_common::clock::entropy;
-use coterie_common::message::{
-    Cause, ClusterId, DeathReport, Joiner, JurorVote, LinkMessage, Registration, Rumor, RumorId,
-    SessionMessage,
-};
+use coterie_common::base::clock::entropy;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::probe::read_message;
 use coterie_common::net::tcp::{self, TcpListener};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, ConnectionEvent, Identity, Stream, connection, listener};
-use coterie_common::seed_list::SeedList;
+use coterie_common::wire::message::{
+    Cause, ClusterId, DeathReport, Joiner, JurorVote, LinkMessage, Registration, Rumor, RumorId,
+    SessionMessage,
+};
 use coterie_common::{Address, Incarnation, MemberId, Message, RunId, SecretKey, Timestamp, Wire};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use coterie_common::codec::VERSION;
-use coterie_common::message::{
+use coterie_common::identity::seed_list::SeedList;
+use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
+use coterie_common::net::{Authenticator, ConnectionEvent, Identity, connection, listener, tcp};
+use coterie_common::wire::codec::VERSION;
+use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, DeathReport, DirectoryState, ForwardedRequest, MeshMessage, OwnAction,
     OwnRequest, Revocation, Revoked, SeedHello, SeedId, SoftState, Subject, Vote, VoteReply,
 };
-use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, read_key};
-use coterie_common::net::{Authenticator, ConnectionEvent, Identity, connection, listener, tcp};
-use coterie_common::seed_list::SeedList;
 use coterie_common::{
     Address, Build, Finding, Incarnation, MemberId, Message, SecretKey, Timestamp, Version, Wire,
 };

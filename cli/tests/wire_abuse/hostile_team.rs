@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::message::{
+use coterie_common::base::clock::wall;
+use coterie_common::net::key_file::read_key;
+use coterie_common::state::record::Record;
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::message::{
     Answer, BallotId, ForwardedRequest, Joiner, MeshMessage, RegisterProposal, SeedId, SessionMessage,
     Subject, Vote, VoteReply,
 };
-use coterie_common::net::key_file::read_key;
-use coterie_common::record::Record;
-use coterie_common::shard_group::Candidacy;
 use coterie_common::{
     Address, Incarnation, Message, Quota, RejectReason, Rejection, Restriction, Rights, Scope, SecretKey,
     ServiceInstance, Token, Version,

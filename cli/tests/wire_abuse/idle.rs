@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
-use coterie_common::limits::{DESCRIPTORS_RESERVED, OVERFLOW_CONNECTIONS_MAX};
+use coterie_common::base::clock::sleep_thread;
+use coterie_common::base::limits::{DESCRIPTORS_RESERVED, OVERFLOW_CONNECTIONS_MAX};
 use coterie_local_cluster::LogEvent;
 
 use super::descriptors::limit_descriptors;

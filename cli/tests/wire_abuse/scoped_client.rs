@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use coterie_common::clock::entropy;
-use coterie_common::message::{
-    Credentials, Joiner, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate,
-};
+use coterie_common::base::clock::entropy;
+use coterie_common::identity::seed_list::SeedList;
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Identity, tcp};
-use coterie_common::record::{Record, RecordUpdate, Refusals};
-use coterie_common::seed_list::SeedList;
+use coterie_common::state::record::{Record, RecordUpdate, Refusals};
+use coterie_common::wire::message::{
+    Credentials, Joiner, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate,
+};
 use coterie_common::{
     Address, Advertisement, Build, CampaignUpdate, Epoch, MemberId, Message, Rejection, SecretKey, Service,
     ServiceUpdate, Tags, Token, Version,

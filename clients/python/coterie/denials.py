@@ -1,4 +1,4 @@
-"""Logs the requests that a member refuses, at a limited rate. The Rust twin is `common/src/denials.rs`."""
+"""Logs the requests that a member refuses, at a limited rate. The Rust twin is `common/src/access/denials.rs`."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ leaders and to each topic:
 1. `went_back`: after a linearizable read, the seed's state is older than the member's was when it sent the read.
 2. `contradicts`: no single log can have produced both states. This needs no read.
 
-A seed that only lags gives neither proof. common/src/rollback.rs has the rule for Rust, and both run
+A seed that only lags gives neither proof. common/src/state/rollback.rs has the rule for Rust, and both run
 peer/tests/conformance/cases.txt.
 """
 

@@ -34,7 +34,7 @@ class Request:
 
 
 def short_line(text: str, bytes_max: int) -> str:
-    """Returns the beginning of `text`, without control characters. The Rust twin is `common/src/short_line.rs`."""
+    """Returns the beginning of `text`, without control characters. The Rust twin is `common/src/base/short_line.rs`."""
     return re.sub("[\x00-\x1f\x7f-\x9f]", " ", text.encode(errors="replace")[:bytes_max].decode(errors="ignore"))
 
 

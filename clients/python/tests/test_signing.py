@@ -40,7 +40,7 @@ def build(message):
 
 class SigningTest(unittest.TestCase):
     def test_digest_matches_the_vector_of_the_nodes(self):
-        # common/src/message/transfer.rs has the same vector.
+        # common/src/wire/message/transfer.rs has the same vector.
         own, other = MemberId("10.0.0.9:6001", 4), MemberId("[::1]:6001", 3)
         details = dict.fromkeys((own.address, other.address), Details({"role": "web"}, 8, True))
         roster = Roster(9, 4, {other.address: (3, 7)}, details)

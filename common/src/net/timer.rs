@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::platform::TaskAlarm;
 use crate::Instant;
-use crate::clock::{Clock, IS_SYSTEM_TIME};
+use crate::base::clock::{Clock, IS_SYSTEM_TIME};
 
 /// Whether a node in this process has the kernel timer. Only one gets it, because thousands of nodes in one process
 /// have no spare descriptors and share their wake-ups anyway.

@@ -6,8 +6,8 @@ mod shard;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use coterie_common::record::Topic;
-use coterie_common::shard_group::check_group;
+use coterie_common::state::record::Topic;
+use coterie_common::state::shard_group::check_group;
 use coterie_common::{RejectReason, Rejection};
 use coterie_peer::tokio_shell::{CandidacyHandle, CandidacyState};
 use futures_core::Stream;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::record::TopicState;
-use coterie_common::shard_group::ShardTable;
-use coterie_common::shards::Shards;
+use coterie_common::state::record::TopicState;
+use coterie_common::state::rendezvous::Shards;
+use coterie_common::state::shard_group::ShardTable;
 use coterie_common::{Epoch, MemberId};
 use coterie_peer::tokio_shell::TopicWatch;
 

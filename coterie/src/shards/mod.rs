@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use coterie_common::shards::{Assignment, Contender, InvalidShardCount, ShardHash, Shards};
+use coterie_common::state::rendezvous::{Assignment, Contender, InvalidShardCount, ShardHash, Shards};
 use coterie_common::{Address, Epoch, Member, MemberId, View};
 use futures_core::Stream;
 

@@ -2,7 +2,7 @@
 
 use std::task::Waker;
 
-use coterie_common::message::ClusterId;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Certainty, Change, Event, Incarnation, RunId, Wire};
 
 use super::*;

@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use coterie::testing::TestCluster;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_test_support::DEADLINE;
 use coterie_test_support::http::{get, http_request, send};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};

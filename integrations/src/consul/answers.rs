@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coterie_common::limits::CONSUL_ANSWERS_BYTES_MAX;
+use coterie_common::base::limits::CONSUL_ANSWERS_BYTES_MAX;
 
 /// What an answer takes beside its request and its body, in bytes.
 const ENTRY_BYTES: usize = 512;

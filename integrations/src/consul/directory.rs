@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::CONSUL_VANISHED_SERVICES_KEPT;
+use coterie_common::base::limits::CONSUL_VANISHED_SERVICES_KEPT;
 use coterie_common::{Catalog, Endpoint, MemberId, View, differing_instances, find_instance};
 use tokio::sync::watch;
 

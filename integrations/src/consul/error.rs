@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::http::header::X_CONTENT_TYPE_OPTIONS;
 use axum::response::{IntoResponse, Response};
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 
 use crate::http::problem::Problem;
 

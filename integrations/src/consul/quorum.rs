@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::{SeedStatus, SessionMessage};
+use coterie_common::base::clock::Clock;
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::ANSWER_TIME_MAX;
+use coterie_common::wire::message::{SeedStatus, SessionMessage};
 use coterie_common::{Address, Epoch, Incarnation, Instant, MemberId};
 use tokio::sync::Mutex;
 use tokio::time::timeout;

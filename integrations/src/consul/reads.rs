@@ -8,7 +8,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
-use coterie_common::limits::CONSUL_WAIT_MAX;
+use coterie_common::base::limits::CONSUL_WAIT_MAX;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

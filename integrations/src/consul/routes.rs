@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::base::limits::CONTENT_BYTES_MAX;
 
 use super::error::{ConsulError, Unsupported};
 use super::parameters::Parameters;

@@ -1,6 +1,6 @@
 //! The datacenter and the limits of the port.
 
-use coterie_common::limits::CONSUL_CONNECTIONS_MAX;
+use coterie_common::base::limits::CONSUL_CONNECTIONS_MAX;
 use coterie_common::net::platform::descriptor_limit;
 
 /// The lowest open file limit at which the port holds 1,000 blocking queries.

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::http::Method;
 use coterie_common::Address;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 
 use super::directory::Directory;
 use super::error::ConsulError;

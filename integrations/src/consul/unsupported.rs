@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::Method;
-use coterie_common::short_line::short_line;
+use coterie_common::base::short_line::short_line;
 use coterie_common::{EventLine, Instant};
 
 /// The time after which a kind is logged again.

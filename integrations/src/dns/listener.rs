@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
 use coterie_common::net::Failure;
 use coterie_common::net::listener::accept;
 use coterie_common::net::ports::bind_advice;

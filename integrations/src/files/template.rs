@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use coterie_common::{Catalog, Endpoint, Member, ServiceInstance, View, check_catalog_name};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Enumerator, Object};

@@ -1,12 +1,12 @@
 //! One event of the history: its fields for programs, and its sentences for people.
 
+use coterie_common::base::log_event::{Value, quoted};
+use coterie_common::health::wording::rough_duration;
 use coterie_common::history::{
     Actor, ClusterEvent, EventCause, EventKind, HistoryEvent, InstanceChange, InstanceEvent, MemberEvent,
     Moment, SeedOutage, ShardsChange, UpdateKind,
 };
-use coterie_common::log_event::{Value, quoted};
-use coterie_common::message::Revoked;
-use coterie_common::wording::rough_duration;
+use coterie_common::wire::message::Revoked;
 use coterie_common::{Certainty, MemberId};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::diagnostics;
 use coterie_supervision::shell_command::{self, Input, kill_group};
 use serde_json::Value;

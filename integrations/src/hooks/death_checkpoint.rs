@@ -5,10 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use coterie_common::message::ClusterId;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::platform::{Readers, read_text, replace_file};
-use coterie_common::rollback::went_back;
+use coterie_common::state::rollback::went_back;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Epoch, Timestamp};
 
 /// A position in a cluster's history. `--on-death` has handled all deaths up to and including `epoch`.

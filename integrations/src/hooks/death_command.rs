@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::ClusterId;
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Ended, Epoch, MemberId, Tags};
 use serde_json::Value;
 use tokio::sync::watch;

@@ -26,7 +26,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
 use coterie_common::{RejectReason, Role, Token};
 use subtle::ConstantTimeEq;
 

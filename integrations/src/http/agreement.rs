@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::State;
-use coterie_common::message::{MemberProgress, MemberReport, SessionMessage, ViewDigest};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::{MemberProgress, MemberReport, SessionMessage, ViewDigest};
 use coterie_common::{Address, Epoch, LocalHealth, View};
 use futures_util::future::join_all;
 use serde::Serialize;

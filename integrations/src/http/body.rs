@@ -10,7 +10,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use coterie_common::transfer::{Lag, PROGRESS_INTERVAL};
+use coterie_common::wire::transfer::{Lag, PROGRESS_INTERVAL};
 use futures_util::TryStreamExt;
 use tokio::time::timeout;
 

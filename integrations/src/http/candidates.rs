@@ -11,11 +11,11 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use coterie_common::View;
-use coterie_common::election::check_name;
-use coterie_common::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::limits::{GROUP_SHARDS_MAX, HTTP_CANDIDATE_TTL, HTTP_CANDIDATE_TTL_RANGE};
+use coterie_common::base::log_event::escape_controls;
 use coterie_common::net::options::parse_any_duration;
-use coterie_common::shard_group::check_group;
+use coterie_common::state::election::check_name;
+use coterie_common::state::shard_group::check_group;
 use futures_util::stream::unfold;
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
@@ -299,7 +299,7 @@ mod tests {
         let line = |shard| CandidateEvent::Release(Holding { token: (1 << 53) - 1, shard: Some(shard) });
         let lines: Vec<_> = (0..GROUP_SHARDS_MAX).map(line).collect();
         let body = serde_json::to_vec(&lines).unwrap();
-        assert!(body.len() <= coterie_common::limits::CONTENT_BYTES_MAX);
+        assert!(body.len() <= coterie_common::base::limits::CONTENT_BYTES_MAX);
         assert_eq!(ReleaseJson::parse(&body).unwrap().into_holdings().len(), lines.len());
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Timestamp;
-use coterie_common::clock::wall;
-use coterie_common::warnings::CERTIFICATE_WARNING;
+use coterie_common::base::clock::wall;
+use coterie_common::health::warnings::CERTIFICATE_WARNING;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use yasna::models::{GeneralizedTime, UTCTime};

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use coterie_common::message::{Evidence, JurorVote, SeedFinding, Stages};
+use coterie_common::wire::message::{Evidence, JurorVote, SeedFinding, Stages};
 use coterie_common::{Ended, Ending, Tags, Timestamp};
 use serde::Serialize;
 use utoipa::ToSchema;

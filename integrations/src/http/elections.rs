@@ -8,7 +8,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::election::check_name;
+use coterie_common::state::election::check_name;
 use coterie_common::{Campaign, Epoch, KnownLeaders, Leaders, Version, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use coterie_common::{Catalog, Change, Event, MemberId};
 use futures_util::stream::{Stream, unfold};
 use serde_json::{Value, json};

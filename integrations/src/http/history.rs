@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::history::{HistoryQuery, HistorySubject};
-use coterie_common::{check_catalog_name, election, shard_group};
+use coterie_common::{check_catalog_name, state::election, state::shard_group};
 use serde::Deserialize;
 
 use crate::history::{HistoryJson, history_unsupported, parse_time};

@@ -9,7 +9,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::message::ClusterId;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{
     Address, Advertisement, Catalog, Endpoint, Epoch, Member, MemberId, Service, Tags, View,
 };

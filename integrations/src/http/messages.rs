@@ -14,7 +14,7 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use futures_util::StreamExt;
 use futures_util::stream::{iter, unfold};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use coterie_common::metric::{Metric, Metrics};
+use coterie_common::health::metric::{Metric, Metrics};
 
 use crate::http::access::MaySeeMembers;
 use crate::http::problem::Problem;

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
 use coterie_common::{RejectReason, Token};
 use futures_util::StreamExt;
 use tokio::time::sleep;

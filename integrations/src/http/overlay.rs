@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use coterie_common::Address;
-use coterie_common::message::SessionMessage;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::SessionMessage;
 
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;

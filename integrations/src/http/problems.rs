@@ -2,8 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use coterie_common::health::problems::ProblemList;
 use coterie_common::net::problems::fetch_problems;
-use coterie_common::problems::ProblemList;
 use serde::Serialize;
 use utoipa::ToSchema;
 

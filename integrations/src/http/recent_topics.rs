@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coterie_common::record::Topic;
+use coterie_common::state::record::Topic;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use coterie_common::history::{HistoryPart, HistoryQuery};
-use coterie_common::message::{Evidence, Failures, SeedStatus, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::departures::Departures;
 use coterie_common::net::failover::Failover;
 use coterie_common::net::observer::Observer;
-use coterie_common::shard_group::GroupSummary;
+use coterie_common::state::shard_group::GroupSummary;
+use coterie_common::wire::message::{Evidence, Failures, SeedStatus, SessionMessage};
 use coterie_common::{MemberId, Past, Version};
 
 use crate::http::problem::Problem;

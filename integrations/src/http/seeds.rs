@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use coterie_common::message::{DrainCause, SeedStatus};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
+use coterie_common::wire::message::{DrainCause, SeedStatus};
 use futures_util::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -216,7 +216,7 @@ pub(crate) async fn seeds(State(shared): State<HttpState>) -> Result<Json<SeedsJ
     let (_, failures) = newest;
     Ok(Json(SeedsJson {
         cluster: cluster.map(|cluster| cluster.to_string()),
-        cluster_id: cluster.map(coterie_common::message::ClusterId::to_hex),
+        cluster_id: cluster.map(coterie_common::wire::message::ClusterId::to_hex),
         leader,
         suspected: suspected.clone(),
         doubted: suspected,

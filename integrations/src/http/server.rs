@@ -10,7 +10,7 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use coterie_common::EventLine;
-use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::base::limits::CONTENT_BYTES_MAX;
 use utoipa::ToSchema;
 use utoipa::openapi::{Info, OpenApi, PathItem, Server};
 use utoipa_axum::router::OpenApiRouter;

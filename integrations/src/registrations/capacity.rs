@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Health;
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     CHECKS_PER_MEMBER_MAX, INSTANCE_BYTES_PER_MEMBER_MAX, INSTANCES_PER_MEMBER_MAX,
 };
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
+use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_HEADERS_MAX, CHECK_OUTPUT_BYTES_MAX};
 use coterie_common::{Health, Instant, Timestamp, health_reason};
 use coterie_supervision::{FailureKind, HttpRequest, NetworkCheck, Schedule, TlsOptions};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::limits::{DEFINITION_BYTES_MAX, DEFINITION_FILES_MAX};
+use coterie_common::base::clock::wall;
+use coterie_common::base::limits::{DEFINITION_BYTES_MAX, DEFINITION_FILES_MAX};
 use coterie_common::net::platform::read_text;
 use coterie_common::net::process::reloads;
 use tokio::sync::{mpsc, oneshot};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_supervision::spawn_checks_thread;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, wall};
+use coterie_common::base::clock::{Clock, wall};
 use coterie_common::net::Failure;
 use coterie_common::{Health, Instant};
 use tokio::sync::{mpsc, oneshot, watch};

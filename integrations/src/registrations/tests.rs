@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coterie_common::Health::{Degraded, Healthy, Unhealthy};
-use coterie_common::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
+use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
 use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
 use coterie_supervision::FailureKind;
 use serde_json::{Value, from_value, json};

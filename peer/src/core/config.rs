@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie_common::limits::RELEASE_WARNING_AFTER;
-use coterie_common::network::NetworkKind;
+use coterie_common::base::limits::RELEASE_WARNING_AFTER;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_common::{Tags, Timeouts, Timestamp, Token, Version};
 
 /// The strategy by which a peer chooses its neighbours and their number.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::CloseReason;
+use coterie_common::wire::message::CloseReason;
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, MemberId, Message, SecretKey, SeededRng,
     Timestamp, WallClock, Warnings,

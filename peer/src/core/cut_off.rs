@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::limits::REJOIN_TIME;
-use coterie_common::message::MarkCount;
+use coterie_common::base::limits::REJOIN_TIME;
+use coterie_common::wire::message::MarkCount;
 use coterie_common::{Address, Instant, View};
 
 /// The recent removals and marks. One outage can reach a peer in several pushes.

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use coterie_common::history::Claims;
-use coterie_common::message::{LinkMessage, Rumor};
-use coterie_common::record::Topic;
-use coterie_common::transfer::Progress;
+use coterie_common::state::record::Topic;
+use coterie_common::wire::message::{LinkMessage, Rumor};
+use coterie_common::wire::transfer::Progress;
 use coterie_common::{
     Address, Advertisement, Change, Epoch, EventLine, Finding, HostEvidence, Incarnation, Instant, Leaders,
     MemberId, Message, ProbeOrder, Rejection, Tags, Token, Wire,

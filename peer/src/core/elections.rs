@@ -21,10 +21,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::election::check_name;
+use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_common::history::Claims;
-use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
-use coterie_common::record::Refusals;
+use coterie_common::state::election::check_name;
+use coterie_common::state::record::Refusals;
 use coterie_common::{
     Address, Campaign, CampaignUpdate, Epoch, EventLine, Instant, Leaders, MemberId, RejectReason, Rejection,
 };

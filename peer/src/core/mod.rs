@@ -61,8 +61,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::history::Claims;
-use coterie_common::message::{ClusterId, LinkMessage};
-use coterie_common::record::{Topic, TopicState};
+use coterie_common::state::record::{Topic, TopicState};
+use coterie_common::wire::message::{ClusterId, LinkMessage};
 use coterie_common::{
     Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Message,
     Rejection, RunId, SecretKey, ServiceError, Tags, Timestamp, View,

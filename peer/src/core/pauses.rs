@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 
 /// The number of ends in a row at which the first pause starts.
 const ENDS_BEFORE_PAUSE: u32 = 5;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::{Instant, MemberId};
 
 use crate::core::resend::Resend;
@@ -93,7 +93,7 @@ impl RecordSender {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::limits::REQUESTS_PER_SECOND;
+    use coterie_common::base::limits::REQUESTS_PER_SECOND;
     use coterie_common::{Address, Incarnation};
 
     use super::*;

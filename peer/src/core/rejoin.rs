@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::rejoin::RejoinPeriod;
+use coterie_common::state::rejoin::RejoinPeriod;
 use coterie_common::{
     Address, Catalog, Certainty, Change, Endpoint, Epoch, Event, Instant, MemberId, RunId, Timeouts, View,
 };

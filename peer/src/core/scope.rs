@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::log_event::escape_controls;
+use coterie_common::base::log_event::escape_controls;
 use coterie_common::{RejectReason, Rejection, Scope};
 
 use crate::core::context::Context;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::PAUSE_TOLERANCE_MAX;
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::base::limits::PAUSE_TOLERANCE_MAX;
+use coterie_common::state::record::{Record, RecordUpdate};
 use coterie_common::{Instant, MemberId};
 
 use crate::core::resend::Resend;

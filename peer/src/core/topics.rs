@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coterie_common::Epoch;
-use coterie_common::message::SessionMessage;
-use coterie_common::record::{Topic, TopicState, TopicUpdate};
-use coterie_common::rollback::contradicts;
+use coterie_common::state::record::{Topic, TopicState, TopicUpdate};
+use coterie_common::state::rollback::contradicts;
+use coterie_common::wire::message::SessionMessage;
 
 use crate::core::effect::SeedSlot;
 

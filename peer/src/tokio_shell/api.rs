@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use coterie_common::denials::Denial;
-use coterie_common::message::MemberChange;
+use coterie_common::access::denials::Denial;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::record::Topic;
+use coterie_common::state::record::Topic;
+use coterie_common::wire::message::MemberChange;
 use coterie_common::{Address, Catalog, Epoch, EventLine, KnownLeaders, RejectReason, Rejection, Role};
 use coterie_integrations::{
     CandidateApi, Integrations, KnownMembers, KnownTopic, MessageHistory, Metric, NodeFuture, Registrations,

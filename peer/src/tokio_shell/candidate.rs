@@ -5,8 +5,8 @@ use std::future::poll_fn;
 use std::str::FromStr;
 use std::time::Duration;
 
-use coterie_common::limits::GROUP_SHARDS_MAX;
-use coterie_common::shard_group::check_group;
+use coterie_common::base::limits::GROUP_SHARDS_MAX;
+use coterie_common::state::shard_group::check_group;
 use coterie_common::{Backoff, RejectReason};
 
 use super::node::{Candidacies, CandidacyState, Elections, ShardState};

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use coterie_common::limits::CONTENT_BYTES_MAX;
+use coterie_common::base::limits::CONTENT_BYTES_MAX;
 use coterie_common::net::diagnostics;
 use coterie_common::net::terminal::ForegroundStdin;
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::metric::{Metric, Metrics};
+use coterie_common::health::metric::{Metric, Metrics};
 use coterie_common::{Advertisement, Build, Health, Histogram, ServiceInstance, Version};
 
 use super::node::PeerStatus;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use coterie_common::history::Claims;
-use coterie_common::message::DrainCause;
 use coterie_common::net::Failure;
+use coterie_common::wire::message::DrainCause;
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 use coterie_integrations::{
     InstanceHost, NodeFuture, Registrations, RegistrationsFile, ServicesDirectory, open_services_directory,

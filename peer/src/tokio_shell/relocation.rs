@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use coterie_common::identity::seed_list::{SeedEntry, parse_port, split_host_port};
 use coterie_common::net::own_address::OwnAddress;
 use coterie_common::net::tcp::{self, Bound};
-use coterie_common::seed_list::{SeedEntry, parse_port, split_host_port};
 use coterie_common::{Address, Backoff};
 use tokio::time::sleep;
 

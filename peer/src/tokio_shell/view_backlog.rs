@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use coterie_common::limits::INSTANCE_BYTES_PER_MEMBER_MAX;
+use coterie_common::base::limits::INSTANCE_BYTES_PER_MEMBER_MAX;
 use coterie_common::{Catalog, Change, Event};
 use coterie_integrations::tags_memory;
 use tokio::sync::broadcast::error::RecvError;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
-use coterie_common::record::{Topic, TopicChanges, TopicUpdate};
-use coterie_common::shard_group::{Candidacy, CandidateId, Grant, ShardChanges};
+use coterie_common::state::record::{Topic, TopicChanges, TopicUpdate};
+use coterie_common::state::shard_group::{Candidacy, CandidateId, Grant, ShardChanges};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, MemberId};
 
 pub(super) const GROUP: &str = "jobs";

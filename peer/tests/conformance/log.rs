@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::SUCCESSOR_INDEX_GAP;
-use coterie_common::message::{ClusterId, Roster, SessionMessage};
+use coterie_common::base::limits::SUCCESSOR_INDEX_GAP;
+use coterie_common::wire::message::{ClusterId, Roster, SessionMessage};
 use coterie_common::{
     Address, Advertisement, Campaign, CatalogUpdate, Certainty, Change, Ended, Ending, Epoch, Event,
     Incarnation, Leaders, Member, MemberId, RunId, Service, ServiceUpdate, Tags, Wire,

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::state::record::{Record, RecordAnswer};
+use coterie_common::state::rejoin::REJOIN_WARNING;
+use coterie_common::wire::message::{
     CloseReason, ContentDigest, Joiner, Lease, LogPosition, MarkCount, OwnAction, Registration, SeedId,
     SeedMetrics, SeedStatus, SessionMessage, SilenceMessage, TransferMessage,
 };
-use coterie_common::record::{Record, RecordAnswer};
-use coterie_common::rejoin::REJOIN_WARNING;
 use coterie_common::{Address, Build, Epoch, MemberId, Message, RejectReason, RunId, Version};
 use coterie_peer::core::{Input, SeedSlot};
 

@@ -229,10 +229,12 @@ impl Player {
             },
             "shards" => shards::parse_owners(words.from(1)),
             "record-updated" => shards::parse_answer(words.from(1)),
-            "renewal-answer" => SessionMessage::Renewal(coterie_common::message::RenewalMessage::Answer {
-                sequence: number(words.at(1)),
-                result: if words.0.len() > 2 { Err(parse_rejection(words.from(2))) } else { Ok(()) },
-            }),
+            "renewal-answer" => {
+                SessionMessage::Renewal(coterie_common::wire::message::RenewalMessage::Answer {
+                    sequence: number(words.at(1)),
+                    result: if words.0.len() > 2 { Err(parse_rejection(words.from(2))) } else { Ok(()) },
+                })
+            }
             "dial" => SessionMessage::Dial(address(words.at(1))),
             "seeds" => SessionMessage::Seeds {
                 since: number(words.at(1)),

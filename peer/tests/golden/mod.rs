@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     CloseReason, ClusterId, ContentDigest, Lease, LinkMessage, Registration, Relay, Roster, Rumor, RumorId,
     SeedId, SessionMessage, TransferMessage,
 };

@@ -6,10 +6,10 @@
 //! s0 record-updated 2 | s0 record-updated 2 refused 1 superseded ...     the commit of that sequence number
 //! ```
 
-use coterie_common::record::{
+use coterie_common::state::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
 };
-use coterie_common::shard_group::{CandidateId, Grant, ShardChanges};
+use coterie_common::state::shard_group::{CandidateId, Grant, ShardChanges};
 use coterie_peer::core::{CandidacyId, CandidacyRequest};
 
 use super::*;

@@ -1,9 +1,9 @@
 //! Formats each effect of the peer as one line of a script.
 
-use coterie_common::message::{
+use coterie_common::state::record::RecordKind;
+use coterie_common::wire::message::{
     CloseReason, LinkMessage, OwnAction, ProblemMessage, Relay, RumorId, SessionMessage,
 };
-use coterie_common::record::RecordKind;
 use coterie_common::{Message, RunId};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
@@ -192,7 +192,7 @@ impl Player {
                 format!("relay-{} {number}", if *is_accepted { "accepted" } else { "refused" })
             }
             SessionMessage::Authorize(_) => "authorize".to_owned(),
-            SessionMessage::Renewal(coterie_common::message::RenewalMessage::Present(renewal)) => {
+            SessionMessage::Renewal(coterie_common::wire::message::RenewalMessage::Present(renewal)) => {
                 format!("present token={} sequence={}", renewal.token.number, renewal.sequence)
             }
             SessionMessage::Report(report) => show_report(report),

@@ -2,7 +2,7 @@
 
 mod network;
 
-use coterie_common::message::{Expired, Head, LinkMessage, OriginSummary, Span, SyncMessage};
+use coterie_common::wire::message::{Expired, Head, LinkMessage, OriginSummary, Span, SyncMessage};
 use coterie_common::{Message, Version, Wire};
 use coterie_peer::core::MissCause::{Rejoined, Unrepaired, Unverifiable};
 use coterie_peer::core::{ConnectionId, Input};

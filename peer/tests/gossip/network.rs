@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     ClusterId, LinkMessage, OwnAction, Registration, Roster, SessionMessage, SyncMessage,
 };
 use coterie_common::{
-    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Wire, codec,
+    Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Wire, wire::codec,
 };
 use coterie_peer::core::{Config, ConnectionId, DialFailure, Effect, Input, MissCause, Peer, SeedSlot};
 

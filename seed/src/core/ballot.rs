@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, DeathProposal, MeshMessage, RegisterProposal, SeedId, Vote, VoteReply,
 };
 use coterie_common::{Instant, RejectReason, Rejection, majority};
@@ -245,7 +245,7 @@ fn most_common_rejection(rejections: &BTreeMap<SeedId, Rejection>) -> Rejection 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::message::{BallotId, Subject};
+    use coterie_common::wire::message::{BallotId, Subject};
     use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId};
 
     fn reply(seed: u64, rejection: Option<RejectReason>) -> VoteReply {

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::majority;
-use coterie_common::message::{ClusterId, History, SeedHello, SeedId, SeedRecord};
+use coterie_common::wire::message::{ClusterId, History, SeedHello, SeedId, SeedRecord};
 
 use super::entry::{Body, Entry};
 use super::registry::{Registry, SeedSet};
@@ -210,7 +210,7 @@ pub fn history_of(registry: &Registry) -> Option<History> {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::DirectoryState;
+    use coterie_common::wire::message::DirectoryState;
 
     use super::*;
 

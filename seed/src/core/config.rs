@@ -2,12 +2,12 @@
 //!
 //! It never changes after startup. If the cluster assigns another ID or seed list, `leadership` stores them. The
 //! registry never reads the configuration, because it differs between seeds. Limits are constants in
-//! `coterie_common::limits`.
+//! `coterie_common::base::limits`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::{ClusterId, SeedId};
+use coterie_common::wire::message::{ClusterId, SeedId};
 use coterie_common::{Address, PublicKey, SeedKey, Timeouts, Timestamp, Version};
 
 /// The parsed options of a seed.

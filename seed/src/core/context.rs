@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::{BALLOT_TIME_MAX, EVIDENCE_AGE_MAX};
-use coterie_common::message::{MeshMessage, SeedId};
+use coterie_common::base::limits::{BALLOT_TIME_MAX, EVIDENCE_AGE_MAX};
+use coterie_common::wire::message::{MeshMessage, SeedId};
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, WallClock, Warnings,
 };

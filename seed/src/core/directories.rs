@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coterie_common::message::{DirectoryState, LogPosition};
+use coterie_common::wire::message::{DirectoryState, LogPosition};
 use serde::{Deserialize, Serialize};
 
 /// The most advanced state that each data directory has reported, by directory ID.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Answer, CloseReason, ClusterId, Joiner, Lease, LogPosition, MeshMessage, SeedId,
 };
 use coterie_common::{
@@ -93,7 +93,7 @@ pub enum Input {
     /// A session has written its queued messages. Sent once per `Effect::Push`, and never for `Effect::Send`.
     SessionDrained(SessionId),
     /// A long message is under way on a connection. The core ignores this unless the connection is a session.
-    SessionProgress(SessionId, coterie_common::transfer::Progress),
+    SessionProgress(SessionId, coterie_common::wire::transfer::Progress),
     /// A session has ended. The core may already have closed and forgotten it.
     SessionClosed(SessionId),
     /// Like `SessionClosed`, if the remote host has closed or reset the connection.

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::history::Actor;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, Note, OwnAction, OwnRequest, Reachability, Renewal,
     RenewalVotes, Revocation, SeedId, SeedRecord, Stages, Vote,
 };

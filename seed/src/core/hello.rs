@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::VERSION;
-use coterie_common::message::{CloseReason, History, SeedHello, SeedId};
+use coterie_common::wire::codec::VERSION;
+use coterie_common::wire::message::{CloseReason, History, SeedHello, SeedId};
 use coterie_common::{Epoch, PublicKey, VersionRange};
 
 use super::registry::Registry;
@@ -197,7 +197,7 @@ fn check(own: &SeedHello, other: &SeedHello) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{ClusterId, DirectoryState, SeedRecord};
+    use coterie_common::wire::message::{ClusterId, DirectoryState, SeedRecord};
 
     use super::*;
     use crate::core::entry::{Body, Entry};

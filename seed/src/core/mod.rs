@@ -56,8 +56,8 @@ mod voter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::SEED_SILENCE_MAX;
-use coterie_common::message::{LogPosition, SeedId};
+use coterie_common::base::limits::SEED_SILENCE_MAX;
+use coterie_common::wire::message::{LogPosition, SeedId};
 use coterie_common::{Address, Histogram, Instant, Message, Tally, Timestamp};
 
 pub use config::{Config, Keys};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::limits::{BEHIND_TIME_MAX, SEEDS_MAX};
-use coterie_common::message::ClusterId;
+use coterie_common::base::limits::{BEHIND_TIME_MAX, SEEDS_MAX};
+use coterie_common::wire::message::ClusterId;
 
 /// This seed's progress relative to the entries that other seeds have committed.
 #[derive(Clone, Debug)]

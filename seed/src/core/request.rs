@@ -4,9 +4,9 @@
 
 use std::collections::VecDeque;
 
-use coterie_common::codec::encoded_size;
 use coterie_common::history::Actor;
-use coterie_common::message::SeedId;
+use coterie_common::wire::codec::encoded_size;
+use coterie_common::wire::message::SeedId;
 
 /// The number of operators' requests whose origin a seed keeps, and the maximum size of each origin in bytes.
 const ACTORS_KEPT: usize = 256;

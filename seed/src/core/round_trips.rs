@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::BALLOTS_MAX;
-use coterie_common::round_trip::{NEAR_MAX, RoundTrip};
+use coterie_common::base::limits::BALLOTS_MAX;
+use coterie_common::detection::round_trip::{NEAR_MAX, RoundTrip};
 use coterie_common::{Address, Instant};
 
 /// How long the samples of a non-member are kept. It covers the longest backoff of a rejected joiner.

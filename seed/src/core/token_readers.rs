@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::Note;
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::wire::message::Note;
 use coterie_common::{
     Amounts, Instant, PublicKey, Restriction, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
 };

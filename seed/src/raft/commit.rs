@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use openraft::EntryPayload;
 
 use super::LogEntry;

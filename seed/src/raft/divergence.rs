@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use coterie_common::codec::digest;
-use coterie_common::message::{LogPosition, SeedId};
+use coterie_common::wire::codec::digest;
+use coterie_common::wire::message::{LogPosition, SeedId};
 use coterie_common::{Backoff, Extensions};
 use tokio::time::sleep;
 

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::entropy;
-use coterie_common::message::SeedId;
+use coterie_common::base::clock::entropy;
+use coterie_common::wire::message::SeedId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;

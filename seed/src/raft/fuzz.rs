@@ -1,6 +1,6 @@
 //! The entry point through which `testing/fuzz` reaches the encoding of Raft's data. It is not a stable API.
 
-use coterie_common::codec::from_bytes;
+use coterie_common::wire::codec::from_bytes;
 
 use super::encoding::rpc::{Reply, Request};
 use super::encoding::{Row, decode_row, encode_row};

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::clock::Clock;
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::message::SeedId;
-use coterie_common::round_trip::NEAR_MAX;
+use coterie_common::base::clock::Clock;
+use coterie_common::detection::round_trip::NEAR_MAX;
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Extensions, Instant, majority};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;

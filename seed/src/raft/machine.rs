@@ -5,7 +5,7 @@
 
 use std::io;
 
-use coterie_common::codec::to_bytes;
+use coterie_common::wire::codec::to_bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};

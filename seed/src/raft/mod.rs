@@ -26,7 +26,7 @@ mod silence;
 pub mod store;
 mod transfer;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use tokio::sync::oneshot;
 
 use crate::core::Entry;

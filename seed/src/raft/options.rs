@@ -73,7 +73,7 @@ impl Default for Options {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::timeouts::RANGE;
+    use coterie_common::detection::timeouts::RANGE;
 
     use super::*;
 

@@ -136,7 +136,7 @@ mod simulated {
     use std::io;
     use std::time::Duration;
 
-    use coterie_common::clock::entropy;
+    use coterie_common::base::clock::entropy;
     use tokio::runtime::Handle;
     use tokio::sync::mpsc::{self, UnboundedSender};
     use tokio::time::sleep;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::message::SeedId;
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Extensions, Instant};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 
 use super::options::Options;
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::denials::Denial;
-use coterie_common::message::SessionMessage;
+use coterie_common::access::denials::Denial;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
-use coterie_common::record::Topic;
+use coterie_common::state::record::Topic;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Build, Catalog, EventLine, KnownLeaders, Rejection, Token, Version};
 use coterie_integrations::{KnownMembers, KnownTopic, Metric, NodeFuture, SeedTopics, follow_seed};
 use tokio::sync::watch;

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coterie_common::clock::wall;
-use coterie_common::message::SeedId;
+use coterie_common::base::clock::wall;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::{Authenticator, EventLogOptions};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Address, Epoch, PublicKey, SeedKey, Timeouts, Version};
 
 use crate::core::{Config, Keys};

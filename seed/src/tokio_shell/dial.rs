@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::{Authenticator, Identity, Stream, dial};
-use coterie_common::seed_list::SeedEntry;
 use coterie_common::{Address, Backoff};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use coterie_common::message::{MeshMessage, SeedId};
 use coterie_common::net::Outbox;
+use coterie_common::wire::message::{MeshMessage, SeedId};
 use coterie_common::{Address, Message, Wire};
 use tokio::sync::oneshot;
 

@@ -1,9 +1,9 @@
 //! The metrics that a seed exports.
 
-use coterie_common::message::{Capacity, Failures, ResourceUse, SeedStatus};
-use coterie_common::metric::{Metric, Metrics};
-use coterie_common::problems::{ProblemList, kinds};
-use coterie_common::shard_group::GroupSummary;
+use coterie_common::health::metric::{Metric, Metrics};
+use coterie_common::health::problems::{ProblemList, kinds};
+use coterie_common::state::shard_group::GroupSummary;
+use coterie_common::wire::message::{Capacity, Failures, ResourceUse, SeedStatus};
 use coterie_common::{Availability, Build, Catalog, Histogram, Leaders, Timestamp, Version};
 
 use super::token_use::token_gauges;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use coterie_common::address::file_name_part;
-use coterie_common::limits::FIRST_EPOCH_MAX;
+use coterie_common::base::address::file_name_part;
+use coterie_common::base::limits::FIRST_EPOCH_MAX;
+use coterie_common::identity::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::net::Failure;
 use coterie_common::net::key_file::{SEED_KEY_FILE, key_file_of, own_key};
 use coterie_common::net::options::{HostPort, NodeArgs, env_name, parse, parse_lease};
@@ -19,7 +20,6 @@ use coterie_common::net::resolve::resolve_all;
 use coterie_common::net::startup::Startup;
 use coterie_common::net::task::until_stopped;
 use coterie_common::net::{Authenticator, Identity, check, tcp};
-use coterie_common::seed_list::{SeedEntry, SeedList, canonical};
 use coterie_common::{Address, Epoch, Role, Version, Wire, majority};
 use coterie_integrations::{IntegrationArgs, SeedTopics};
 

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{LogHello, LogMessage};
+use coterie_common::base::limits::INBOX_FRAMES_MAX;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::connection::{self, Handover};
 use coterie_common::net::{Authenticator, ConnectionEvent, Outbox, Overflow, Stream};
-use coterie_common::seed_list::SeedEntry;
-use coterie_common::{Address, Message, Wire, codec};
+use coterie_common::wire::message::{LogHello, LogMessage};
+use coterie_common::{Address, Message, Wire, wire::codec};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;

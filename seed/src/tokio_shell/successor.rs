@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use coterie_common::EventLine;
-use coterie_common::clock::{entropy, wall};
-use coterie_common::message::ClusterId;
+use coterie_common::base::clock::{entropy, wall};
 use coterie_common::net::{Authenticator, Failure, check};
+use coterie_common::wire::message::ClusterId;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 

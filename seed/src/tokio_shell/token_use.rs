@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::{RenewalMessage, SessionMessage};
-use coterie_common::metric::Metric;
+use coterie_common::health::metric::Metric;
 use coterie_common::net::Failure;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::{RenewalMessage, SessionMessage};
 use coterie_common::{PublicKey, Quota, Restriction, Rights, Scope, Timestamp, TokenSummary};
 
 /// How long a token counts as in use after a read. It covers a command that runs once a day.
@@ -142,7 +142,7 @@ fn labels(token: &TokenSummary) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::metric::Metrics;
+    use coterie_common::health::metric::Metrics;
     use coterie_common::{Address, Amounts, SecretKey, Token, TokenRenewals};
 
     use super::*;

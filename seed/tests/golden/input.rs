@@ -1,8 +1,8 @@
 //! Parses script commands into input from sessions, other seeds and Raft.
 
-use coterie_common::message::{Reachability, ReachabilityProposal, Relay, RenewalMessage};
+use coterie_common::wire::message::{Reachability, ReachabilityProposal, Relay, RenewalMessage};
 
-use coterie_common::message::TransferMessage;
+use coterie_common::wire::message::TransferMessage;
 
 use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;

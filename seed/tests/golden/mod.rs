@@ -56,8 +56,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
-use coterie_common::message::{
+use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
+use coterie_common::wire::message::{
     Answer, BallotId, Cause, ClusterId, DeathProposal, DirectoryState, ForwardedRequest, Joiner, Lapse,
     LapseProposal, Links, LogPosition, MeshMessage, OwnAction, OwnRequest, ProbeCapacity, RegisterProposal,
     Revocation, Revoked, SeedChange, SeedId, SeedRecord, SessionMessage, SoftState, Stages, Subject, Vote,

@@ -1,6 +1,6 @@
 //! Formats each effect of the seed as one line of a script.
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Reachability, Registration, Relay,
     SeedChange, SeedRecord, SessionMessage, Subject, Vote, VoteReply,
 };

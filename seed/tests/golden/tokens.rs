@@ -9,8 +9,8 @@
 //! 1 tokens                                               a request for the list of tokens
 //! ```
 
-use coterie_common::limits::REQUESTS_PER_SECOND;
-use coterie_common::message::{Renewal, RenewalBallotMessage, RenewalMessage};
+use coterie_common::base::limits::REQUESTS_PER_SECOND;
+use coterie_common::wire::message::{Renewal, RenewalBallotMessage, RenewalMessage};
 use coterie_common::{Rejection, Restriction, Rights, Token};
 
 use super::*;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::limits::{CHANGES_BYTES_MAX, TAG_BYTES_MAX};
-use coterie_common::message::{
+use coterie_common::base::limits::{CHANGES_BYTES_MAX, TAG_BYTES_MAX};
+use coterie_common::wire::message::{
     CompactChange, OwnAction, OwnRequest, Registration, SessionMessage, TagUpdate, TransferMessage,
 };
 use coterie_common::{

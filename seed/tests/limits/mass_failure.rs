@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     DeathProposal, ForwardedRequest, MeshMessage, SeedId, Subject, Vote, VoteReply,
 };
 use coterie_common::{Finding, HostEvidence, Instant, RejectReason};

@@ -12,12 +12,12 @@ mod topics;
 
 use std::time::Duration;
 
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     ABSENCE_GRACE, ALL_TAGS_BYTES_MAX, BALLOTS_MAX, DEATHS_PER_ENTRY_MAX, FORWARDED_MAX, HINTS_PER_SECOND,
     JOINERS_PROBED_MAX, JSON_PEER_LIST_MAX, MEMBERS_MAX, REQUESTS_PER_SECOND, SEEDS_MAX, TAG_ALLOWANCE_BYTES,
     TAG_BYTES_MAX, TAG_POOL_BYTES, VIA_BYTES_MAX,
 };
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Answer, BallotId, Cause, ClusterId, DeathReport, Joiner, OwnAction, OwnRequest, SeedChange, SeedId,
     SeedRecord, SessionMessage, Subject, Vote,
 };

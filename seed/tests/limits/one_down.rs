@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coterie_common::limits::MEMBERS_MAX;
-use coterie_common::message::{
+use coterie_common::base::limits::MEMBERS_MAX;
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, DeathReport, SeedId, SeedRecord, SessionMessage, Subject, Vote,
 };
 use coterie_common::{

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX};
-use coterie_common::message::{
+use coterie_common::base::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX};
+use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, MeshMessage, RegisterProposal, SeedId, Subject, Vote, VoteReply,
 };
 use coterie_common::{

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use coterie_common::Build;
-use coterie_common::limits::{CONTENT_BYTES_MAX, RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
-use coterie_common::message::Relay;
+use coterie_common::base::limits::{CONTENT_BYTES_MAX, RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
 use coterie_common::net::observer::ANSWER_TIME_MAX;
+use coterie_common::wire::message::Relay;
 
 use super::*;
 

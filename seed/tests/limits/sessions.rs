@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::CHANGES_KEPT;
-use coterie_common::message::SessionMessage;
+use coterie_common::base::limits::CHANGES_KEPT;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, Instant, Message, Wire};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Effect, Input, Seed, SessionId};
@@ -103,8 +103,8 @@ const MEMBERS_LISTED_PER_SECOND: u32 = 1_000_000;
 #[cfg(feature = "benchmarks")]
 #[test]
 fn ping_cost_ignores_open_ballots() {
-    use coterie_common::clock::Clock;
-    use coterie_common::limits::BALLOTS_MAX;
+    use coterie_common::base::clock::Clock;
+    use coterie_common::base::limits::BALLOTS_MAX;
 
     let clock = Clock::start();
     let measure = |open: usize| {

@@ -1,6 +1,6 @@
 //! The limits on digests of the applied state.
 
-use coterie_common::message::StateMessage;
+use coterie_common::wire::message::StateMessage;
 use coterie_common::{Build, Extensions};
 
 use super::*;

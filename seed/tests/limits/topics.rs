@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::{SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
-use coterie_common::message::SessionMessage;
-use coterie_common::record::Topic;
+use coterie_common::base::limits::{SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
+use coterie_common::state::record::Topic;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Build, Instant, Message, Version, Wire};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Effect, Entry, Input, Seed, SessionId};

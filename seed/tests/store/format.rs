@@ -1,8 +1,8 @@
 //! Tests that a store's format follows the cluster version of its contents, whenever the power fails.
 
 use coterie_common::Version;
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::message::{ClusterId, SeedRecord};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::{ClusterId, SeedRecord};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;
 use openraft::alias::{EntryOf, LogIdOf};

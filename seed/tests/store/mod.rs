@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::registry_owner::spawn_registry_owner;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_seed::core::Registry;
 use coterie_seed::raft::machine::Machine;
 use coterie_seed::raft::store::Identity;
@@ -50,7 +50,7 @@ async fn directory_keeps_first_identity() {
         // This is the state after a seed is killed between writing a snapshot and writing the matching log.
         let store = Store::open(directory.path()).unwrap();
         let mut machine = Machine::new(spawn_registry_owner(&store).0, store.clone()).unwrap();
-        let registry = coterie_common::codec::to_bytes(&with_one_member());
+        let registry = coterie_common::wire::codec::to_bytes(&with_one_member());
         machine.install_snapshot(&snapshot_up_to(2), registry).await.unwrap();
     }
     assert_eq!(identity(2), first);
@@ -149,8 +149,8 @@ async fn failed_write_poisons_store_and_keeps_data() {
 /// A seed that has only a snapshot must not count as empty, because two such seeds could bootstrap a new cluster.
 #[tokio::test]
 async fn received_snapshot_counts_as_history() {
-    use coterie_common::codec::to_bytes;
-    use coterie_common::message::{ClusterId, SeedRecord};
+    use coterie_common::wire::codec::to_bytes;
+    use coterie_common::wire::message::{ClusterId, SeedRecord};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
     use openraft::storage::RaftStateMachine;
@@ -184,7 +184,7 @@ fn snapshot_up_to(index: u64) -> openraft::alias::SnapshotMetaOf<Types> {
 
 /// Returns a registry with one seed and one member, applied up to entry 2.
 fn with_one_member() -> Registry {
-    use coterie_common::message::{BallotId, ClusterId, Joiner, SeedRecord, Subject, Vote};
+    use coterie_common::wire::message::{BallotId, ClusterId, Joiner, SeedRecord, Subject, Vote};
     use coterie_common::{Finding, Incarnation, RunId};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;
@@ -208,7 +208,7 @@ fn with_one_member() -> Registry {
 /// A snapshot is input from another seed. The store rejects one that no log could produce, and keeps none of it.
 #[tokio::test]
 async fn inconsistent_snapshot_is_rejected() {
-    use coterie_common::codec::to_bytes;
+    use coterie_common::wire::codec::to_bytes;
     use openraft::storage::RaftStateMachine;
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path()).unwrap();
@@ -232,10 +232,10 @@ async fn inconsistent_snapshot_is_rejected() {
 
 #[tokio::test]
 async fn replication_batch_is_limited_by_bytes() {
-    use coterie_common::limits::APPEND_BYTES_MAX;
-    use coterie_common::message::{BallotId, Joiner, OwnAction, OwnRequest, TagUpdate};
-    use coterie_common::record::{Record, RecordUpdate};
-    use coterie_common::shard_group::Candidacy;
+    use coterie_common::base::limits::APPEND_BYTES_MAX;
+    use coterie_common::state::record::{Record, RecordUpdate};
+    use coterie_common::state::shard_group::Candidacy;
+    use coterie_common::wire::message::{BallotId, Joiner, OwnAction, OwnRequest, TagUpdate};
     use coterie_common::{Epoch, Incarnation, MemberId, RunId, SecretKey, Tags};
     use coterie_seed::core::Entry;
     use coterie_seed::core::entry::Body;

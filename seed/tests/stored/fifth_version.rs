@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::scope::Amounts;
-use coterie_common::shard_group::Candidacy;
+use coterie_common::access::scope::Amounts;
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::Candidacy;
 use coterie_common::{Health, Restriction, Rights, Scope, ServiceInstance};
 
 use super::*;

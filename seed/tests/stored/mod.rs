@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::base::log_event::hex;
 use coterie_common::history::Actor;
-use coterie_common::log_event::hex;
-use coterie_common::message::{
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, Lapse, OwnAction, OwnRequest, Reachability, Renewal,
     Revocation, Revoked, SeedId, SeedRecord, Stages, Subject, TagUpdate, Vote,
 };

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use coterie_common::history::{
     Claims, ClusterEvent, EventCause, EventKind, HistoryQuery, MemberEvent, SeedOutage,
 };
-use coterie_common::message::Note;
-use coterie_common::record::Record;
-use coterie_common::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::state::record::Record;
+use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::wire::message::Note;
 use coterie_common::{OperatorRights, Restriction, Rights};
 
 use super::sixth_version::{join, key, record, sixth_version_registry, token};

@@ -4,8 +4,8 @@ use coterie_common::history::{
     Claims, ClusterEvent, EventCause, EventKind, HistoryQuery, InstanceChange, MemberEvent, ShardsChange,
     UpdateKind,
 };
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
 use coterie_common::{Certainty, ConsulFields, Health, InstanceChanges, ServiceInstance, TaggedAddress};
 
 use super::*;

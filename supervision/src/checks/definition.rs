@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use coterie_common::identity::seed_list::{parse_host, parse_port, split_host_port};
 use coterie_common::net::options::parse_duration;
-use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
 
 /// The accepted forms, for error messages.
 const FORMS: &str =

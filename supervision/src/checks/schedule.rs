@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Backoff;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 
 use super::damping::{HealthChange, HealthTracker};
 use super::failure::{CheckFailure, FailureKind};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coterie_common::seed_list::{parse_host, parse_port, split_host_port};
+use coterie_common::identity::seed_list::{parse_host, parse_port, split_host_port};
 use hyper::http::uri::PathAndQuery;
 use percent_encoding::percent_decode_str;
 use url::Position;

@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_common::net::Failure;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -1,6 +1,6 @@
 //! Fuzzes backup files and snapshots. A registry that passes the verification must survive a round trip.
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
 use coterie_seed::core::Registry;
 
 pub(crate) fn target(input: &[u8]) {

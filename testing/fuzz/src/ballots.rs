@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::{BallotId, SeedId, Subject, Vote, VoteReply};
+use coterie_common::wire::message::{BallotId, SeedId, Subject, Vote, VoteReply};
 use coterie_common::{
     Address, Finding, HostEvidence, Incarnation, Instant, MemberId, RejectReason, Rejection, majority,
 };

@@ -1,8 +1,8 @@
 //! Fuzzes the codecs. Any payload that decodes must survive a round trip unchanged.
 
-use coterie_common::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
-use coterie_common::frame::Frames;
-use coterie_common::message::MeshMessage;
+use coterie_common::wire::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
+use coterie_common::wire::frame::Frames;
+use coterie_common::wire::message::MeshMessage;
 use coterie_common::{Address, Message, Wire};
 use coterie_seed::core::Entry;
 

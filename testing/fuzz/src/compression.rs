@@ -1,9 +1,9 @@
 //! Fuzzes compression. Any payload expands within the limit, and any frame survives a round trip.
 
 use bytes::Bytes;
-use coterie_common::codec::VERSION;
-use coterie_common::compression::{COMPRESSED, Compressor, expand};
-use coterie_common::limits::COMPRESSED_MESSAGE_BYTES_MAX;
+use coterie_common::base::limits::COMPRESSED_MESSAGE_BYTES_MAX;
+use coterie_common::wire::codec::VERSION;
+use coterie_common::wire::compression::{COMPRESSED, Compressor, expand};
 
 pub(crate) fn target(input: &[u8]) {
     if let Ok(expanded) = expand([&[COMPRESSED], input].concat().into()) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{
     Address, Campaign, CampaignUpdate, Epoch, Incarnation, Leaders, MemberId, RejectReason, SecretKey,
 };

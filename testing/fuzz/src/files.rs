@@ -4,11 +4,11 @@
 
 use std::io::Write;
 
-use coterie_common::log_event::quoted;
+use coterie_common::base::log_event::quoted;
+use coterie_common::identity::proof::Proof;
 use coterie_common::net::key_file::read_key;
 use coterie_common::net::platform::read_text;
 use coterie_common::net::token_file::read_token;
-use coterie_common::proof::Proof;
 use coterie_common::{Address, KeyChange, PublicKey, Timestamp};
 use coterie_local_cluster::LogEvent;
 use tempfile::NamedTempFile;

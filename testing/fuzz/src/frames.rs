@@ -1,9 +1,9 @@
 //! Fuzzes the framing. A byte stream must yield the frames that were sent, however it is split into chunks.
 
 use bytes::Bytes;
-use coterie_common::fragment::Reassembler;
-use coterie_common::frame::Frames;
-use coterie_common::limits::FRAME_BYTES_MAX;
+use coterie_common::base::limits::FRAME_BYTES_MAX;
+use coterie_common::wire::fragment::Reassembler;
+use coterie_common::wire::frame::Frames;
 
 /// The first byte of a fragment that others follow, and that of the last one.
 const MORE: u8 = 0xfe;

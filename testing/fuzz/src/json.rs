@@ -1,6 +1,6 @@
 //! Fuzzes the JSON protocol and its extension. Nodes forward such a message in binary form, which must not change it.
 
-use coterie_common::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
+use coterie_common::wire::codec::{decode, encode, encode_extended, from_bytes, to_bytes};
 use coterie_common::{Address, Message, Wire};
 
 pub(crate) fn target(input: &[u8]) {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::codec::{decode, from_bytes};
-use coterie_common::limits::{LINKS_MAX, SUSPICIONS_MAX};
-use coterie_common::message::{ClusterId, Registration, Roster, SessionMessage};
+use coterie_common::base::limits::{LINKS_MAX, SUSPICIONS_MAX};
+use coterie_common::wire::codec::{decode, from_bytes};
+use coterie_common::wire::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
     Address, Build, Epoch, Finding, HostEvidence, Incarnation, Instant, Member, MemberId, Message, RunId,
     Tags, Version, View, Wire,

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::codec::{from_bytes, to_bytes};
 use coterie_common::history::Actor;
-use coterie_common::message::{
+use coterie_common::state::record::{Topic, TopicChanges};
+use coterie_common::state::shard_group::ShardTable;
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, OwnAction, OwnRequest, Renewal, Revocation, Revoked, SeedId,
     SeedRecord, Stages, Subject, Vote,
 };
-use coterie_common::record::{Topic, TopicChanges};
-use coterie_common::shard_group::ShardTable;
 use coterie_common::{
     Address, Catalog, Change, Finding, HostEvidence, Incarnation, MemberId, RunId, SecretKey, SeedKey,
     Timestamp, Token, Version,

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{
     Amounts, ConsulFields, Pattern, Quota, RejectReason, Rejection, Scope, SecretKey, ServiceInstance,
     TaggedAddress, Tags, Timestamp, Token, TokenSummary,

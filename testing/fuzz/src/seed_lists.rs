@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use coterie_common::seed_list::{SeedList, SeedListError, set_keys};
+use coterie_common::identity::seed_list::{SeedList, SeedListError, set_keys};
 use coterie_common::{PublicKey, SecretKey};
 
 static KEY: LazyLock<PublicKey> = LazyLock::new(|| SecretKey::from_bytes([1; 32]).public());

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{CompactChange, SessionMessage};
-use coterie_common::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
+use coterie_common::state::record::{Record, RecordAnswer, RecordKind, RecordUpdate};
+use coterie_common::wire::message::{CompactChange, SessionMessage};
 use coterie_common::{
     Advertisement, Catalog, CatalogUpdate, Certainty, Change, Epoch, Event, Instance, InstanceChanges,
     Member, MemberId, MemberInstanceChanges, MemberInstances, RejectReason, Service, ServiceInstance,

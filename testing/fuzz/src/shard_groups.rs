@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::record::{
+use coterie_common::state::record::{
     Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
 };
-use coterie_common::shard_group::{Candidacy, CandidateId, Grant, ShardChanges};
+use coterie_common::state::shard_group::{Candidacy, CandidateId, Grant, ShardChanges};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{Build, Epoch, MemberId, Message, RejectReason, SecretKey, Version};
 use coterie_peer::core::{CandidacyId, CandidacyRequest, Input, SeedSlot};
 

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::limits::SCOPE_BYTES_MAX;
-use coterie_common::log_event::{hex, unhex};
+use coterie_common::base::limits::SCOPE_BYTES_MAX;
+use coterie_common::base::log_event::{hex, unhex};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
 use coterie_common::{OperatorRights, Restriction, Rights, SecretKey, Timestamp, Token};
 
 use crate::scopes;

@@ -1,7 +1,7 @@
 //! Generates the messages that negotiate and raise versions. Random bytes rarely decode as one of them.
 
 use bytes::Bytes;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Capacity, ForwardedRequest, MemberReport, MeshMessage, SessionMessage, ViewDigest,
 };
 use coterie_common::{Address, Build, Epoch, Incarnation, MemberId, Message, Version, VersionRange};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Role;
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
 use rand::seq::IndexedRandom;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::{Epoch, Timestamp};
 
 use crate::enter;

@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use nfq::Queue;
 
 use crate::{Lab, within};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use coterie_bench::{Results, ResultsArgs, Series, logs};
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::net::Failure;
 use coterie_common::net::options::value_name;
 use coterie_common::{Address, Role};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use coterie_common::Instant;
-use coterie_common::clock::{Clock, entropy};
+use coterie_common::base::clock::{Clock, entropy};
 use coterie_common::net::Failure;
 
 use crate::check::marks::Marks;

@@ -49,6 +49,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns `length` letters and digits that differ for each `number`. Compression leaves at least 70% of their size.
 pub fn varied_text(number: usize, length: usize) -> String {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    let bytes = (0..).flat_map(|block| coterie_common::codec::digest(format!("{number} {block}").as_bytes()));
+    let bytes =
+        (0..).flat_map(|block| coterie_common::wire::codec::digest(format!("{number} {block}").as_bytes()));
     bytes.take(length).map(|byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
 }

@@ -1,7 +1,7 @@
 //! Waits for a condition, with a deadline.
 
 use coterie_common::Instant;
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 
 use crate::{DEADLINE, POLL_INTERVAL};
 

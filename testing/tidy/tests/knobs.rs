@@ -31,7 +31,7 @@ impl KnobValue {
         }
         if text == "DEFAULT" {
             // The default of `--failure-timeout`.
-            let text = read(&root().join("common/src/timeouts.rs"));
+            let text = read(&root().join("common/src/detection/timeouts.rs"));
             let value = text.split("pub const DEFAULT: Duration = ").nth(1)?.split(';').next()?.to_owned();
             return KnobValue::parse(&value);
         }
@@ -124,7 +124,7 @@ fn knob_table_is_current() {
             "an injected bug forces {name}, which is not a knob"
         );
     }
-    let renamed = before_tests(&root().join("common/src/knob/former_names.rs"));
+    let renamed = before_tests(&root().join("common/src/base/knob/former_names.rs"));
     for name in renamed.iter().filter_map(|line| line.trim().strip_prefix("(\"")?.split('"').next()) {
         assert!(names.iter().any(|known| *known == name), "{name} has a former name, but is not a knob");
     }

@@ -38,16 +38,16 @@ fn cores_use_no_clock_rng_or_io() {
 fn libraries_stay_in_their_modules() {
     let allowed: [(&str, &[&str]); 7] = [
         ("axum::", &["integrations/src"]),
-        ("prometheus_client::", &["common/src/metric.rs"]),
+        ("prometheus_client::", &["common/src/health/metric.rs"]),
         ("minijinja::", &["integrations/src/files/template.rs"]),
-        ("bincode::", &["common/src/binary.rs"]),
+        ("bincode::", &["common/src/base/binary.rs"]),
         ("openraft", &["seed/src/raft"]),
         ("redb::", &["seed/src/raft"]),
         (
             "turmoil::",
             &[
                 "common/src/net/transport/tcp.rs",
-                "common/src/clock.rs",
+                "common/src/base/clock.rs",
                 "coterie/src/simulated.rs",
                 "coterie/src/testing.rs",
                 "testing/turmoil",
@@ -112,7 +112,7 @@ fn raft_lease_reads_are_not_used() {
 #[test]
 fn simulation_cfg_stays_in_known_files() {
     let known = [
-        "common/src/clock.rs",
+        "common/src/base/clock.rs",
         "common/src/net/transport/icmp.rs",
         "common/src/net/transport/tcp.rs",
         "peer/src/tokio_shell/mod.rs",

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use coterie_common::log_event::hex;
+use coterie_common::base::log_event::hex;
 use sha2::{Digest, Sha256};
 
 use super::documents::tests_in;

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use coterie_common::majority;
-use coterie_common::message::SeedChange;
+use coterie_common::wire::message::SeedChange;
 use rand::RngExt;
 
 use super::cluster::NodeCluster;

@@ -11,8 +11,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use coterie_common::Instant;
-use coterie_common::clock::seed_entropy;
-use coterie_common::message::{SeedChange, SeedId};
+use coterie_common::base::clock::seed_entropy;
+use coterie_common::wire::message::{SeedChange, SeedId};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 

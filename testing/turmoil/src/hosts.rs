@@ -6,13 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::{SeedChange, SeedId, SessionMessage};
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::net::{EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{SeedChange, SeedId, SessionMessage};
 use coterie_common::{Address, RejectReason};
 use coterie_peer::tokio_shell as peer;
 use coterie_seed::raft::{self, Store};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_peer::core::Peer;
 
 use super::cluster::NodeCluster;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::message::SeedChange;
+use coterie_common::wire::message::SeedChange;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};

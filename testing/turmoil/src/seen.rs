@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, MeshMessage, Registration, Rumor, SeedId, SessionMessage, TransferMessage,
 };
 use coterie_common::{Address, EventLine, Instant, MemberId, Message, ProbeOrder};

@@ -13,8 +13,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
-use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
+use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
 use coterie_local_cluster::directory::seed_list_path;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::Failures;
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
-use coterie_common::shard_group::GroupSummary;
+use coterie_common::state::shard_group::GroupSummary;
+use coterie_common::wire::message::Failures;
 
 use super::{ELECTION, form, group, lead, shards_of, wait_for_metric, write};
 use crate::common::candidate::{Candidate, Line};

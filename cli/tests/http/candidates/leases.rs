@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 
 use super::{ELECTION, form, group, lead, write};
 use crate::common::backup::{lose_seeds, restore, save};

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::net::ports;
 use coterie_local_cluster::NodeProcess;
 

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use coterie::LocalMember;
-use coterie_common::clock::Clock;
-use coterie_common::limits::REJOIN_TIME;
+use coterie_common::base::clock::Clock;
+use coterie_common::base::limits::REJOIN_TIME;
 use coterie_common::{Instant, Role};
 use tokio::runtime::Runtime;
 

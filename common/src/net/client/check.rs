@@ -1,7 +1,7 @@
 //! The `--check` option, which tests whether a node answers and is ready.
 
 use super::request::request_node;
-use crate::limits::HEALTH_CHECK_NONCE;
+use crate::base::limits::HEALTH_CHECK_NONCE;
 use crate::net::{Authenticator, Failure, Identity};
 use crate::{Message, Role, Wire};
 

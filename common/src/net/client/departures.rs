@@ -1,9 +1,9 @@
 //! Reads the departures that the seeds remember, for readers that must not miss a death.
 
 use super::observer::Observer;
-use crate::limits::TOMBSTONES_KEPT;
-use crate::message::{ClusterId, SessionMessage};
+use crate::base::limits::TOMBSTONES_KEPT;
 use crate::net::Failure;
+use crate::wire::message::{ClusterId, SessionMessage};
 use crate::{Address, Epoch, Incarnation, MemberId, Past};
 
 /// One seed's record of recent epochs, with the members that departed at each.

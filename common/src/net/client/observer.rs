@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::clock::Clock;
-use crate::limits::TRANSFER_PAUSE_MAX;
-use crate::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
-use crate::message::{
-    Affected, Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
-    SessionMessage, SilenceMessage,
-};
+use crate::base::clock::Clock;
+use crate::base::limits::TRANSFER_PAUSE_MAX;
+use crate::identity::seed_list::{parse_port, split_host_port};
 use crate::net::Failure;
 use crate::net::connection;
 use crate::net::{Authenticator, ConnectionEvent, Identity, Outbox};
-use crate::seed_list::{parse_port, split_host_port};
-use crate::shard_group::GroupSummary;
-use crate::transfer::PROGRESS_NONCE;
+use crate::state::shard_group::GroupSummary;
+use crate::wire::message::history::{HistoryMessage, HistoryPart, HistoryQuery};
+use crate::wire::message::{
+    Affected, Capacity, CloseReason, Credentials, DrainCause, Failures, OperatorMessage, Outages, SeedStatus,
+    SessionMessage, SilenceMessage,
+};
+use crate::wire::transfer::PROGRESS_NONCE;
 use crate::{Address, Build, Instant, MemberId, Message, Token, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.

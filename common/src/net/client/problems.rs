@@ -8,10 +8,10 @@ use tokio::time::timeout;
 use super::observer::Observer;
 use super::snapshot::observe_with_groups;
 use crate::Version;
-use crate::clock::Clock;
-use crate::message::{ProblemMessage, SeedStatus, SessionMessage};
+use crate::base::clock::Clock;
+use crate::health::problems::{Problem, ProblemList, Workload, kinds};
 use crate::net::{Authenticator, Failure};
-use crate::problems::{Problem, ProblemList, Workload, kinds};
+use crate::wire::message::{ProblemMessage, SeedStatus, SessionMessage};
 
 /// How long a seed has before the next one is asked too.
 const NEXT_SEED_AFTER: Duration = Duration::from_millis(500);

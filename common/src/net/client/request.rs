@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::clock::Clock;
-use crate::message::CloseReason;
+use crate::base::clock::Clock;
+use crate::identity::seed_list::{parse_port, split_host_port};
 use crate::net::probe;
 use crate::net::{Authenticator, Failure, Identity};
-use crate::seed_list::{parse_port, split_host_port};
+use crate::wire::message::CloseReason;
 use crate::{Address, Instant, Message};
 
 /// The timeout for each step of a request: the connection, the TLS handshake and the answer. If a near node hangs, the

@@ -4,8 +4,8 @@ use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use crate::identity::seed_list::SeedList;
 use crate::net::Failure;
-use crate::seed_list::SeedList;
 
 /// The default file names of the seed list, in order of preference.
 const SEED_LISTS: [&str; 3] = ["config.csv", "config.txt", "config.json"];

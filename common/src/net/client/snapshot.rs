@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::message::{Failures, Roster, SeedStatus, SessionMessage};
 use crate::net::Failure;
 use crate::net::observer::Observer;
-use crate::shard_group::GroupSummary;
+use crate::state::shard_group::GroupSummary;
+use crate::wire::message::{Failures, Roster, SeedStatus, SessionMessage};
 use crate::{Catalog, Leaders, PendingCatalog, Version};
 
 /// The state of one seed.

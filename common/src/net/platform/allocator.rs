@@ -23,7 +23,7 @@ pub fn trim_heaps_periodically() {
     // Without the thread, the process only uses more memory.
     let _ = std::thread::Builder::new().name("trim".to_owned()).spawn(|| {
         loop {
-            crate::clock::sleep_thread(std::time::Duration::from_secs(10));
+            crate::base::clock::sleep_thread(std::time::Duration::from_secs(10));
             // SAFETY: the function takes no pointer, and releases only pages that no allocation uses.
             unsafe { libc::malloc_trim(0) };
         }

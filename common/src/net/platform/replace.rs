@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use super::access::{Inherited, Readers, inherit_access, open_without_waiting, restrict_access};
 use super::private_file;
-use crate::clock::entropy;
-use crate::log_event::hex;
+use crate::base::clock::entropy;
+use crate::base::log_event::hex;
 
 /// The maximum length of a chain of symbolic links. It equals the limit of Linux.
 const LINKS_MAX: usize = 40;

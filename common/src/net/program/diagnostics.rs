@@ -13,8 +13,8 @@ use tracing::Level;
 
 use super::sink::LineSink;
 use crate::Instant;
-use crate::clock::wall;
-use crate::log_event::escape_controls_in_lines;
+use crate::base::clock::wall;
+use crate::base::log_event::escape_controls_in_lines;
 
 /// The sink for stderr, which is set at process startup.
 static STDERR: OnceLock<Arc<LineSink>> = OnceLock::new();
@@ -77,7 +77,7 @@ pub(super) fn open() -> io::Result<()> {
 pub(super) fn write(text: &[u8]) {
     if let Some(sink) = STDERR.get() {
         let text = String::from_utf8_lossy(text);
-        let line = crate::log_event::escape_controls(text.trim_end_matches('\n'));
+        let line = crate::base::log_event::escape_controls(text.trim_end_matches('\n'));
         sink.push(format!("{line}\n").as_bytes());
     }
 }

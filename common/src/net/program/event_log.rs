@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::sink::{LineSink, Problems};
-use crate::address::file_name_part;
-use crate::clock::wall;
+use crate::base::address::file_name_part;
+use crate::base::clock::wall;
 use crate::net::platform::{is_same_file, open_log, stdout_without_buffer};
 use crate::{Address, EventLine, Instant, Role};
 
@@ -167,7 +167,7 @@ mod tests {
         event_log.log(&EventLine::new("STOPPED"));
         drop(event_log);
         let has_ended = (0..10_000).any(|_| {
-            crate::clock::sleep_thread(std::time::Duration::from_millis(1));
+            crate::base::clock::sleep_thread(std::time::Duration::from_millis(1));
             sink.strong_count() == 0
         });
         let text = std::fs::read_to_string(&file).unwrap();

@@ -5,11 +5,11 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::address::file_name_part;
-use crate::clock::entropy;
+use crate::base::address::file_name_part;
+use crate::base::clock::entropy;
+use crate::identity::seed_list::SeedEntry;
 use crate::net::Failure;
 use crate::net::platform::{Readers, exposed_mode, private_file, read_text, regular_target, replace_file};
-use crate::seed_list::SeedEntry;
 use crate::{KeyChange, PublicKey, SecretKey, SeedKey};
 
 /// The default file name pattern of a seed's key.

@@ -16,13 +16,13 @@ use super::arguments;
 use super::event_log::{EventLogOptions, Events, Format, PLACEHOLDERS};
 use super::variables::variable;
 use crate::Role;
-use crate::limits::LEASE_RANGE;
+use crate::base::limits::LEASE_RANGE;
+use crate::detection::presets::NetworkKind;
+use crate::detection::timeouts::{self, Timeouts};
+use crate::identity::seed_list::{SeedList, canonical, parse_host, parse_port, split_host_port};
 use crate::net::seed_source::SeedSource;
 pub use crate::net::seed_source::find_seed_list;
 use crate::net::{Authenticator, Failure};
-use crate::network::NetworkKind;
-use crate::seed_list::{SeedList, canonical, parse_host, parse_port, split_host_port};
-use crate::timeouts::{self, Timeouts};
 
 /// Command-line options that seeds and peers share.
 #[derive(Args, Clone, Debug)]
@@ -324,8 +324,8 @@ pub fn parse_lease(text: &str) -> Result<Duration, String> {
 /// Parses a pause tolerance, and checks its range. Zero means none.
 pub fn parse_pause_tolerance(text: &str) -> Result<Duration, String> {
     match parse_any_duration(text) {
-        Ok(time) if time <= crate::limits::PAUSE_TOLERANCE_MAX => Ok(time),
-        Ok(_) => Err(format!("must be at most {:?}", crate::limits::PAUSE_TOLERANCE_MAX)),
+        Ok(time) if time <= crate::base::limits::PAUSE_TOLERANCE_MAX => Ok(time),
+        Ok(_) => Err(format!("must be at most {:?}", crate::base::limits::PAUSE_TOLERANCE_MAX)),
         Err(_) => Err("expected a duration with a unit, such as 6s".to_owned()),
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::startup::Startup;
+use crate::identity::seed_list::SeedEntry;
 use crate::net::dial::dial_host;
 use crate::net::resolve::resolve_all;
 use crate::net::tcp::{self, Bound};
 use crate::net::{Failure, ports};
-use crate::seed_list::SeedEntry;
 use crate::{Address, Role};
 
 /// The host that stands for the local address of a connection to a seed.

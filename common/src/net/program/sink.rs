@@ -351,7 +351,7 @@ mod tests {
         (0..lines).for_each(|_| sink.push(line.as_bytes()));
         let wait_until = |is: fn(&SinkState) -> bool| {
             (0..10_000).any(|_| {
-                crate::clock::sleep_thread(Duration::from_millis(1));
+                crate::base::clock::sleep_thread(Duration::from_millis(1));
                 is(&sink.lock())
             })
         };
@@ -382,7 +382,7 @@ mod tests {
         let mut now = Instant::START;
         let mut wait_until = |is_expected: fn(&Option<String>) -> bool| {
             (0..10_000).any(|_| {
-                crate::clock::sleep_thread(Duration::from_millis(1));
+                crate::base::clock::sleep_thread(Duration::from_millis(1));
                 now = now + HANGS_AFTER;
                 is_expected(&sink.blockage(now).1)
             })

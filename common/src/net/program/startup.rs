@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::notify;
-use crate::clock::Clock;
+use crate::base::clock::Clock;
 use crate::net::lock;
 use crate::{Backoff, Instant};
 

@@ -43,7 +43,7 @@ fn wait_for_input() -> io::Result<()> {
         if !is_in_background() {
             break;
         }
-        crate::clock::sleep_thread(BACKGROUND_PAUSE);
+        crate::base::clock::sleep_thread(BACKGROUND_PAUSE);
     }
     Ok(())
 }

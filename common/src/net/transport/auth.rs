@@ -22,13 +22,13 @@ use super::tcp::TcpStream;
 #[cfg(feature = "tls")]
 use super::tls::{ProvenKey, Tls};
 #[cfg(feature = "tls")]
-use crate::clock::entropy;
-use crate::message::Credentials;
-#[cfg(feature = "tls")]
-use crate::message::{Joiner, LinkMessage, MeshMessage, SessionMessage};
+use crate::base::clock::entropy;
+use crate::identity::seed_list::{SeedEntry, parse_port, split_host_port};
 #[cfg(feature = "tls")]
 use crate::net::lock;
-use crate::seed_list::{SeedEntry, parse_port, split_host_port};
+use crate::wire::message::Credentials;
+#[cfg(feature = "tls")]
+use crate::wire::message::{Joiner, LinkMessage, MeshMessage, SessionMessage};
 use crate::{Address, Message, PublicKey, RunId, SeedKey, Wire};
 #[cfg(feature = "tls")]
 use crate::{KeyChange, SecretKey};
@@ -244,7 +244,7 @@ impl Authenticator {
             | Message::ConfirmedRequest(_)
             | Message::ConfirmedAt { .. } => true,
         };
-        if is_authentic { Ok(message) } else { Err(crate::denials::WRONG_KEY.to_owned()) }
+        if is_authentic { Ok(message) } else { Err(crate::access::denials::WRONG_KEY.to_owned()) }
     }
 }
 
@@ -350,7 +350,7 @@ impl Authenticator {
 #[cfg(all(test, feature = "tls"))]
 mod tests {
     use super::*;
-    use crate::message::{ClusterId, DirectoryState, SeedHello, SeedId};
+    use crate::wire::message::{ClusterId, DirectoryState, SeedHello, SeedId};
     use crate::{Epoch, Incarnation, MemberId};
 
     /// Covers each message that claims a sender's identity.

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::listener::connections_max;
 use super::stream::Stream;
-use crate::limits::OVERFLOW_CONNECTIONS_MAX;
+use crate::base::limits::OVERFLOW_CONNECTIONS_MAX;
 
 /// How full a node is when a connection arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,9 +15,9 @@ use super::connection::ConnectionWarnings;
 use super::stream::Stream;
 use super::tcp::{ACK_TIMEOUT, TcpListener, TcpStream, notice_vanishing};
 use crate::Address;
-use crate::clock::Clock;
-use crate::denials::Denial;
-use crate::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
+use crate::access::denials::Denial;
+use crate::base::clock::Clock;
+use crate::base::limits::{CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HANDSHAKE_TIME_MAX, HANDSHAKES_MAX};
 use crate::net::lock;
 use crate::net::platform::{descriptor_limit, is_own_shortage};
 

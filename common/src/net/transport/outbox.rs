@@ -17,12 +17,12 @@ use tokio::time::{sleep, timeout};
 
 use super::meter::Meter;
 use super::stream::WriteHalf;
-use crate::clock::Clock;
-use crate::fragment::{Fragment, split};
-use crate::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
+use crate::base::clock::Clock;
+use crate::base::limits::{BACKUP_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, WRITE_TIME_MAX};
 use crate::net::platform::SendQueue;
-use crate::transfer::{Lag, PROGRESS_INTERVAL, Progress};
-use crate::{Address, Instant, Message, Wire, codec};
+use crate::wire::fragment::{Fragment, split};
+use crate::wire::transfer::{Lag, PROGRESS_INTERVAL, Progress};
+use crate::{Address, Instant, Message, Wire, wire::codec};
 
 /// The batch size of one write, and the backlog at which urgent frames overtake others.
 pub(super) const WRITE_BYTES: usize = 64 << 10;

@@ -9,9 +9,9 @@ use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 
 use super::tcp::TcpStream;
-use crate::frame::foreign_protocol;
-use crate::message::{CloseReason, Registration, SessionMessage};
-use crate::{Address, Message, RejectReason, Rejection, Wire, codec};
+use crate::wire::frame::foreign_protocol;
+use crate::wire::message::{CloseReason, Registration, SessionMessage};
+use crate::{Address, Message, RejectReason, Rejection, Wire, wire::codec};
 
 /// The first byte of a TLS handshake. No frame length begins with it.
 const TLS_FIRST_BYTE: u8 = 0x16;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rand::seq::SliceRandom;
 
 use super::tcp;
-use crate::clock::entropy;
+use crate::base::clock::entropy;
 use crate::{Address, SeededRng};
 
 /// The ports to choose from. They are below the ephemeral range, so an outbound connection cannot take a node's port

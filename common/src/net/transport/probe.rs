@@ -23,10 +23,10 @@ use super::dial::is_hang_up;
 use super::icmp::Pinger;
 use super::stream::Stream;
 use super::tcp::connect;
-use crate::clock::Clock;
-use crate::codec::{self, Decoded};
-use crate::frame::Frames;
+use crate::base::clock::Clock;
 use crate::net::platform::is_own_shortage;
+use crate::wire::codec::{self, Decoded};
+use crate::wire::frame::Frames;
 use crate::{Address, Effort, Finding, HostEvidence, Instant, Message, ProbeOrder, RunId};
 
 /// The delay before the ICMP ping. A refusal within this time already shows that the host is up.

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use super::meter::{Meter, Metered};
 use super::tcp::{self, TcpStream};
 use crate::net::platform::SendQueue;
-use crate::{Address, Message, PublicKey, Wire, codec};
+use crate::{Address, Message, PublicKey, Wire, wire::codec};
 
 #[cfg(feature = "tls")]
 type TlsStream = tokio_rustls::TlsStream<DetachableTcp>;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::Instant;
-use crate::clock::Clock;
+use crate::base::clock::Clock;
 use crate::net::platform::SendQueue;
 
 #[cfg(not(coterie_simulated))]
@@ -63,7 +63,7 @@ pub fn bind_blocking(address: SocketAddr) -> io::Result<Bound> {
     let clock = Clock::start();
     loop {
         match bind(address) {
-            Err(error) if may_retry(&error, &clock) => crate::clock::sleep_thread(BIND_RETRY_INTERVAL),
+            Err(error) if may_retry(&error, &clock) => crate::base::clock::sleep_thread(BIND_RETRY_INTERVAL),
             bound => return bound,
         }
     }

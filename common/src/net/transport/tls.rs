@@ -28,8 +28,8 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use super::certificate::{certificate, encode_raw_key, parse_key};
 use super::stream::DetachableTcp;
 use super::tcp::TcpStream;
-use crate::clock::entropy;
-use crate::codec::{from_bytes, to_bytes};
+use crate::base::clock::entropy;
+use crate::wire::codec::{from_bytes, to_bytes};
 use crate::{KeyChange, PublicKey, SecretKey, SeedKey, Signature, Wire};
 
 /// The client and server TLS configurations for one key.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::CHECK_OUTPUT_BYTES_MAX;
+use coterie_common::base::limits::CHECK_OUTPUT_BYTES_MAX;
 use coterie_common::{ConsulFields, Health, TaggedAddress};
 use serde::Deserialize;
 use serde_json::{Map, Value};

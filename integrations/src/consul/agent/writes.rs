@@ -2,8 +2,8 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use coterie_common::limits::DRAIN_REASON_BYTES_MAX;
-use coterie_common::message::{DrainCause, MemberChange};
+use coterie_common::base::limits::DRAIN_REASON_BYTES_MAX;
+use coterie_common::wire::message::{DrainCause, MemberChange};
 use coterie_common::{Health, RejectReason};
 
 use super::definitions::{parse_report, parse_service, parse_single_check};

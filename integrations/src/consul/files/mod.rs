@@ -13,7 +13,7 @@ mod tree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use coterie_common::limits::CHECKS_PER_MEMBER_MAX;
+use coterie_common::base::limits::CHECKS_PER_MEMBER_MAX;
 use coterie_common::{Health, check_catalog_name, check_instance_totals};
 use serde_json::Value;
 

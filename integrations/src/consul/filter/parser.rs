@@ -1,6 +1,8 @@
 //! Parses a filter. `not` binds more tightly than `and`, and `and` more tightly than `or`.
 
-use coterie_common::limits::{CONSUL_FILTER_BYTES_MAX, CONSUL_FILTER_DEPTH_MAX, CONSUL_FILTER_PATTERNS_MAX};
+use coterie_common::base::limits::{
+    CONSUL_FILTER_BYTES_MAX, CONSUL_FILTER_DEPTH_MAX, CONSUL_FILTER_PATTERNS_MAX,
+};
 use regex_lite::RegexBuilder;
 use serde_json::Value;
 

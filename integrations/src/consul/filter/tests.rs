@@ -1,6 +1,8 @@
 //! Tests of filters on one entry of `health/service`.
 
-use coterie_common::limits::{CONSUL_FILTER_BYTES_MAX, CONSUL_FILTER_DEPTH_MAX, CONSUL_FILTER_PATTERNS_MAX};
+use coterie_common::base::limits::{
+    CONSUL_FILTER_BYTES_MAX, CONSUL_FILTER_DEPTH_MAX, CONSUL_FILTER_PATTERNS_MAX,
+};
 use serde_json::json;
 
 use super::Filter;

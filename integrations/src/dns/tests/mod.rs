@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use coterie_common::election::Campaign;
+use coterie_common::state::election::Campaign;
 use coterie_common::{
     Address, Advertisement, Catalog, Change, Epoch, Event, Incarnation, KnownLeaders, Leaders, Member,
     MemberId, RunId, Service, View, Wire,

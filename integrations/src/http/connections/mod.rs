@@ -20,7 +20,7 @@ use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
 use axum::response::{IntoResponse, Response};
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::net::listener::accept;
 use coterie_common::net::tcp::{TcpListener, TcpStream};
 use hyper::body::Incoming;

@@ -74,7 +74,7 @@ impl ConnectionTable {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::clock::Clock;
+    use coterie_common::base::clock::Clock;
     use tokio::io::{AsyncWriteExt, sink};
 
     use super::*;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::INSTANCES_PER_MEMBER_MAX;
+use coterie_common::base::limits::INSTANCES_PER_MEMBER_MAX;
 use coterie_common::{Health, Instant, ServiceError, check_instance_totals};
 
 use super::{Registration, Table, check_among};

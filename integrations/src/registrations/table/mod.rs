@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::{CHECKS_PER_MEMBER_MAX, DRAIN_REASON_BYTES_MAX};
+use coterie_common::base::limits::{CHECKS_PER_MEMBER_MAX, DRAIN_REASON_BYTES_MAX};
 use coterie_common::{EventLine, Health, Instant, ServiceError, ServiceInstance};
 use tokio::sync::watch;
 

@@ -18,7 +18,7 @@ export const ANSWER_MS_MAX = 10_000;
 /** The same where it has to ask seeds, one after the other: of nine, four may be silent, for five seconds each. */
 const SEEDS_ANSWER_MS_MAX = 30_000;
 
-/** How many lives that are over the seeds remember: `TOMBSTONES_KEPT` in common/src/limits.rs. */
+/** How many lives that are over the seeds remember: `TOMBSTONES_KEPT` in common/src/base/limits.rs. */
 const ENDED_KEPT = 10_000;
 
 const json = async (path, patience = SEEDS_ANSWER_MS_MAX) => {

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 use coterie_common::{Instant, MemberId};
 
 /// The first cool-down (a guess).

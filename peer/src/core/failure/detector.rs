@@ -14,9 +14,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::Cause;
-use coterie_common::round_trip::{NEAR_MAX, RoundTrip};
+use coterie_common::base::knob::Knob;
+use coterie_common::detection::round_trip::{NEAR_MAX, RoundTrip};
+use coterie_common::wire::message::Cause;
 use coterie_common::{Instant, Wire};
 
 use super::round_trips::{Bounds, RoundTrips};

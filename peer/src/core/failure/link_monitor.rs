@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::Cause;
+use coterie_common::wire::message::Cause;
 use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, ProbeConditions, Timeouts, Wire};
 
 use super::detector::{Detector, PingRole, Tick};

@@ -40,8 +40,8 @@ mod vote_request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::SUSPICIONS_MAX;
-use coterie_common::message::Cause;
+use coterie_common::base::limits::SUSPICIONS_MAX;
+use coterie_common::wire::message::Cause;
 use coterie_common::{Address, Finding, HostEvidence, Instant, MemberId, Message};
 
 pub(crate) use probes::ProbeReport;

@@ -15,9 +15,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::PROBES_MAX;
-use coterie_common::message::Cause;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::PROBES_MAX;
+use coterie_common::wire::message::Cause;
 use coterie_common::{
     Address, Allowance, Effort, Finding, HostEvidence, Instant, MemberId, Message, PendingProbe,
     ProbeConditions, ProbeOrder, ProbeTable, ProbeTarget, RunningProbe,

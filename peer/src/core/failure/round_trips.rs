@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use coterie_common::Wire;
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 
 /// The minimum timeout on native links. Below 20 ms, a busy scheduler looks like packet loss (a guess).
 const TIMEOUT_MIN: Knob<Duration> = Knob::new("TIMEOUT_MIN", Duration::from_millis(20));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Message;
-use coterie_common::message::LinkMessage;
+use coterie_common::wire::message::LinkMessage;
 
 use crate::core::context::Context;
 use crate::core::effect::ConnectionId;

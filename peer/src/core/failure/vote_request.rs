@@ -1,6 +1,6 @@
 //! A vote request from another peer, and the answers to it.
 
-use coterie_common::message::LinkMessage;
+use coterie_common::wire::message::LinkMessage;
 use coterie_common::{Address, EventLine, MemberId, Message};
 
 use crate::core::Counter;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use coterie_common::limits::{GOSSIP_REQUESTS_MAX, ORIGINS_MAX};
-use coterie_common::message::Span;
+use coterie_common::base::limits::{GOSSIP_REQUESTS_MAX, ORIGINS_MAX};
+use coterie_common::wire::message::Span;
 use coterie_common::{Instant, MemberId};
 
 use super::origin::REPAIR_TIME;

@@ -22,11 +22,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     BROADCAST_FLUSH_TIME_MAX, CONTENT_BYTES_MAX, EARLY_RUMORS_MAX, HELD_BYTES_MAX, HELLO_WAIT_MAX,
     RUMOR_AGE_MAX, VIA_BYTES_MAX,
 };
-use coterie_common::message::{LinkMessage, Rumor, RumorId, SyncMessage};
+use coterie_common::wire::message::{LinkMessage, Rumor, RumorId, SyncMessage};
 use coterie_common::{Epoch, EventLine, Instant, MemberId, Message, RunId, Version, Wire};
 
 use fetch::Fetcher;

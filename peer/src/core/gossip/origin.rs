@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::{CONTENT_BYTES_MAX, RUMOR_AGE_MAX, TRANSFER_RATE_MIN};
-use coterie_common::message::{Expired, Head, OriginSummary, RumorId, Span};
+use coterie_common::base::limits::{CONTENT_BYTES_MAX, RUMOR_AGE_MAX, TRANSFER_RATE_MIN};
+use coterie_common::wire::message::{Expired, Head, OriginSummary, RumorId, Span};
 use coterie_common::{Instant, MemberId};
 
 use super::sent_at::SentAt;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::BROADCAST_FLUSH_TIME_MAX;
-use coterie_common::message::{Head, Span};
+use coterie_common::base::limits::BROADCAST_FLUSH_TIME_MAX;
+use coterie_common::wire::message::{Head, Span};
 use coterie_common::{Instant, MemberId, SecretKey};
 
 /// The minimum time between two statements. It bounds the signatures of a busy origin.

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::{LINKS_MAX, RECENT_MAX, RUMOR_AGE_MAX, RUMOR_BYTES_MAX, RUMORS_MAX};
-use coterie_common::message::{Rumor, RumorId};
+use coterie_common::base::limits::{LINKS_MAX, RECENT_MAX, RUMOR_AGE_MAX, RUMOR_BYTES_MAX, RUMORS_MAX};
+use coterie_common::wire::message::{Rumor, RumorId};
 use coterie_common::{Address, Instant};
 
 use super::origins::Origins;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::Span;
+use coterie_common::wire::message::Span;
 
 /// The maximum number of ranges per origin. Without losses there is one.
 pub(super) const RANGES_MAX: usize = 1_024;

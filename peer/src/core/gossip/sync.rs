@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::MEMBERS_MAX;
-use coterie_common::message::{LinkMessage, OriginSummary, Span, SyncMessage};
+use coterie_common::base::limits::MEMBERS_MAX;
+use coterie_common::wire::message::{LinkMessage, OriginSummary, Span, SyncMessage};
 use coterie_common::{Address, Epoch, MemberId, Message, Wire};
 
 use super::fetch::{Request, SPANS_MAX};

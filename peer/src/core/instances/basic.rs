@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::limits::INSTANCE_BYTES_MAX;
+use coterie_common::base::limits::INSTANCE_BYTES_MAX;
 use coterie_common::{ServiceError, ServiceInstance, find_instance};
 
 use super::InstanceErrors;

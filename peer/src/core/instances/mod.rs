@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use coterie_common::history::Claims;
-use coterie_common::record::{Record, RecordUpdate, Refusals};
+use coterie_common::state::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
     CatalogUpdate, Epoch, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
     ServiceInstance, Version, differing_ids,

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::TagUpdate;
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::TagUpdate;
 use coterie_common::{Instant, Member, Rejection, Scope, Tags};
 
 use crate::core::resend::Resend;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use coterie_common::limits::FORMER_MEMBERS_KEPT;
+use coterie_common::base::limits::FORMER_MEMBERS_KEPT;
 use coterie_common::{Change, Event, MemberId, RunId, View};
 
 use super::delta::{ViewDelta, ended_member, joined_member};

@@ -15,8 +15,8 @@ mod phase;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::{ClusterId, Joiner, Roster, TagUpdate};
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::{ClusterId, Joiner, Roster, TagUpdate};
 use coterie_common::{
     Address, Change, Ended, Epoch, Event, EventLine, Incarnation, Instant, MemberId, Message, Rejection,
     RunId, Scope, SecretKey, Tags, Tally, Token, View, Wire,

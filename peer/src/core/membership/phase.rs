@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{JOIN_WAIT_MAX, LEAVE_TIME_MAX};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{JOIN_WAIT_MAX, LEAVE_TIME_MAX};
 use coterie_common::{Backoff, Incarnation, Instant};
 
 /// The initial and maximum rejoin backoff. The first rejoin has none. The backoff keeps a flapping peer from

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 use coterie_common::{Address, Backoff, Instant};
 use rand::{Rng, RngExt};
 

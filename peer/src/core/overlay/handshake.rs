@@ -13,8 +13,8 @@
 //! A `HELLO` is checked only against the view, which may lag. An unknown incarnation that is newer than the view is
 //! held for a while. An older one has ended.
 
-use coterie_common::limits::LINKS_MAX;
-use coterie_common::message::{CloseReason, LinkMessage, Rumor};
+use coterie_common::base::limits::LINKS_MAX;
+use coterie_common::wire::message::{CloseReason, LinkMessage, Rumor};
 use coterie_common::{Address, EventLine, Instant, MemberId, Message, RunId, Wire};
 
 use super::link::{Direction, Hello, Link, LinkNumber, Purpose};

@@ -3,7 +3,7 @@
 //! A connection has one purpose at a time, which determines the meaning of its frames and of its end. The core keeps no
 //! state for an inbound connection until its first frame.
 
-use coterie_common::message::ClusterId;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Address, Instant, MemberId, RunId, Wire};
 
 use crate::core::effect::ConnectionId;

@@ -1,7 +1,7 @@
 //! Schedules the reports of this peer's links to the seeds.
 
-use coterie_common::limits::SOFT_STATE_EVERY;
-use coterie_common::message::Links;
+use coterie_common::base::limits::SOFT_STATE_EVERY;
+use coterie_common::wire::message::Links;
 use coterie_common::{Address, Instant};
 
 /// The links last reported to all seeds, and the schedule of the next report.

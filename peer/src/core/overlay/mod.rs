@@ -14,8 +14,8 @@ mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::LINKS_MAX;
-use coterie_common::message::{CloseReason, Links};
+use coterie_common::base::limits::LINKS_MAX;
+use coterie_common::wire::message::{CloseReason, Links};
 use coterie_common::{Address, Epoch, EventLine, Instant, MemberId, Wire};
 
 pub(crate) use link::{Hello, Link, LinkNumber};

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{HELD_BYTES_MAX, HELD_MAX, HELLO_WAIT_MAX};
-use coterie_common::message::{ClusterId, Rumor};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{HELD_BYTES_MAX, HELD_MAX, HELLO_WAIT_MAX};
+use coterie_common::wire::message::{ClusterId, Rumor};
 use coterie_common::{Epoch, Instant, MemberId};
 
 use super::link::Hello;

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::CloseReason;
+use coterie_common::wire::message::CloseReason;
 use coterie_common::{Address, Instant, MemberId, Version, Wire};
 
 use super::link::{Direction, Link};

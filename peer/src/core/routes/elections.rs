@@ -1,7 +1,7 @@
 //! Connects the campaigns to the membership, the lease and the sessions.
 
-use coterie_common::message::OwnAction;
-use coterie_common::record::seeds_too_old;
+use coterie_common::state::record::seeds_too_old;
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, Version};
 
 use crate::core::Peer;

@@ -1,7 +1,7 @@
 //! Connects this peer's record of instances to the membership and the sessions.
 
-use coterie_common::message::OwnAction;
-use coterie_common::record::RecordKind;
+use coterie_common::state::record::RecordKind;
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, MemberId, Version};
 
 use crate::core::Peer;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use coterie_common::history::Claims;
-use coterie_common::message::{
+use coterie_common::state::record::seeds_too_old;
+use coterie_common::wire::message::{
     CloseReason, ContentDigest, Credentials, OwnAction, Registration, SessionMessage, TransferMessage,
 };
-use coterie_common::record::seeds_too_old;
 use coterie_common::{
     CatalogUpdate, Epoch, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token, Version,
 };

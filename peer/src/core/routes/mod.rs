@@ -23,7 +23,7 @@ mod tolerance;
 
 use bytes::Bytes;
 use coterie_common::history::Claims;
-use coterie_common::message::{Cause, CloseReason, SessionMessage};
+use coterie_common::wire::message::{Cause, CloseReason, SessionMessage};
 use coterie_common::{EventLine, MemberId};
 
 use neighbours::Channel;

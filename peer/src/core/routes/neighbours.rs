@@ -2,8 +2,8 @@
 //!
 //! A connection joins a link only after a `HELLO` that matches the view. A vote counts only if this peer requested it.
 
-use coterie_common::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
-use coterie_common::transfer::{PROGRESS_NONCE, Progress};
+use coterie_common::wire::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
+use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
 use coterie_common::{Address, Epoch, MemberId, Message, Version, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 

@@ -1,8 +1,8 @@
 //! Connects the subscriptions and the records that this peer owns to the sessions.
 
 use coterie_common::history::Claims;
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::record::{RecordAnswer, RecordKind, seeds_too_old};
+use coterie_common::state::record::{RecordAnswer, RecordKind, seeds_too_old};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{Instant, Message, Rejection, Version};
 
 use crate::core::Peer;

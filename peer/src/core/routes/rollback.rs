@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::Roster;
-use coterie_common::record::TopicUpdate;
-use coterie_common::rollback::contradicts;
+use coterie_common::state::record::TopicUpdate;
+use coterie_common::state::rollback::contradicts;
+use coterie_common::wire::message::Roster;
 use coterie_common::{CatalogUpdate, Ended, Epoch, EventLine, Incarnation, Leaders, MemberId, View};
 
 use crate::core::Counter;

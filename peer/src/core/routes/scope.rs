@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use coterie_common::base::limits::TAG_BYTES_MAX;
 use coterie_common::history::Claims;
-use coterie_common::limits::TAG_BYTES_MAX;
 use coterie_common::{RejectReason, Rejection, Scope, Tags, tag_bytes};
 
 use crate::core::Peer;

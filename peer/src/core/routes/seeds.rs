@@ -3,10 +3,10 @@
 //! A peer trusts a seed's view because seeds send only committed changes. Messages from different seeds may overlap or
 //! arrive late, so each is compared with the view's epoch.
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
 };
-use coterie_common::transfer::PROGRESS_NONCE;
+use coterie_common::wire::transfer::PROGRESS_NONCE;
 use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
 
 use crate::core::Counter;

@@ -1,7 +1,7 @@
 //! Connects this peer's advertisement to the membership and the sessions.
 
-use coterie_common::message::OwnAction;
-use coterie_common::record::seeds_too_old;
+use coterie_common::state::record::seeds_too_old;
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, MemberId, ServiceError, Version};
 
 use crate::core::Peer;

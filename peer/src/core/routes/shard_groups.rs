@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::history::Claims;
-use coterie_common::message::OwnAction;
-use coterie_common::record::RecordKind;
+use coterie_common::state::record::RecordKind;
+use coterie_common::wire::message::OwnAction;
 
 use crate::core::Peer;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};

@@ -1,7 +1,7 @@
 //! Connects the token file of a running member to the sessions.
 
-use coterie_common::message::{Renewal, RenewalMessage, SessionMessage};
-use coterie_common::record::seeds_too_old;
+use coterie_common::state::record::seeds_too_old;
+use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
 use coterie_common::{Instant, Message, Version};
 
 use crate::core::{Counter, Peer};

@@ -2,8 +2,8 @@
 
 use coterie_common::Instant;
 use coterie_common::history::Claims;
-use coterie_common::message::OwnAction;
-use coterie_common::record::{RecordKind, cluster_too_old};
+use coterie_common::state::record::{RecordKind, cluster_too_old};
+use coterie_common::wire::message::OwnAction;
 
 use crate::core::Peer;
 use crate::core::effect::SeedSlot;

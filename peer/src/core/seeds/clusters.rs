@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::ClusterId;
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Instant, majority};
 
 use crate::core::effect::SeedSlot;

@@ -4,7 +4,7 @@
 //! therefore hashes nothing while its view changes quickly. It hashes each view at most once, and sends the digest once
 //! per session.
 
-use coterie_common::message::{SessionMessage, ViewDigest};
+use coterie_common::wire::message::{SessionMessage, ViewDigest};
 use coterie_common::{MemberId, Message, Version, View};
 
 use super::SeedSessions;

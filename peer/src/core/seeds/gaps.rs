@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, Instant, Message};
 
 use super::SeedSessions;

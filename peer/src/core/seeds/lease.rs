@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::LEASE_RANGE;
-use coterie_common::message::{Lease, SeedId};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::LEASE_RANGE;
+use coterie_common::wire::message::{Lease, SeedId};
 use coterie_common::{EventLine, Incarnation, Instant, Version, majority};
 
 use crate::core::context::Context;

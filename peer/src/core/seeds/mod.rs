@@ -23,8 +23,8 @@ mod warnings;
 
 use std::time::Duration;
 
-use coterie_common::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
-use coterie_common::message::{CloseReason, ClusterId, Lease, SessionMessage};
+use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
+use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
 use coterie_common::{Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
 

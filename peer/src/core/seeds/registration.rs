@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::REGISTRATION_TIME_MAX;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
 use coterie_common::{Backoff, Instant};
 
 use crate::core::effect::SeedSlot;

@@ -14,7 +14,7 @@
 //!   | <------- Changes, Catalog, List |   contradicts the view or the catalog: a rollback
 //! ```
 //!
-//! [`coterie_common::rollback`] has both comparisons. The first step is cheap and finds most rollbacks. The second finds
+//! [`coterie_common::state::rollback`] has both comparisons. The first step is cheap and finds most rollbacks. The second finds
 //! those where the seeds have already passed the view's epoch again. Leaders and topics need no second step, because
 //! the peer compares each push of them. A check that loses its session starts again with the read.
 //!
@@ -25,11 +25,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::{ContentDigest, SessionMessage, TransferMessage};
-use coterie_common::record::Topic;
-use coterie_common::rollback::{contradicts, went_back};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::state::record::Topic;
+use coterie_common::state::rollback::{contradicts, went_back};
+use coterie_common::wire::message::{ContentDigest, SessionMessage, TransferMessage};
 use coterie_common::{Address, Catalog, Epoch, Instant, MemberId, Message, Version, View};
 use rand::RngExt;
 

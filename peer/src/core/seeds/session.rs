@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::PINGS_PER_LEASE;
-use coterie_common::message::ClusterId;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::PINGS_PER_LEASE;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
 
 use super::digest_progress::DigestProgress;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{PINGS_PER_LEASE, SEEDS_MAX};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{PINGS_PER_LEASE, SEEDS_MAX};
 use coterie_common::{EventLine, Instant};
 use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};

@@ -216,7 +216,7 @@ fn reused_slot_keeps_nothing_of_its_former_seed() {
         sessions.handle_seed_list(cx, since, &[format!("10.0.1.1:{since}")]);
     };
     announce(&mut sessions, &mut cx);
-    let by = coterie_common::message::SeedId(9);
+    let by = coterie_common::wire::message::SeedId(9);
     let time = Duration::from_secs(60);
     let lease = Lease { nonce: 0, time, granted: Some(own), by, voters: vec![[by].into()] };
     sessions.leases.record(at(0), first_added, lease, own, Version::SECOND);

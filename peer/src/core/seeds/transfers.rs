@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::TRANSFER_PAUSE_MAX;
-use coterie_common::message::{SessionMessage, TransferMessage};
+use coterie_common::base::limits::TRANSFER_PAUSE_MAX;
+use coterie_common::wire::message::{SessionMessage, TransferMessage};
 use coterie_common::{Epoch, Instant, Message};
 
 use super::SeedSessions;

@@ -1,9 +1,9 @@
 //! Reports this peer's health warnings to one seed, when they change.
 
-use coterie_common::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
-use coterie_common::message::{ProblemMessage, SessionMessage};
-use coterie_common::short_line::short_line;
-use coterie_common::warnings::without_hook_command;
+use coterie_common::base::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
+use coterie_common::base::short_line::short_line;
+use coterie_common::health::warnings::without_hook_command;
+use coterie_common::wire::message::{ProblemMessage, SessionMessage};
 use coterie_common::{Message, Version};
 
 use super::{SeedSessions, SeedSlot};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::record::{Topic, TopicState};
-use coterie_common::shard_group::{Candidacy, CandidateId};
+use coterie_common::state::record::{Topic, TopicState};
+use coterie_common::state::shard_group::{Candidacy, CandidateId};
 use coterie_common::{Backoff, Epoch, EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;

@@ -15,11 +15,11 @@ mod candidacy;
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
-use coterie_common::record::{Record, RecordUpdate, Refusals, Topic};
-use coterie_common::shard_group::{FailingCandidacies, ShardTable, check_group};
+use coterie_common::state::record::{Record, RecordUpdate, Refusals, Topic};
+use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
 use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coterie_common::clock::entropy;
-use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX};
-use coterie_common::log_event::hex;
+use coterie_common::base::clock::entropy;
+use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, CANDIDACIES_PER_MEMBER_MAX};
+use coterie_common::base::log_event::hex;
 use coterie_integrations::{
     CandidateApi, CandidateError, CandidateEvent, CandidateTarget, Holding, Metric, NodeFuture,
 };

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
-use coterie_common::limits::GROUP_SHARDS_MAX;
+use coterie_common::base::clock::time_including_suspend;
+use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::{EventLine, RejectReason};
 use coterie_integrations::{CandidateError, CandidateEvent, CandidateTarget, Holding};
 use tokio::sync::{mpsc, oneshot};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, time_including_suspend};
+use coterie_common::base::clock::{Clock, time_including_suspend};
 use coterie_common::{Incarnation, Instant};
 use tokio::sync::Notify;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coterie_common::KnownLeaders;
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use coterie_common::Rejection;
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use tokio::sync::{mpsc, watch};
 
 use super::activity::ActiveUntil;

@@ -5,12 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::{BROADCAST_BACKLOG_MAX, GOSSIP_BACKLOG_MAX};
-use coterie_common::message::LinkMessage;
+use coterie_common::base::limits::{BROADCAST_BACKLOG_MAX, GOSSIP_BACKLOG_MAX};
 use coterie_common::net::task::report;
 use coterie_common::net::token_file::read_token_again;
 use coterie_common::net::{Identity, diagnostics, probe};
-use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrder, Wire, codec};
+use coterie_common::wire::message::LinkMessage;
+use coterie_common::{Address, Finding, HostEvidence, MemberId, Message, ProbeOrder, Wire, wire::codec};
 use tokio::time::timeout;
 
 use super::{CongestedLink, DIAL_TIME_MAX, Node, NodeEvent, PeerEvent, SeedConnection};

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coterie_common::message::{LinkMessage, Rumor};
 use coterie_common::net::Stream;
 use coterie_common::net::tcp::Bound;
+use coterie_common::wire::message::{LinkMessage, Rumor};
 use coterie_common::{
     Address, Catalog, Change, Epoch, Finding, Histogram, HostEvidence, Incarnation, MemberId, Tags, Token,
     View, Wire,
@@ -200,7 +200,7 @@ impl Handle {
         let _ = self.node_events.send(NodeEvent::Input(Input::Complain { member, reason })).await;
     }
 
-    /// Replaces this peer's tags. They may take at most [`coterie_common::limits::TAG_BYTES_MAX`] bytes.
+    /// Replaces this peer's tags. They may take at most [`coterie_common::base::limits::TAG_BYTES_MAX`] bytes.
     pub async fn set_tags(&self, tags: Tags) {
         let _ = self.node_events.send(NodeEvent::Input(Input::SetTags(tags))).await;
     }

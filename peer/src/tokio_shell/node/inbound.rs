@@ -2,11 +2,11 @@
 
 use std::io;
 
-use coterie_common::denials::{Denial, WRONG_KEY};
-use coterie_common::limits::BROADCAST_BACKLOG_MAX;
-use coterie_common::message::{CloseReason, LinkMessage, SessionMessage};
+use coterie_common::access::denials::{Denial, WRONG_KEY};
+use coterie_common::base::limits::BROADCAST_BACKLOG_MAX;
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Outbox, Stream, connection};
+use coterie_common::wire::message::{CloseReason, LinkMessage, SessionMessage};
 use coterie_common::{Message, Token, Wire};
 
 use super::{ConnectionKey, Node, NodeEvent, OpenConnection, Origin, PeerStatus};

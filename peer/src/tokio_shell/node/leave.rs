@@ -3,7 +3,7 @@
 //! The seeds commit a leave at once, and successors then start. The core waits only for shards, because a leader in this
 //! process stops its work before it stops the peer.
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_common::net::notify;
 
 use super::{Node, NodeEvent};

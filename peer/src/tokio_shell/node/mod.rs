@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::clock::{Clock, entropy, wall};
-use coterie_common::denials::DenialLog;
-use coterie_common::limits::{INBOX_FRAMES_MAX, INBOX_GOSSIP_BYTES_MAX};
-use coterie_common::message::{ClusterId, Credentials};
+use coterie_common::access::denials::DenialLog;
+use coterie_common::base::clock::{Clock, entropy, wall};
+use coterie_common::base::limits::{INBOX_FRAMES_MAX, INBOX_GOSSIP_BYTES_MAX};
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::connection::{ConnectionWarnings, QueuedGossip};
 use coterie_common::net::icmp::Pinger;
@@ -38,7 +38,7 @@ use coterie_common::net::tcp::{self, Bound};
 use coterie_common::net::{
     Authenticator, ConnectionEvent, EventLog, EventLogOptions, Outbox, Prober, Timer, listener,
 };
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{ClusterId, Credentials};
 use coterie_common::{Address, EventLine, Instant, MemberId, Role, RunId, Timestamp, View, Wire, majority};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};

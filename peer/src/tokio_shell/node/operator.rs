@@ -6,15 +6,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use coterie_common::clock::entropy;
-use coterie_common::denials::Denial;
-use coterie_common::limits::{CHALLENGE_TIME_MAX, OPERATOR_REASON_BYTES_MAX};
-use coterie_common::message::{
-    ChangeMessage, ChangeRequest, DrainCause, LinkMessage, MemberChange, PermitSubject,
-};
+use coterie_common::access::denials::Denial;
+use coterie_common::base::clock::entropy;
+use coterie_common::base::limits::{CHALLENGE_TIME_MAX, OPERATOR_REASON_BYTES_MAX};
+use coterie_common::identity::seed_list::split_host_port;
 use coterie_common::net::Stream;
 use coterie_common::net::resolve::resolve_all;
-use coterie_common::seed_list::split_host_port;
+use coterie_common::wire::message::{
+    ChangeMessage, ChangeRequest, DrainCause, LinkMessage, MemberChange, PermitSubject,
+};
 use coterie_common::{Address, Instant, Message, PublicKey, RejectReason, Rejection, Wire};
 use tokio::task::JoinSet;
 

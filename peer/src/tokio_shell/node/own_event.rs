@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
 use coterie_common::history::Claims;
-use coterie_common::message::TagEdits;
+use coterie_common::wire::message::TagEdits;
 use coterie_common::{EventLine, Rejection, Scope, Tags};
 use tokio::sync::oneshot;
 

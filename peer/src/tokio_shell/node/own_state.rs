@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
+use coterie_common::base::limits::TAG_BYTES_MAX;
 use coterie_common::history::Claims;
-use coterie_common::limits::TAG_BYTES_MAX;
-use coterie_common::message::{DrainCause, MemberChange, TagEdits};
+use coterie_common::wire::message::{DrainCause, MemberChange, TagEdits};
 use coterie_common::{EventLine, RejectReason, Rejection, Scope, ServiceError, Tags, tag_bytes};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;

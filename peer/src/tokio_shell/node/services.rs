@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use coterie_common::base::limits::CLAIMS_MAX;
 use coterie_common::history::Claims;
-use coterie_common::limits::CLAIMS_MAX;
-use coterie_common::message::DrainCause;
+use coterie_common::wire::message::DrainCause;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX};
-use coterie_common::record::{Topic, TopicState};
+use coterie_common::base::limits::{CANDIDACIES_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX};
+use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::{RejectReason, Rejection};
 use tokio::sync::{mpsc, oneshot, watch};
 

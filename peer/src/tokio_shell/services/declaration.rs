@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::seed_list::{parse_host, parse_port};
+use coterie_common::identity::seed_list::{parse_host, parse_port};
 use coterie_common::{ServiceInstance, check_service_name};
 
 /// The port of an instance that has none.

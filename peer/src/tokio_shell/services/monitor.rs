@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_common::{EventLine, Instant, ServiceInstance, health_reason};
 use coterie_supervision::{CheckFailure, FailureKind, HealthChange, HealthCheck, Outcome, Probed, Schedule};
 

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use coterie_common::base::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::check_instances;
-use coterie_common::limits::SERVICES_PER_MEMBER_MAX;
 use coterie_common::net::Failure;
 use coterie_supervision::{HealthCheck, Schedule, parse_check_time};
 

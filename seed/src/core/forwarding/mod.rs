@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::codec::encoded_size;
-use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOTS_MAX, FORWARDED_MAX, REGISTRATION_TIME_MAX};
-use coterie_common::message::{Answer, ForwardedRequest};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{BALLOTS_MAX, FORWARDED_MAX, REGISTRATION_TIME_MAX};
+use coterie_common::wire::codec::encoded_size;
+use coterie_common::wire::message::{Answer, ForwardedRequest};
 
 use crate::core::effect::SessionId;
 use crate::core::request::RequestId;
@@ -246,10 +246,10 @@ impl Forwarding {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{OwnAction, OwnRequest, TagUpdate};
+    use coterie_common::wire::message::{OwnAction, OwnRequest, TagUpdate};
 
     use super::*;
-    use coterie_common::message::SeedId;
+    use coterie_common::wire::message::SeedId;
     use coterie_common::{Address, Epoch, Incarnation, MemberId, SecretKey};
 
     fn leave(id: MemberId) -> ForwardedRequest {

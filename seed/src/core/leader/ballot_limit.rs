@@ -19,8 +19,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::{ProbeCapacity, Vote};
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::{ProbeCapacity, Vote};
 use coterie_common::{Address, Finding, Instant, majority};
 
 use crate::core::entry::{DeathRecord, ReachabilityRecord};

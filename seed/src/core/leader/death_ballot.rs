@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{DEATH_GATHER_TIME, REGISTRATION_TIME_MAX};
-use coterie_common::message::{BallotId, Cause, DeathReport, JurorVote, Stages, VoteReply};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{DEATH_GATHER_TIME, REGISTRATION_TIME_MAX};
+use coterie_common::wire::message::{BallotId, Cause, DeathReport, JurorVote, Stages, VoteReply};
 use coterie_common::{Address, Backoff, Instant, MemberId, RejectReason};
 use rand::RngExt;
 
@@ -174,7 +174,7 @@ impl DeathBallot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::message::SeedId;
+    use coterie_common::wire::message::SeedId;
     use coterie_common::{Incarnation, Timestamp};
 
     /// A ballot that stays undecided must not accumulate the IDs of all repeated reports.

@@ -19,11 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{
     DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX, JURY_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME,
 };
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, DeathReport, SeedId, Stages, Subject, VoteReply,
 };
 use coterie_common::{

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::Joiner;
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::wire::message::Joiner;
 use coterie_common::{Address, Instant, RunId};
 
 use super::lease_wait::LeaseWait;
@@ -89,7 +89,7 @@ pub(super) fn merge_requests(own: &mut Vec<RequestId>, others: &[RequestId]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::message::SeedId;
+    use coterie_common::wire::message::SeedId;
 
     fn joiner(port: u16) -> Joiner {
         let address = Address::new([127, 0, 0, 1].into(), port);

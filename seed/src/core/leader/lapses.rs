@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::{BallotId, Lapse, LapseProposal, SeedId, Vote};
+use coterie_common::wire::message::{BallotId, Lapse, LapseProposal, SeedId, Vote};
 use coterie_common::{Instant, MemberId};
 
 use super::lease_wait;

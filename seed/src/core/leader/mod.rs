@@ -23,7 +23,7 @@ mod renewals;
 mod reports;
 mod seed_changes;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Instant, MemberId};
 
 pub(crate) use ballot_limit::BallotLimit;

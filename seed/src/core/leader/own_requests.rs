@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::OwnRequest;
+use coterie_common::wire::message::OwnRequest;
 
 use crate::core::context::Context;
 use crate::core::entry::Body;

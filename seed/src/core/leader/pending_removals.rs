@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use coterie_common::MemberId;
-use coterie_common::message::{BallotId, Revocation, Revoked, SeedId};
+use coterie_common::wire::message::{BallotId, Revocation, Revoked, SeedId};
 
 use crate::core::entry::Body;
 

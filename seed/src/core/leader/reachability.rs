@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
-use coterie_common::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{DEATHS_PER_ENTRY_MAX, EVIDENCE_AGE_MAX};
+use coterie_common::wire::message::{BallotId, Reachability, ReachabilityProposal, VoteReply};
 use coterie_common::{Backoff, Instant, MemberId};
 
 use super::deaths::{DEATHS_WAIT, Deaths};

@@ -20,8 +20,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX};
-use coterie_common::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId, Subject, VoteReply};
+use coterie_common::base::limits::{BALLOTS_MAX, JOINERS_PROBED_MAX};
+use coterie_common::wire::message::{Answer, BallotId, Joiner, RegisterProposal, SeedId, Subject, VoteReply};
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId, tag_bytes};
 
 use super::joiner_queue::{JoinerQueue, merge_requests};

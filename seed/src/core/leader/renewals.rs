@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::{REGISTRATION_TIME_MAX, RENEWAL_BALLOTS_MAX};
-use coterie_common::message::{Renewal, RenewalVotes, SeedId};
+use coterie_common::base::limits::{REGISTRATION_TIME_MAX, RENEWAL_BALLOTS_MAX};
+use coterie_common::wire::message::{Renewal, RenewalVotes, SeedId};
 use coterie_common::{Instant, MemberId, Signature};
 
 use crate::core::context::Context;

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::limits::{BALLOTS_MAX, JURY_MAX};
-use coterie_common::message::DeathReport;
+use coterie_common::base::limits::{BALLOTS_MAX, JURY_MAX};
+use coterie_common::wire::message::DeathReport;
 use coterie_common::{MemberId, RejectReason, Rejection};
 
 use crate::core::registry::Registry;

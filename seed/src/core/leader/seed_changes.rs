@@ -19,10 +19,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::SEEDS_MAX;
-use coterie_common::message::{Revocation, SeedChange, SeedId};
-use coterie_common::seed_list::canonical;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::SEEDS_MAX;
+use coterie_common::identity::seed_list::canonical;
+use coterie_common::wire::message::{Revocation, SeedChange, SeedId};
 use coterie_common::{Address, Instant, RejectReason, Rejection, majority};
 
 use super::pending_removals::PendingRemovals;

@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::knob::Knob;
-use coterie_common::message::{LogPosition, MeshMessage, SeedId};
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::{LogPosition, MeshMessage, SeedId};
 
 use super::Leadership;
 use crate::core::Counter;

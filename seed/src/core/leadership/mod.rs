@@ -15,8 +15,8 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::SEED_SILENCE_MAX;
-use coterie_common::message::{ClusterId, LogPosition, SeedId, SeedRecord};
+use coterie_common::base::limits::SEED_SILENCE_MAX;
+use coterie_common::wire::message::{ClusterId, LogPosition, SeedId, SeedRecord};
 use coterie_common::{EventLine, Instant, KeyChange, VersionRange, majority};
 
 use crate::core::Counter;

@@ -1,7 +1,7 @@
 //! The entries that a leader proposes to record the seeds' directory IDs, their keys and the lease duration.
 
 use coterie_common::KeyChange;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 
 use super::Leadership;
 use crate::core::context::Context;

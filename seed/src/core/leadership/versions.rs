@@ -1,6 +1,6 @@
 //! The versions that the seeds support, and the decisions that depend on them.
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{RejectReason, Rejection, Version, VersionRange};
 
 use super::Leadership;

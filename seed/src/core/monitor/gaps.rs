@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 
 /// The shortest gap that counts as an outage. An ordinary election takes less.
 const OUTAGE_MIN: Duration = Duration::from_millis(1_500);

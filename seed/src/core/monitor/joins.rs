@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::REPORTED_WARNING_BYTES_MAX;
-use coterie_common::message::Affected;
-use coterie_common::short_line::short_line;
+use coterie_common::base::limits::REPORTED_WARNING_BYTES_MAX;
+use coterie_common::base::short_line::short_line;
+use coterie_common::wire::message::Affected;
 use coterie_common::{Address, Instant, RejectReason, Rejection, TokenId};
 
 /// The number of addresses in the record. Further ones are not counted.

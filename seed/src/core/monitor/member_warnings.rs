@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
-use coterie_common::message::Affected;
-use coterie_common::short_line::short_line;
+use coterie_common::base::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS_MAX};
+use coterie_common::base::short_line::short_line;
+use coterie_common::wire::message::Affected;
 use coterie_common::{Address, Instant};
 
 use crate::core::effect::SessionId;
@@ -87,7 +87,7 @@ fn group<'a>(members: impl Iterator<Item = (&'a Address, &'a Reported)>) -> BTre
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::codec::encoded_size;
+    use coterie_common::wire::codec::encoded_size;
 
     use super::*;
 

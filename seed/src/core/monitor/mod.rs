@@ -12,7 +12,7 @@ pub(crate) mod rules;
 use std::collections::BTreeMap;
 
 use coterie_common::history::SeedOutage;
-use coterie_common::message::{ProblemList, SeedId, SeedReport};
+use coterie_common::wire::message::{ProblemList, SeedId, SeedReport};
 use coterie_common::{Instant, Timestamp};
 
 pub(crate) use gaps::Gap;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::health::problems::kinds::{self, Kind};
+use coterie_common::health::wording::{counted, rough_duration};
 use coterie_common::history::SeedOutage;
-use coterie_common::message::{Affected, Problem, SeedReport};
-use coterie_common::problems::kinds::{self, Kind};
-use coterie_common::wording::{counted, rough_duration};
+use coterie_common::wire::message::{Affected, Problem, SeedReport};
 use coterie_common::{Address, Epoch, Tags, Timestamp, format_tags, majority};
 
 use crate::core::registry::{InstanceCounts, Registry};

@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::ABSENCE_GRACE;
-use coterie_common::message::SeedId;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::ABSENCE_GRACE;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Backoff, Instant, MemberId};
 
 /// The minimum and maximum backoff before a rejected ballot on an absent member is retried. The backoff stops live

@@ -16,9 +16,9 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{ABSENCE_TIME, FRAME_BYTES_MAX, SOFT_STATE_EVERY};
-use coterie_common::message::{Links, ProbeCapacity, SeedId, SoftState};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{ABSENCE_TIME, FRAME_BYTES_MAX, SOFT_STATE_EVERY};
+use coterie_common::wire::message::{Links, ProbeCapacity, SeedId, SoftState};
 use coterie_common::{Address, Instant, MemberId, Timestamp};
 use rand::RngExt;
 
@@ -338,7 +338,7 @@ mod tests {
     use super::*;
     use crate::core::registry::tests::{bootstrapped, join};
     use coterie_common::Incarnation;
-    use coterie_common::codec::to_bytes;
+    use coterie_common::wire::codec::to_bytes;
 
     fn id(port: u16) -> MemberId {
         MemberId { address: Address::new([127, 0, 0, 1].into(), port), incarnation: Incarnation(1) }

@@ -12,8 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::message::SeedId;
+use coterie_common::base::knob::Knob;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Address, Instant, MemberId, Wire};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};

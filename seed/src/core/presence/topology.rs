@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::Links;
+use coterie_common::wire::message::Links;
 use coterie_common::{Address, MemberId};
 
 /// The overlay graph as this seed knows it.

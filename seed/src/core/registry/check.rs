@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::limits::REVOCATIONS_KEPT;
+use coterie_common::base::limits::REVOCATIONS_KEPT;
 use coterie_common::{Address, Member, tag_bytes};
 
 use super::capacity::ViewSize;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::history::Claims;
-use coterie_common::message::{DrainCause, OwnAction, OwnRequest};
+use coterie_common::wire::message::{DrainCause, OwnAction, OwnRequest};
 use coterie_common::{MemberId, Timestamp, Version};
 
 use super::Registry;

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::ELECTIONS_MAX;
+use coterie_common::base::limits::ELECTIONS_MAX;
 use coterie_common::{
     Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
 };
@@ -178,7 +178,7 @@ impl Elections {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::limits::CAMPAIGNS_PER_MEMBER_MAX;
+    use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
     use coterie_common::{Address, Incarnation};
 
     use super::*;

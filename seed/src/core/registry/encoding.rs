@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::{ClusterId, Revoked, SeedId, SeedRecord};
-use coterie_common::record::RecordKind;
+use coterie_common::state::record::RecordKind;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{ClusterId, Revoked, SeedId, SeedRecord};
 use coterie_common::{Address, Epoch, Member, Timestamp, Version};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -265,7 +265,7 @@ impl<'de> Deserialize<'de> for Registry {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::codec::from_bytes;
+    use coterie_common::wire::codec::from_bytes;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The cluster's limits with and without large views, and the rejections that name them.
 
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, LARGE_ALL_INSTANCE_BYTES_MAX, LARGE_INSTANCES_MAX,
     LARGE_VIEW_BYTES_MAX, VIEW_BYTES_MAX,
 };

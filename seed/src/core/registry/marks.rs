@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::Reachability;
+use coterie_common::wire::message::Reachability;
 use coterie_common::{Epoch, MemberId};
 use serde::{Deserialize, Serialize};
 

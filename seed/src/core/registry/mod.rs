@@ -40,12 +40,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::{DEATHS_KEPT, EPOCHS_KEPT};
-use coterie_common::message::{
+use coterie_common::base::limits::{DEATHS_KEPT, EPOCHS_KEPT};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::message::{
     BallotId, ClusterId, DrainCause, Joiner, Lapse, Note, OwnAction, OwnRequest, Revoked, SeedId, SeedRecord,
     Subject, TagUpdate, Vote,
 };
-use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
     Address, Campaign, Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Leaders, Member,
     MemberId, Past, RejectReason, Rejection, RunId, Timestamp, Version, View, tag_bytes,

@@ -1,6 +1,6 @@
 //! The interface through which the registry drives each kind of record.
 
-use coterie_common::record::TopicChanges;
+use coterie_common::state::record::TopicChanges;
 use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
 
 use super::marks::Marks;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
+use coterie_common::state::record::{Record, RecordKind, RecordUpdate, Topic, TopicChanges};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::{Epoch, EventLine, Member, MemberId, Rejection};
 
 use super::instances::{Instances, Usage};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{SeedId, SeedRecord};
+use coterie_common::wire::message::{SeedId, SeedRecord};
 use coterie_common::{KeyChange, PublicKey, RejectReason};
 
 use super::rejected;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Timestamp;
-use coterie_common::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
+use coterie_common::base::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
 use serde::{Deserialize, Serialize};
 
 /// When each election stopped. The time is `None` only during the entry that stops it.

@@ -9,9 +9,9 @@
 
 use std::collections::BTreeSet;
 
+use coterie_common::base::limits::{FIRST_EPOCH_MAX, PREDECESSORS_KEPT, SUCCESSOR_INDEX_GAP};
 use coterie_common::history::ClusterEvent;
-use coterie_common::limits::{FIRST_EPOCH_MAX, PREDECESSORS_KEPT, SUCCESSOR_INDEX_GAP};
-use coterie_common::message::{ClusterId, SeedRecord};
+use coterie_common::wire::message::{ClusterId, SeedRecord};
 use coterie_common::{Ending, Epoch, Timestamp};
 
 use super::Registry;

@@ -1,7 +1,7 @@
 //! The registry of a secure cluster, for tests of tokens.
 
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::message::{
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::{
     BallotId, ClusterId, Joiner, OwnAction, OwnRequest, Revocation, Revoked, SeedId, Subject, Vote,
 };
 use coterie_common::{Address, Finding, Incarnation, MemberId, SecretKey, Timestamp, Token, Version};

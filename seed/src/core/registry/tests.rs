@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use super::*;
-use coterie_common::limits::{DEATHS_KEPT, PREDECESSORS_KEPT, TOMBSTONE_TAGS_BYTES_MAX, TOMBSTONES_KEPT};
-use coterie_common::message::{Cause, Credentials, OwnAction, OwnRequest, SeedRecord, Stages, TagUpdate};
+use coterie_common::base::limits::{
+    DEATHS_KEPT, PREDECESSORS_KEPT, TOMBSTONE_TAGS_BYTES_MAX, TOMBSTONES_KEPT,
+};
+use coterie_common::wire::message::{
+    Cause, Credentials, OwnAction, OwnRequest, SeedRecord, Stages, TagUpdate,
+};
 use coterie_common::{Certainty, Finding, KeyChange, SecretKey, SeedKey, Tags, Token};
 
 const BALLOT: BallotId = BallotId { term: 1, number: 1 };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coterie_common::MemberId;
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::{DEATHS_KEPT, PAUSE_TOLERANCE_MAX};
+use coterie_common::base::limits::{DEATHS_KEPT, PAUSE_TOLERANCE_MAX};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use serde::{Deserialize, Serialize};
 
 use super::record_store::RecordStore;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use coterie_common::limits::{TOMBSTONE_TAGS_BYTES_MAX, TOMBSTONES_KEPT};
+use coterie_common::base::limits::{TOMBSTONE_TAGS_BYTES_MAX, TOMBSTONES_KEPT};
 use coterie_common::{Address, Ended, Ending, Epoch, Member, RunId, Tags, tag_bytes};
 use serde::{Deserialize, Serialize};
 

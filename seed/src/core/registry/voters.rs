@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::limits::LEASE_RANGE;
+use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::majority;
-use coterie_common::message::{BallotId, SeedId, Subject, Vote};
+use coterie_common::wire::message::{BallotId, SeedId, Subject, Vote};
 use serde::{Deserialize, Serialize};
 
 use crate::core::entry::Applied;

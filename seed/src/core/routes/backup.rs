@@ -1,6 +1,6 @@
 //! Routes for backups, and for the first joins after a restore.
 
-use coterie_common::message::{Note, SessionMessage};
+use coterie_common::wire::message::{Note, SessionMessage};
 use coterie_common::{Address, Incarnation, MemberId, RejectReason, Rejection};
 
 use crate::core::Seed;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Answer, ForwardedRequest, Joiner, MeshMessage, OwnRequest, Revocation, SeedId, Subject, VoteReply,
 };
 use coterie_common::{

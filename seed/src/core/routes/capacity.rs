@@ -3,9 +3,9 @@
 //! A native client below version 5 cannot receive a large view. The seeds reject it from the decision on, even while the
 //! view is small, so that it fails when it is deployed and not when the cluster grows. JSON clients get views in parts.
 
-use coterie_common::limits::CAPACITY_WARNING_PERCENT;
-use coterie_common::message::{Answer, Capacity, CloseReason, ForwardedRequest, SessionMessage};
-use coterie_common::record::cluster_too_old;
+use coterie_common::base::limits::CAPACITY_WARNING_PERCENT;
+use coterie_common::state::record::cluster_too_old;
+use coterie_common::wire::message::{Answer, Capacity, CloseReason, ForwardedRequest, SessionMessage};
 use coterie_common::{EventLine, RejectReason, Rejection, Version};
 
 use crate::core::Seed;

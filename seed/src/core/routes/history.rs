@@ -1,7 +1,7 @@
 //! Routes for queries of the history, and for the origin of an operator's request on its way into the log.
 
 use coterie_common::history::{Actor, HistoryMessage, HistoryQuery};
-use coterie_common::message::{CloseReason, MeshMessage, SeedId, SessionMessage};
+use coterie_common::wire::message::{CloseReason, MeshMessage, SeedId, SessionMessage};
 use coterie_common::{Version, Wire};
 
 use super::queries::CATCHING_UP;

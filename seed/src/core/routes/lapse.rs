@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::{Lapse, LapseProposal, MeshMessage, SeedId, Subject, Vote, VoteReply};
+use coterie_common::wire::message::{Lapse, LapseProposal, MeshMessage, SeedId, Subject, Vote, VoteReply};
 use coterie_common::{EventLine, Finding, MemberId, Version};
 
 use crate::core::entry::Applied;

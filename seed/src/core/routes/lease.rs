@@ -16,9 +16,9 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
-use coterie_common::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
+use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
 use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Version, Wire};
 
 use crate::core::Counter;

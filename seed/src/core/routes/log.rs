@@ -1,6 +1,6 @@
 //! Routes for inputs from Raft: committed entries, snapshots, failed proposals and leader changes.
 
-use coterie_common::message::{Answer, BallotId, ClusterId, OwnAction, OwnRequest, SeedId, Stages};
+use coterie_common::wire::message::{Answer, BallotId, ClusterId, OwnAction, OwnRequest, SeedId, Stages};
 use coterie_common::{Change, Epoch, Event, EventLine, KeyChange, MemberId, RejectReason, Tally};
 
 use crate::core::Counter;

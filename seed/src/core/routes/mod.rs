@@ -34,7 +34,7 @@ mod tokens;
 mod upkeep;
 mod versions;
 
-use coterie_common::message::{Answer, ForwardedRequest, MeshMessage};
+use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
 pub(super) use rejoin::Rejoin;
@@ -119,7 +119,7 @@ impl Seed {
                 | ForwardedRequest::Upgrade(_)
                 | ForwardedRequest::Note(_)
                 | ForwardedRequest::LargeViews => {
-                    let max = coterie_common::limits::FORWARDED_MAX.get();
+                    let max = coterie_common::base::limits::FORWARDED_MAX.get();
                     let rejection = Rejection::new(
                         RejectReason::Limit,
                         format!(

@@ -1,7 +1,7 @@
 //! Routes for the notes that this seed adds to the log. Like any request, a note waits 10 s for a leader.
 
 use coterie_common::Version;
-use coterie_common::message::{Answer, ForwardedRequest, Note};
+use coterie_common::wire::message::{Answer, ForwardedRequest, Note};
 
 use crate::core::Seed;
 use crate::core::entry::Body;

@@ -1,6 +1,6 @@
 //! Routes for the permits of operators, the causes of drains, and the queues of elections.
 
-use coterie_common::message::{Affected, OperatorMessage, Permit, PermitSubject, SessionMessage};
+use coterie_common::wire::message::{Affected, OperatorMessage, Permit, PermitSubject, SessionMessage};
 use coterie_common::{RejectReason, Rejection, Token};
 
 use crate::core::effect::SessionId;

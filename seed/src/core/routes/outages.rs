@@ -1,7 +1,7 @@
 //! The outages of services and elections that only a seed can see.
 
 use coterie_common::Version;
-use coterie_common::message::{Failures, Outages, SessionMessage};
+use coterie_common::wire::message::{Failures, Outages, SessionMessage};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coterie_common::codec::encoded_size;
-use coterie_common::message::{
+use coterie_common::health::problems::{Workload, kinds};
+use coterie_common::wire::codec::encoded_size;
+use coterie_common::wire::message::{
     MeshMessage, MonitorMessage, Outages, Problem, ProblemList, ProblemMessage, SeedId, SeedReport,
     SessionMessage,
 };
-use coterie_common::problems::{Workload, kinds};
 use coterie_common::{Catalog, Version};
 
 use crate::core::effect::SessionId;

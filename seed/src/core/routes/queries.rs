@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
-use coterie_common::message::{
+use coterie_common::base::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
+use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
 };

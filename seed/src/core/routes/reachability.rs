@@ -13,7 +13,9 @@
 //!   | Reachability entry -----------------------> |   publishes the member's own health again
 //! ```
 
-use coterie_common::message::{MeshMessage, Reachability, ReachabilityProposal, Subject, Vote, VoteReply};
+use coterie_common::wire::message::{
+    MeshMessage, Reachability, ReachabilityProposal, Subject, Vote, VoteReply,
+};
 use coterie_common::{Epoch, EventLine, Version};
 
 use crate::core::Seed;

@@ -1,10 +1,12 @@
 //! Routes for the requests that members make about themselves, and for the topics that result from their records.
 
-use coterie_common::election::check_name;
-use coterie_common::limits::{CAMPAIGNS_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
-use coterie_common::message::{Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage};
-use coterie_common::record::{Record, RecordAnswer, Topic, cluster_too_old};
-use coterie_common::shard_group::GroupSummary;
+use coterie_common::base::limits::{CAMPAIGNS_PER_MEMBER_MAX, SUBSCRIPTIONS_MAX, TAG_BYTES_MAX};
+use coterie_common::state::election::check_name;
+use coterie_common::state::record::{Record, RecordAnswer, Topic, cluster_too_old};
+use coterie_common::state::shard_group::GroupSummary;
+use coterie_common::wire::message::{
+    Answer, CloseReason, ForwardedRequest, OwnAction, OwnRequest, SessionMessage,
+};
 use coterie_common::{Epoch, RejectReason, Rejection, tag_bytes};
 
 use crate::core::effect::SessionId;

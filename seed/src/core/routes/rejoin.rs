@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::REJOIN_TIME_MAX;
-use coterie_common::message::SessionMessage;
-use coterie_common::rejoin::{REJOIN_WARNING, RejoinPeriod};
+use coterie_common::base::limits::REJOIN_TIME_MAX;
+use coterie_common::state::rejoin::{REJOIN_WARNING, RejoinPeriod};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Change, Instant};
 
 use crate::core::Seed;

@@ -1,12 +1,12 @@
-//! Routes for a member's new token. `coterie_common::message::Renewal` shows the messages.
+//! Routes for a member's new token. `coterie_common::wire::message::Renewal` shows the messages.
 //!
 //! Any message here may be dropped, because the member retries. The requests therefore stay out of the table of
 //! forwarded requests, where the renewal of a large fleet would displace death reports.
 
-use coterie_common::message::{
+use coterie_common::state::record::cluster_too_old;
+use coterie_common::wire::message::{
     MeshMessage, Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes, SeedId, SessionMessage,
 };
-use coterie_common::record::cluster_too_old;
 use coterie_common::{EventLine, MemberId, RejectReason, Rejection, Version};
 
 use crate::core::effect::SessionId;

@@ -4,7 +4,7 @@
 //! restarted learns from the log how long they last, and it may not have applied that entry again yet. The request
 //! therefore waits for a linearizable read, as a vote waits for the leader's commit index.
 
-use coterie_common::message::{ForwardedRequest, Revocation, Revoked, SessionMessage};
+use coterie_common::wire::message::{ForwardedRequest, Revocation, Revoked, SessionMessage};
 use coterie_common::{RejectReason, Rejection};
 
 use crate::core::effect::SessionId;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::JSON_PROBE_EVERY;
-use coterie_common::round_trip::NEAR_MAX;
+use coterie_common::base::limits::JSON_PROBE_EVERY;
+use coterie_common::detection::round_trip::NEAR_MAX;
 use coterie_common::{Address, Instant, Message, Wire};
 
 use crate::core::Seed;

@@ -1,8 +1,8 @@
 //! Routes that record the seeds' own outages and their changes of leader in the history.
 
+use coterie_common::health::problems::kinds;
 use coterie_common::history::SeedOutage;
-use coterie_common::message::{MeshMessage, MonitorMessage, Note, ProblemList, SeedId};
-use coterie_common::problems::kinds;
+use coterie_common::wire::message::{MeshMessage, MonitorMessage, Note, ProblemList, SeedId};
 
 use crate::core::Seed;
 use crate::core::monitor::Gap;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::EventLine;
-use coterie_common::message::{Answer, CloseReason, Revocation, Revoked, SeedId};
+use coterie_common::wire::message::{Answer, CloseReason, Revocation, Revoked, SeedId};
 
 use crate::core::Counter;
 use crate::core::Seed;

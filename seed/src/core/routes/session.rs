@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use coterie_common::base::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::history::HistoryMessage;
-use coterie_common::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, OperatorMessage,
     ProblemMessage, Registration, Relay, SessionMessage, SilenceMessage, StateMessage, TransferMessage,
 };

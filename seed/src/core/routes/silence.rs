@@ -7,8 +7,8 @@
 //!   |                        | <--------- Reachability entry |   rejects the ballot on the death
 //! ```
 
-use coterie_common::limits::SESSION_SILENCE_MAX;
-use coterie_common::message::{
+use coterie_common::base::limits::SESSION_SILENCE_MAX;
+use coterie_common::wire::message::{
     Cause, DeathReport, MarkCount, MeshMessage, Reachability, SessionMessage, SilenceMessage,
 };
 use coterie_common::{Epoch, MemberId, Rejection, Version};

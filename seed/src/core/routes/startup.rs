@@ -4,7 +4,7 @@
 //! the health check waits for them. The wait is bounded, because a dead or partitioned member never asks for a grant.
 
 use coterie_common::Instant;
-use coterie_common::limits::STARTUP_WAIT_MAX;
+use coterie_common::base::limits::STARTUP_WAIT_MAX;
 
 use crate::core::Seed;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::codec::digest;
-use coterie_common::message::{CloseReason, SessionMessage, StateMessage};
+use coterie_common::wire::codec::digest;
+use coterie_common::wire::message::{CloseReason, SessionMessage, StateMessage};
 use coterie_common::{Extensions, Instant};
 
 use crate::core::Seed;

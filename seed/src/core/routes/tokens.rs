@@ -1,6 +1,6 @@
 //! Routes for restricted tokens, and for the list of tokens.
 
-use coterie_common::message::{CloseReason, Joiner, RenewalMessage, SessionMessage};
+use coterie_common::wire::message::{CloseReason, Joiner, RenewalMessage, SessionMessage};
 use coterie_common::{
     CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenRenewals,
     TokenSummary, Version,

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::BALLOTS_MAX;
-use coterie_common::message::{Answer, Cause, CloseReason, ForwardedRequest, MeshMessage};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::BALLOTS_MAX;
+use coterie_common::wire::message::{Answer, Cause, CloseReason, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
 use crate::core::Counter;

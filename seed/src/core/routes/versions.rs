@@ -3,7 +3,7 @@
 //! The receiving seed and the leader both check an upgrade. The first check also works if the leader is too old to
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
-use coterie_common::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
+use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
 use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange, Wire};
 
 use crate::core::Seed;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::message::{Registration, SessionMessage, TransferMessage};
+use coterie_common::wire::message::{Registration, SessionMessage, TransferMessage};
 use coterie_common::{Epoch, MemberId, Version, Wire};
 
 use super::{Session, Sessions};

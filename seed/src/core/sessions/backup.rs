@@ -1,8 +1,8 @@
 //! Sends the registry to an operator, for a backup.
 
 use bytes::Bytes;
-use coterie_common::codec::to_bytes;
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::SessionMessage;
 
 use super::Sessions;
 use crate::core::context::Context;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{CatalogUpdate, Epoch, MemberInstances, Version};
 
 use super::Sessions;

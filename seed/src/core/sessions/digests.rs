@@ -1,6 +1,6 @@
 //! The digest by which a peer checks its view and catalog without downloading them.
 
-use coterie_common::message::{ContentDigest, SessionMessage, TransferMessage};
+use coterie_common::wire::message::{ContentDigest, SessionMessage, TransferMessage};
 use coterie_common::{MemberInstances, Wire};
 
 use super::Sessions;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, Leaders};
 
 use super::Sessions;

@@ -32,9 +32,9 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
-use coterie_common::message::{CloseReason, ClusterId, ContentDigest, SessionMessage};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
+use coterie_common::wire::message::{CloseReason, ClusterId, ContentDigest, SessionMessage};
 use coterie_common::{
     Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
 };

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 
 /// The target rate of pings from all sessions together.
 const PINGS_PER_SECOND: Knob<u32> = Knob::new("PINGS_PER_SECOND", 2_000);

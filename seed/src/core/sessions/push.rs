@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{CloseReason, MemberProgress, SessionMessage};
+use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
 use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Version, Wire};
 
 use super::recent_changes::RecentChanges;

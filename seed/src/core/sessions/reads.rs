@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::REGISTRATION_TIME_MAX;
-use coterie_common::message::{PermitSubject, Revoked};
+use coterie_common::base::limits::REGISTRATION_TIME_MAX;
+use coterie_common::wire::message::{PermitSubject, Revoked};
 use coterie_common::{Instant, MemberId, Token};
 
 use crate::core::effect::SessionId;

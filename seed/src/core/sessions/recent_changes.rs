@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::limits::{CHANGES_BYTES_MAX, CHANGES_KEPT, SUCCESSOR_INDEX_GAP, TOMBSTONES_KEPT};
-use coterie_common::message::CompactChange;
+use coterie_common::base::limits::{CHANGES_BYTES_MAX, CHANGES_KEPT, SUCCESSOR_INDEX_GAP, TOMBSTONES_KEPT};
+use coterie_common::wire::message::CompactChange;
 use coterie_common::{
     Certainty, Change, Ended, Ending, Epoch, Event, Incarnation, Member, MemberId, tag_bytes,
 };
@@ -234,7 +234,7 @@ fn size(change: &Change) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::limits::TAG_BYTES_MAX;
+    use coterie_common::base::limits::TAG_BYTES_MAX;
     use coterie_common::{Address, Incarnation, Member, MemberId, RunId, Wire};
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
     /// A peer that was ahead of the surviving seed would otherwise keep its extra changes for ever.
     #[test]
     fn changes_do_not_bridge_forced_recovery() {
-        use coterie_common::message::{ClusterId, SeedId, SeedRecord};
+        use coterie_common::wire::message::{ClusterId, SeedId, SeedRecord};
 
         use crate::core::entry::{Body, Entry};
         use crate::core::registry::successor_of;

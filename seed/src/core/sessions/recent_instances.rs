@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::limits::CHANGES_BYTES_MAX;
+use coterie_common::base::limits::CHANGES_BYTES_MAX;
 use coterie_common::{
     Epoch, InstanceChanges, MemberId, MemberInstanceChanges, MemberInstances, differing_ids,
 };

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::limits::{RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
-use coterie_common::message::{CloseReason, Relay, SessionMessage};
+use coterie_common::base::limits::{RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
+use coterie_common::wire::message::{CloseReason, Relay, SessionMessage};
 use coterie_common::{Address, Instant, Version, Wire};
 
 use super::Sessions;

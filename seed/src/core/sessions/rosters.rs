@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::JSON_PEER_LIST_MAX;
-use coterie_common::message::{Roster, SharedRoster};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::JSON_PEER_LIST_MAX;
+use coterie_common::wire::message::{Roster, SharedRoster};
 use coterie_common::{Instant, Member};
 use rand::seq::SliceRandom;
 

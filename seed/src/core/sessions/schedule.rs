@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::knob::Knob;
+use coterie_common::base::knob::Knob;
 
 use crate::core::coalesce::Coalescer;
 use crate::core::effect::SessionId;

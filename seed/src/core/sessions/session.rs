@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coterie_common::history::Actor;
-use coterie_common::message::{ClusterId, ViewDigest};
-use coterie_common::record::Topic;
+use coterie_common::state::record::Topic;
+use coterie_common::wire::message::{ClusterId, ViewDigest};
 use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
 
 use super::rate::RateLimiter;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::limits::{JSON_PROBE_EVERY, SESSION_SILENCE_MAX};
+use coterie_common::base::limits::{JSON_PROBE_EVERY, SESSION_SILENCE_MAX};
 use coterie_common::{Instant, MemberId};
 
 use super::session::Session;

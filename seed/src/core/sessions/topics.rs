@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::{NON_MEMBER_TOPICS_PER_SECOND, SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND};
-use coterie_common::message::SessionMessage;
-use coterie_common::record::{Topic, TopicUpdate};
+use coterie_common::base::limits::{
+    NON_MEMBER_TOPICS_PER_SECOND, SUBSCRIPTIONS_MAX, WHOLE_TOPICS_PER_SECOND,
+};
+use coterie_common::state::record::{Topic, TopicUpdate};
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Epoch, Message};
 
 use super::Sessions;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::{TRANSFER_PAUSE_MAX, TRANSFER_RATE_MIN};
-use coterie_common::transfer::{PROGRESS_NONCE, Progress};
+use coterie_common::base::limits::{TRANSFER_PAUSE_MAX, TRANSFER_RATE_MIN};
+use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
 use coterie_common::{Message, Wire};
 
 use super::Sessions;

@@ -1,7 +1,7 @@
 //! The version of each session, and the statements that members make about themselves on it.
 
 use coterie_common::history::Actor;
-use coterie_common::message::{MemberReport, SessionMessage, ViewDigest};
+use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
 use coterie_common::{Build, Message, Version, Wire};
 
 use super::Sessions;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::limits::BALLOTS_MAX;
-use coterie_common::message::{BallotId, SeedId, VoteReply};
+use coterie_common::base::limits::BALLOTS_MAX;
+use coterie_common::wire::message::{BallotId, SeedId, VoteReply};
 
 /// Returns the maximum number of stored votes: a leader's limit of join ballots plus its limit of death ballots.
 fn cast_max() -> usize {
@@ -72,7 +72,7 @@ impl CastVotes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coterie_common::message::{Subject, Vote};
+    use coterie_common::wire::message::{Subject, Vote};
     use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId};
 
     fn reply(number: u64) -> VoteReply {

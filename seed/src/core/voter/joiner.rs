@@ -3,8 +3,8 @@
 //! Each voter checks against its own registry, which is at least as new as the leader's was when it opened the ballot.
 //! These checks enforce limits and reject early. The registry repeats those on which all seeds must agree.
 
-use coterie_common::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
-use coterie_common::message::{Joiner, RegisterProposal, SeedRecord};
+use coterie_common::base::limits::{MEMBERS_MAX, TAG_BYTES_MAX};
+use coterie_common::wire::message::{Joiner, RegisterProposal, SeedRecord};
 use coterie_common::{Incarnation, RejectReason, Rejection, tag_bytes};
 
 use crate::core::context::Context;
@@ -81,7 +81,7 @@ pub(super) fn check(cx: &Context, registry: &Registry, proposal: &RegisterPropos
 mod tests {
     use std::time::Duration;
 
-    use coterie_common::message::{BallotId, ClusterId, SeedId};
+    use coterie_common::wire::message::{BallotId, ClusterId, SeedId};
     use coterie_common::{Address, Instant, SecretKey, Timeouts, Timestamp, Token, Version};
 
     use super::*;

@@ -15,9 +15,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{LEASES_UNTIL_LAPSE, STARTUP_WAIT_MAX};
-use coterie_common::message::BallotId;
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{LEASES_UNTIL_LAPSE, STARTUP_WAIT_MAX};
+use coterie_common::wire::message::BallotId;
 use coterie_common::{Instant, MemberId};
 
 /// The percentage of a lease for which a seed that may have forgotten its grants votes for no removal. Safety requires

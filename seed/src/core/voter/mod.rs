@@ -28,9 +28,9 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
-use coterie_common::message::{
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
+use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, ReachabilityProposal, RegisterProposal, Revoked,
     SeedId, Subject, VoteReply,
 };

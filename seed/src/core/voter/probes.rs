@@ -13,11 +13,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{
     BALLOTS_MAX, DEATH_GATHER_TIME, EVIDENCE_AGE_MAX, JOINERS_PROBED_MAX, SEED_PROBES_MAX,
 };
-use coterie_common::message::{Cause, DeathProposal, ReachabilityProposal, RegisterProposal, SeedId};
+use coterie_common::wire::message::{Cause, DeathProposal, ReachabilityProposal, RegisterProposal, SeedId};
 use coterie_common::{
     Address, Allowance, Finding, HostEvidence, Instant, LocalHealth, PROBE_CONNECTIONS, ProbeOrder,
     ProbeTable, ProbeTarget, RunningProbe, Timeouts,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::MemberId;
-use coterie_common::message::Revoked;
+use coterie_common::wire::message::Revoked;
 
 use crate::core::effect::SessionId;
 

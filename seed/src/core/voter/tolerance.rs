@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::ABSENCE_GRACE;
-use coterie_common::message::{Cause, DeathProposal};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::ABSENCE_GRACE;
+use coterie_common::wire::message::{Cause, DeathProposal};
 use coterie_common::{Epoch, Finding, Instant, MemberId};
 
 use super::probes::ProbeResult;
@@ -99,7 +99,7 @@ impl SilentMembers {
 #[cfg(test)]
 mod tests {
     use coterie_common::Incarnation;
-    use coterie_common::message::BallotId;
+    use coterie_common::wire::message::BallotId;
 
     use super::*;
 

@@ -1,6 +1,8 @@
 //! Construction of votes from probe results.
 
-use coterie_common::message::{BallotId, DeathProposal, RegisterProposal, SeedId, Subject, Vote, VoteReply};
+use coterie_common::wire::message::{
+    BallotId, DeathProposal, RegisterProposal, SeedId, Subject, Vote, VoteReply,
+};
 use coterie_common::{Finding, Instant, RejectReason, Rejection};
 
 use super::probes::ProbeResult;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, repeat_with};
 use openraft::async_runtime::WatchReceiver;

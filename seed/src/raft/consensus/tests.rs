@@ -1,4 +1,4 @@
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
 use coterie_test_support::DEADLINE;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::oneshot;

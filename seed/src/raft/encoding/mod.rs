@@ -10,7 +10,7 @@ pub(super) mod rpc;
 use std::collections::BTreeSet;
 use std::io;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use openraft::EntryPayload;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -7,9 +7,9 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::log_event::hex;
-use coterie_common::message::SeedId;
+use coterie_common::base::log_event::hex;
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::SeedId;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,

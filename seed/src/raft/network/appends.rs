@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use coterie_common::limits::APPEND_BYTES_MAX;
+use coterie_common::base::limits::APPEND_BYTES_MAX;
 use futures_util::stream::Fuse;
 use futures_util::{Stream, StreamExt};
 use openraft::errors::RPCError;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::Extensions;
-use coterie_common::limits::SNAPSHOT_CHUNK_BYTES;
-use coterie_common::message::SeedId;
+use coterie_common::base::limits::SNAPSHOT_CHUNK_BYTES;
+use coterie_common::wire::message::SeedId;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt};

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::limits::TRANSFER_RATE_MIN;
-use coterie_common::message::SeedId;
+use coterie_common::base::limits::TRANSFER_RATE_MIN;
+use coterie_common::wire::message::SeedId;
 
 use crate::raft::encoding::rpc::{Reply, Request};
 use crate::raft::links::{Call, Links, NoReply};

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::DirectoryState;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::DirectoryState;
 use tokio::sync::oneshot;
 
 use super::writer::Write;

@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::RangeBounds;
 
-use coterie_common::codec::to_bytes;
+use coterie_common::wire::codec::to_bytes;
 use coterie_common::{Version, VersionRange};
 use openraft::EntryPayload;
 use redb::{Database, ReadableTable, Table};

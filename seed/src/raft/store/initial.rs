@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use coterie_common::Epoch;
-use coterie_common::message::{ClusterId, SeedId};
+use coterie_common::wire::message::{ClusterId, SeedId};
 
 use super::{Memory, Store, lock};
 use crate::core::registry::Registry;

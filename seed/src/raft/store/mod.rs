@@ -26,8 +26,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use coterie_common::limits::APPEND_BYTES_MAX;
-use coterie_common::message::{History, LogPosition, SeedId};
+use coterie_common::base::limits::APPEND_BYTES_MAX;
+use coterie_common::wire::message::{History, LogPosition, SeedId};
 use coterie_common::{Histogram, Version};
 pub use file::is_damaged;
 use openraft::EntryPayload;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::{ClusterId, SeedRecord};
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{ClusterId, SeedRecord};
 use coterie_common::{Timestamp, Version};
 use openraft::Membership;
 use redb::Database;

@@ -6,7 +6,7 @@ use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use coterie_common::Version;
-use coterie_common::limits::APPEND_BYTES_MAX;
+use coterie_common::base::limits::APPEND_BYTES_MAX;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use coterie_common::Version;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use openraft::storage::IOFlushed;
 use redb::{Database, Durability, ReadableTable};
 use tokio::sync::oneshot;

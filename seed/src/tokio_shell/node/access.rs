@@ -7,9 +7,9 @@
 //! A read-only token allows every read, but no registration, broadcast or session of a member. An operator's token adds
 //! backups or permits to that.
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
-use coterie_common::message::{Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage};
+use coterie_common::wire::message::{Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;

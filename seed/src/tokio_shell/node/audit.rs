@@ -1,8 +1,8 @@
 //! Logs the requests of operators, and the requests that the access rules refuse.
 
-use coterie_common::denials::Denial;
+use coterie_common::access::denials::Denial;
 use coterie_common::history::Actor;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     CloseReason, OperatorMessage, Registration, RenewalMessage, SeedChange, SessionMessage,
 };
 use coterie_common::{EventLine, Message, RejectReason, Rejection, Token};

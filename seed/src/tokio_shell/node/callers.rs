@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::Answer;
+use coterie_common::wire::message::Answer;
 use tokio::sync::oneshot;
 
 /// The reply channels of the pending registrations, by request ID.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use coterie_common::limits::INBOX_FRAMES_MAX;
-use coterie_common::message::{Credentials, SeedHello, SeedId};
+use coterie_common::base::limits::INBOX_FRAMES_MAX;
 use coterie_common::net::connection::{Handover, Inbox};
 use coterie_common::net::limiter::{Admission, ConnectionLimiter, host_of};
 use coterie_common::net::{Authenticator, Stream};
 use coterie_common::net::{ConnectionEvent, Outbox, connection};
+use coterie_common::wire::message::{Credentials, SeedHello, SeedId};
 use coterie_common::{Build, PublicKey, Token, Wire};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

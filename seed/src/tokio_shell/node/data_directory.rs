@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use coterie_common::message::{ClusterId, SeedRecord};
 use coterie_common::net::Failure;
+use coterie_common::wire::message::{ClusterId, SeedRecord};
 use coterie_common::{Version, VersionRange};
 
 use super::handshakes::keys_of;

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::Instant;
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     DIRECTORY_INTERVAL_MIN, OLDER_RUN_ANSWER_TTL, OLDER_RUN_TIME_MAX, directory_interval_max,
 };
-use coterie_common::message::{CloseReason, DirectoryState, History, SeedHello, SeedId};
+use coterie_common::wire::message::{CloseReason, DirectoryState, History, SeedHello, SeedId};
 use tokio::sync::mpsc;
 
 use super::connections::{Connections, SeedProcess};

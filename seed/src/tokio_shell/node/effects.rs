@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{CloseReason, SessionMessage};
 use coterie_common::net::task::report;
-use coterie_common::{Finding, HostEvidence, Message, ProbeOrder, Wire, codec};
+use coterie_common::wire::message::{CloseReason, SessionMessage};
+use coterie_common::{Finding, HostEvidence, Message, ProbeOrder, Wire, wire::codec};
 
 use super::Node;
 use super::connections::ConnectionKind;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::denials::Denial;
-use coterie_common::message::{Answer, Joiner, ProblemList, SeedId};
-use coterie_common::metric::Metrics;
+use coterie_common::access::denials::Denial;
+use coterie_common::health::metric::Metrics;
+use coterie_common::wire::message::{Answer, Joiner, ProblemList, SeedId};
 use coterie_common::{EventLine, PublicKey, RejectReason, Rejection, Token};
 use tokio::sync::{mpsc, oneshot};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::message::{History, SeedHello, SeedId, SeedRecord};
-use coterie_common::seed_list::{SeedEntry, split_host_port};
+use coterie_common::identity::seed_list::{SeedEntry, split_host_port};
+use coterie_common::wire::message::{History, SeedHello, SeedId, SeedRecord};
 use coterie_common::{Backoff, PublicKey, majority};
 use tokio::sync::Notify;
 

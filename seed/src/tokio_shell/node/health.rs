@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, wall};
-use coterie_common::limits::SEED_SILENCE_MAX;
+use coterie_common::base::clock::{Clock, wall};
+use coterie_common::base::limits::SEED_SILENCE_MAX;
 use coterie_common::net::EventLog;
 use coterie_common::net::listener::connections_max;
 use coterie_common::net::resources::resource_warnings;

@@ -3,10 +3,10 @@
 //!
 //! A hello that passes the checks admits its sender to the mesh, and may admit it to Raft.
 
-use coterie_common::codec::VERSION;
-use coterie_common::message::{CloseReason, LogHello, MeshMessage, SeedHello, SeedId};
 use coterie_common::net::Failure;
 use coterie_common::net::connection::Handover;
+use coterie_common::wire::codec::VERSION;
+use coterie_common::wire::message::{CloseReason, LogHello, MeshMessage, SeedHello, SeedId};
 use coterie_common::{Build, Message, VersionRange};
 
 use super::Node;

@@ -1,10 +1,10 @@
 //! Dispatches a seed's inbound events: Raft's requests and notices, task results and messages.
 
-use coterie_common::clock::wall;
-use coterie_common::denials::{Denial, WRONG_KEY};
-use coterie_common::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
+use coterie_common::access::denials::{Denial, WRONG_KEY};
+use coterie_common::base::clock::wall;
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
+use coterie_common::wire::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
 use coterie_common::{Message, Version, Wire};
 
 use super::Node;

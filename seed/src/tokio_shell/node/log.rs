@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use coterie_common::message::SeedId;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::connection::Handover;
 use coterie_common::net::task::report;
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::SeedId;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::{Instant, Timestamp};
 use tokio::task::{JoinHandle, spawn_blocking};
 

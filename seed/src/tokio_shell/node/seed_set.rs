@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::{CloseReason, SeedHello, SeedId};
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::task::report;
-use coterie_common::seed_list::SeedEntry;
+use coterie_common::wire::message::{CloseReason, SeedHello, SeedId};
 
 use super::Node;
 use super::connections::ConnectionKind;

@@ -1,6 +1,6 @@
 //! The state of a seed's graceful shutdown.
 
-use coterie_common::message::CloseReason;
+use coterie_common::wire::message::CloseReason;
 
 /// The phase of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

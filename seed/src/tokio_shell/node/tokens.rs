@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_common::{Rejection, Token};
 
 use super::Node;

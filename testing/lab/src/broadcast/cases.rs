@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use coterie_bench::Series;
-use coterie_common::clock::{sleep_thread, time_including_suspend as now};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend as now};
 
 use super::members::{Anomalies, LOSS_TIMEOUT, Members};
 use super::systems::Deployment;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coterie_bench::logs;
 use coterie_common::Role;
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 use coterie_local_cluster::{Cluster, Directory, Layout, LogEvent, Tail};
 use tempfile::TempDir;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{env, fmt, io};
 
 use clap::ValueEnum;
-use coterie_common::clock::{sleep_thread, time_including_suspend};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend};
 use coterie_local_cluster::directory::seed_list_path;
 use coterie_local_cluster::{Cluster, Directory, Layout, NodeProcess};
 use tempfile::TempDir;

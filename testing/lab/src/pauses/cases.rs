@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use coterie_bench::logs;
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::base::clock::{sleep_thread, wall};
 use coterie_local_cluster::LogEvent;
 
 use super::subject::{MEMBERS, State, Subject};

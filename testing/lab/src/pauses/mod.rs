@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use coterie_bench::{Results, ResultsArgs, Series};
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 use coterie_common::net::Failure;
 use coterie_common::net::options::{parse_duration, value_name};
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 
 use crate::Lab;
 

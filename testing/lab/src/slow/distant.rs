@@ -4,7 +4,7 @@ use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 use serde_json::json;
 
 use super::api::Api;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 
 use super::catalog::{self, SNAPSHOT_AFTER_BYTES};
 use super::cluster::{Cluster, SITE};

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, time_including_suspend as now};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend as now};
 
 /// The shortest and the longest interval between two checks of a condition. Between them, it is 3% of the time waited.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));

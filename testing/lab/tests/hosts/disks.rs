@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::clock::wall;
+use coterie_common::base::clock::wall;
 use coterie_lab::HostKind;
 use coterie_local_cluster::LogEvent;
 

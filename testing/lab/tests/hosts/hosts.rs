@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread, wall};
+use coterie_common::base::clock::{Clock, sleep_thread, wall};
 use coterie_common::{Address, Instant, Role, Timestamp};
 use coterie_lab::{HostKind, HostLayout, Lab, enter};
 use coterie_local_cluster::LogEvent;

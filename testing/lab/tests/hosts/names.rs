@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::clock::Clock;
+use coterie_common::base::clock::Clock;
 use coterie_local_cluster::process::DIES_WITH;
 
 use super::common::{TestCluster, program, unique_ip};

@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, wall};
+use coterie_common::base::clock::{sleep_thread, wall};
 use coterie_lab::HostKind;
 
 use super::Hosts;
@@ -367,7 +367,7 @@ pub(crate) fn packet_loss_removes_only_dead_peers(kind: HostKind) {
     let marks = (at_peers.mark(), at_all.mark());
     at_peers.peers().into_iter().for_each(|index| at_peers.lab.drop_packets(index, SHARE).unwrap());
     at_all.all_but(&[]).into_iter().for_each(|index| at_all.lab.drop_packets(index, SHARE).unwrap());
-    let clock = coterie_common::clock::Clock::start();
+    let clock = coterie_common::base::clock::Clock::start();
     while clock.now() < coterie_common::Instant::START + loss_time() {
         at_peers.assert_no_deaths(marks.0);
         at_all.assert_no_deaths(marks.1);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::message::Roster;
+use coterie_common::wire::message::Roster;
 use coterie_common::{Address, Epoch, Incarnation, Member, MemberId, RejectReason, RunId, Tags, Wire};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coterie_bench::stub_peer::StubPeer;
-use coterie_common::message::{Joiner, OwnAction, OwnRequest, Registration, Roster, SessionMessage};
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
+use coterie_common::wire::message::{Joiner, OwnAction, OwnRequest, Registration, Roster, SessionMessage};
 use coterie_common::{Address, Ending, Epoch, Event, Incarnation, MemberId, RunId, SecretKey};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use coterie_common::clock::{Clock, sleep_thread};
+use coterie_common::base::clock::{Clock, sleep_thread};
 use coterie_common::{Instant, Role};
 use coterie_lab::{Lab, enter};
 use rand::rngs::StdRng;

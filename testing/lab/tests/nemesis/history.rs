@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Mutex;
 
-use coterie_common::clock::Clock;
-use coterie_common::message::Roster;
+use coterie_common::base::clock::Clock;
+use coterie_common::wire::message::Roster;
 use coterie_common::{Address, Incarnation, Instant, MemberId, RejectReason, Rejection, RunId};
 
 use super::checker::Step;

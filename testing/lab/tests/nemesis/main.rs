@@ -29,8 +29,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use coterie_bench::stub_peer::StubPeer;
-use coterie_common::clock::{Clock, entropy};
-use coterie_common::message::Roster;
+use coterie_common::base::clock::{Clock, entropy};
+use coterie_common::wire::message::Roster;
 use coterie_common::{Instant, Role, RunId};
 use coterie_lab::{HostKind, HostLayout, Lab, enter, may_make_namespaces};
 use coterie_test_support as common;

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::ProbeTarget;
-use coterie_common::message::{ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
-use coterie_common::record::TopicState;
+use coterie_common::state::record::TopicState;
+use coterie_common::wire::message::{
+    ClusterId, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage,
+};
 use coterie_common::{
     Address, Advertisement, Catalog, Epoch, EventLine, Finding, Incarnation, Instant, Leaders, MemberId,
     Message, RunId, Version, VersionRange, View,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use coterie_common::Address;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_peer::core::Peer;
 use coterie_seed::core::Seed;
 

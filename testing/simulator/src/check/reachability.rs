@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::{Reachability, SeedId, Subject};
+use coterie_common::wire::message::{Reachability, SeedId, Subject};
 use coterie_common::{Epoch, MemberId};
 use coterie_seed::core::entry::{Body, ReachabilityRecord};
 use coterie_seed::core::{Entry, Payload};

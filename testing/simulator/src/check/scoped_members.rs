@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{
     Address, Advertisement, Amounts, Member, Pattern, Quota, Rejection, RunId, Scope, ServiceInstance,
     Timestamp, TokenId,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use coterie_common::MemberId;
-use coterie_common::message::{OwnAction, SessionMessage};
-use coterie_common::record::RecordKind;
+use coterie_common::state::record::RecordKind;
+use coterie_common::wire::message::{OwnAction, SessionMessage};
 
 use super::observed::Observed;
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
-use coterie_common::record::{Topic, TopicState};
-use coterie_common::shard_group::{CandidateSummary, ShardTable};
+use coterie_common::state::record::{Topic, TopicState};
+use coterie_common::state::shard_group::{CandidateSummary, ShardTable};
+use coterie_common::wire::message::SeedId;
 use coterie_common::{
     Address, Catalog, Change, Ending, Epoch, Event, Incarnation, Instant, Leaders, Member, MemberId, RunId,
     Timestamp, View,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Version, VersionRange};
 
 use super::observed::Observed;

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::EVIDENCE_AGE_MAX;
-use coterie_common::message::BallotId;
+use coterie_common::base::limits::EVIDENCE_AGE_MAX;
+use coterie_common::wire::message::BallotId;
 use coterie_common::{Event, Instant, MemberId, Timeouts, majority};
 use coterie_seed::core::Payload;
 use coterie_seed::core::entry::{Body, DeathRecord};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::max_scaled;
+use coterie_common::base::knob::max_scaled;
 use coterie_common::{Instant, MemberId};
 
 use crate::check::invariant::Invariant;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Address, Epoch, Event, Incarnation, Instant};
 
 use crate::check::invariant::Invariant;

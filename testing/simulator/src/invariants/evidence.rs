@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::{Cause, Subject};
+use coterie_common::wire::message::{Cause, Subject};
 use coterie_common::{Instant, Timestamp, majority};
 use coterie_seed::core::entry::DeathRecord;
 

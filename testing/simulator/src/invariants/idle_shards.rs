@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::knob::max_scaled;
+use coterie_common::base::knob::max_scaled;
 use coterie_common::{Address, Instant};
 use coterie_peer::core::CandidacyId;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::knob::max_scaled;
-use coterie_common::limits::{SESSION_SILENCE_MAX, STARTUP_WAIT_MAX};
+use coterie_common::base::knob::max_scaled;
+use coterie_common::base::limits::{SESSION_SILENCE_MAX, STARTUP_WAIT_MAX};
 use coterie_common::{Instant, MemberId};
 use coterie_seed::core::entry::{Applied, Body};
 use coterie_seed::core::{Entry, Payload};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{OwnAction, OwnRequest};
+use coterie_common::wire::message::{OwnAction, OwnRequest};
 use coterie_common::{Campaign, CampaignUpdate, Instant, MemberId, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload, Registry};

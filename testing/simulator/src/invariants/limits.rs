@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::{DEATHS_KEPT, SUSPICIONS_MAX, TOMBSTONES_KEPT};
+use coterie_common::base::limits::{DEATHS_KEPT, SUSPICIONS_MAX, TOMBSTONES_KEPT};
 use coterie_common::{Address, Instant};
 
 use super::knob_slack;

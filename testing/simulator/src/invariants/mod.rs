@@ -56,7 +56,7 @@ pub(crate) use overlay::overlay_components;
 
 use std::time::Duration;
 
-use coterie_common::knob::max_scaled;
+use coterie_common::base::knob::max_scaled;
 
 use crate::check::invariant::Invariant;
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::{EVIDENCE_AGE_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME};
-use coterie_common::message::{BallotId, SeedId};
+use coterie_common::base::limits::{EVIDENCE_AGE_MAX, PROBE_LATE_MAX, PROBE_REUSE_TIME};
+use coterie_common::wire::message::{BallotId, SeedId};
 use coterie_common::{Event, Instant, MemberId, ProbeTarget, Timeouts, majority};
 use coterie_seed::core::Payload;
 use coterie_seed::core::entry::Body;

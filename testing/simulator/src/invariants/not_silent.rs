@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::knob::max_scaled;
+use coterie_common::base::knob::max_scaled;
 use coterie_peer::core::Peer;
 use coterie_seed::core::Seed;
 

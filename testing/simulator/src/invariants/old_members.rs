@@ -4,7 +4,7 @@
 //! The cause of a removal is not observable. So this checks that `accuracy` holds for the members whose program is
 //! older than the latest, and names their version.
 
-use coterie_common::message::CloseReason;
+use coterie_common::wire::message::CloseReason;
 use coterie_common::{Event, Instant, Message, Version};
 
 use super::accuracy::Accuracy;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{ClusterId, DirectoryState};
+use coterie_common::wire::message::{ClusterId, DirectoryState};
 use coterie_common::{Address, Instant};
 
 use crate::check::invariant::Invariant;

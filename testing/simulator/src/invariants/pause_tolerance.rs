@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::limits::ABSENCE_GRACE;
-use coterie_common::message::Cause;
+use coterie_common::base::limits::ABSENCE_GRACE;
+use coterie_common::wire::message::Cause;
 use coterie_common::{Address, Epoch, Finding, Instant, MemberId};
 use coterie_seed::core::entry::{Applied, Body, DeathRecord};
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Address, Instant, MemberId};
 
 use super::knob_slack;

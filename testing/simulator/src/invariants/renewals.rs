@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::message::{Renewal, RenewalMessage, SessionMessage};
+use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
 use coterie_common::{Address, Instant, Scope, Timestamp, Version};
 use coterie_seed::core::entry::{Applied, Body, Outcome};
 use coterie_seed::core::{Entry, Payload, Registry};

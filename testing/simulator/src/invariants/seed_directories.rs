@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::Instant;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;

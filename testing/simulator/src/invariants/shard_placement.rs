@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::OwnAction;
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::{Candidacy, CandidateId, CandidateSummary, Owner};
-use coterie_common::shards::{ShardHash, member_hash};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::rendezvous::{ShardHash, member_hash};
+use coterie_common::state::shard_group::{Candidacy, CandidateId, CandidateSummary, Owner};
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::shard_group::CandidateId;
+use coterie_common::state::shard_group::CandidateId;
 use coterie_common::{Instant, MemberId};
 use coterie_peer::core::{CandidacyEvent, CandidacyId};
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::message::SessionMessage;
-use coterie_common::record::{Topic, TopicState};
-use coterie_common::shard_group::ShardTable;
+use coterie_common::state::record::{Topic, TopicState};
+use coterie_common::state::shard_group::ShardTable;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Address, Instant, Message, Version};
 
 use crate::check::invariant::Invariant;

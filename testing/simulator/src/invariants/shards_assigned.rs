@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::message::{OwnAction, OwnRequest};
-use coterie_common::record::RecordUpdate;
+use coterie_common::state::record::RecordUpdate;
+use coterie_common::wire::message::{OwnAction, OwnRequest};
 use coterie_common::{Address, Instant, MemberId, RejectReason, Version};
 use coterie_peer::core::CandidacyEvent;
 use coterie_seed::core::entry::Body;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::OwnAction;
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{Instant, Timestamp, Version};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Payload};

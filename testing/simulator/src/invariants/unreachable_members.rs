@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Endpoint, Epoch, Instant, MemberId, ProbeTarget};
 use coterie_seed::core::entry::ReachabilityRecord;
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     ClusterId, DirectoryState, History, LogPosition, OwnAction, OwnRequest, SeedId,
 };
 use coterie_common::{SecretKey, Version, majority};

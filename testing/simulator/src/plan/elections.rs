@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use coterie_common::limits::LEASES_UNTIL_LAPSE;
+use coterie_common::base::limits::LEASES_UNTIL_LAPSE;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coterie_common::network::NetworkKind;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_peer::core::OverlayKind;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coterie_common::Version;
-use coterie_common::network::NetworkKind;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_peer::core::OverlayKind;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, Cause, LinkMessage, OwnAction, OwnRequest, Rumor, RumorId, SeedId, Stages, Subject, Vote,
 };
 use coterie_common::{Finding, Message, PublicKey, SecretKey, SeedKey};

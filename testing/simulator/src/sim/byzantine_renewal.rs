@@ -1,6 +1,6 @@
 //! A leader that helps the Byzantine peer to have an expired token recorded. The entry must have no effect.
 
-use coterie_common::message::{Renewal, SeedId};
+use coterie_common::wire::message::{Renewal, SeedId};
 use coterie_common::{Timestamp, Token};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;

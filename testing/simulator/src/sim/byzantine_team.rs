@@ -3,9 +3,9 @@
 //! The peer adds items beyond its scope to each update, and signs the result. Its core is honest, so the simulator hides
 //! the refusals of those items from it. Every leader appends forged copies of the peer's joins.
 
-use coterie_common::message::{Joiner, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
-use coterie_common::record::{Record, RecordAnswer, RecordUpdate};
-use coterie_common::shard_group::Candidacy;
+use coterie_common::state::record::{Record, RecordAnswer, RecordUpdate};
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::message::{Joiner, OwnAction, OwnRequest, SessionMessage, Subject, TagUpdate};
 use coterie_common::{Message, Rejection, Scope, SecretKey, Service, ServiceInstance};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::Body;

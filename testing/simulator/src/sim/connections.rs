@@ -3,14 +3,14 @@
 //! Frames that a busy node does not read queue up in the sender's bounded outbox.
 //!
 //! As in the shells, a congested link skips gossip and catches up later, and a connection with a full outbox is closed.
-//! The ratios match `common/src/limits.rs`, but the sizes are scaled down.
+//! The ratios match `common/src/base/limits.rs`, but the sizes are scaled down.
 
 use std::fmt;
 use std::time::Duration;
 
-use coterie_common::limits::GOSSIP_REQUESTS_MAX;
-use coterie_common::message::{LinkMessage, MeshMessage, SeedId, SyncMessage};
-use coterie_common::{Address, Instant, Message, Version, Wire, codec};
+use coterie_common::base::limits::GOSSIP_REQUESTS_MAX;
+use coterie_common::wire::message::{LinkMessage, MeshMessage, SeedId, SyncMessage};
+use coterie_common::{Address, Instant, Message, Version, Wire, wire::codec};
 use coterie_peer::core::{ConnectionId, DialFailure, Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Input as SeedInput, SessionId};
 

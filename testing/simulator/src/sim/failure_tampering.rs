@@ -1,7 +1,7 @@
 //! Applies the injected bugs about unreachable members, failing work and small groups.
 
-use coterie_common::message::{OwnAction, Reachability, Subject, Vote};
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::message::{OwnAction, Reachability, Subject, Vote};
 use coterie_common::{Epoch, Finding};
 use coterie_seed::core::Registry;
 use coterie_seed::core::entry::ReachabilityRecord;

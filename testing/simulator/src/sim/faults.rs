@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::message::Revoked;
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::Revoked;
+use coterie_common::wire::message::SeedId;
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_common::Message;
-use coterie_common::message::{CloseReason, DirectoryState, MeshMessage, SeedHello, SeedId};
+use coterie_common::wire::message::{CloseReason, DirectoryState, MeshMessage, SeedHello, SeedId};
 use coterie_seed::core::bootstrap::{Decision, Waiver, decide};
 use coterie_seed::core::directories::StaleReason;
 use coterie_seed::core::{Input, hello};
@@ -181,7 +181,7 @@ impl Simulation {
     fn hello(&self, index: usize) -> SeedHello {
         let seed = &self.seeds[index];
         SeedHello {
-            version: coterie_common::codec::VERSION,
+            version: coterie_common::wire::codec::VERSION,
             id: seed.id,
             directory_id: seed.directory_id,
             address: seed.process.address.to_string(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::Joiner;
+use coterie_common::wire::message::Joiner;
 use coterie_common::{Address, RunId};
 use coterie_seed::core::Input as SeedInput;
 use rand::RngExt;

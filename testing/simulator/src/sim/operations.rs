@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
+use coterie_common::wire::message::{Revocation, Revoked, SeedChange, SeedId, SessionMessage};
 use coterie_common::{Build, Epoch, Instant, MemberId, Message, RunId, Version, Wire, majority};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Entry, Input, SessionId};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::knob::max_scaled;
-use coterie_common::message::ClusterId;
+use coterie_common::base::knob::max_scaled;
+use coterie_common::wire::message::ClusterId;
 use coterie_common::{Instant, RunId};
 
 use super::seed_host::HostBackup;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{ClusterId, LinkMessage, Rumor, SessionMessage};
+use coterie_common::wire::message::{ClusterId, LinkMessage, Rumor, SessionMessage};
 use coterie_common::{
     Address, Epoch, Incarnation, Instant, MemberId, Message, RejectReason, Tags, Timestamp,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coterie_common::knob::{KnobOverride, override_knobs};
+use coterie_common::base::knob::{KnobOverride, override_knobs};
 use coterie_common::{Address, Instant};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

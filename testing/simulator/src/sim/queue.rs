@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Address, Finding, Instant, MemberId, ProbeOrder, RunId, Version};
 use coterie_peer::core::{Input as PeerInput, SeedSlot};
 use coterie_seed::core::{Entry, Input as SeedInput};
@@ -91,7 +91,7 @@ pub(super) enum SimEvent {
         run_id: RunId,
     },
     RevocationDue {
-        revoked: coterie_common::message::Revoked,
+        revoked: coterie_common::wire::message::Revoked,
         run_id: RunId,
     },
     TokenRead {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::message::SeedId;
+use coterie_common::wire::message::SeedId;
 use coterie_common::{Instant, majority};
 use coterie_seed::core::{Commit, Entry, Input, Payload, Registry};
 use rand::RngExt;

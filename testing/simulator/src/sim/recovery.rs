@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coterie_common::message::SeedRecord;
+use coterie_common::wire::message::SeedRecord;
 use coterie_common::{Instant, Timestamp};
 use coterie_peer::core::Peer;
 use coterie_seed::core::registry::{successor_index, successor_of};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{Registration, SessionMessage};
+use coterie_common::wire::message::{Registration, SessionMessage};
 use coterie_common::{Instant, Message};
 use coterie_peer::core::Effect as PeerEffect;
 use coterie_seed::core::Effect as SeedEffect;

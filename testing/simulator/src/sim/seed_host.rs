@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::limits::{DIRECTORY_INTERVAL_MIN, directory_interval_max};
-use coterie_common::message::{DirectoryState, SeedId};
+use coterie_common::base::limits::{DIRECTORY_INTERVAL_MIN, directory_interval_max};
+use coterie_common::wire::message::{DirectoryState, SeedId};
 use coterie_seed::core::directories::{KnownDirectories, StaleReason};
 use coterie_seed::core::{Input as SeedInput, Registry, Seed};
 

@@ -1,6 +1,6 @@
 //! Starts and steps seeds, and performs their effects.
 
-use coterie_common::message::{MeshMessage, Registration, SeedId, SessionMessage, TransferMessage};
+use coterie_common::wire::message::{MeshMessage, Registration, SeedId, SessionMessage, TransferMessage};
 use coterie_common::{Instant, MemberId, Message, Timestamp};
 use coterie_seed::core::{Config, Effect, Input, Registry, Seed, SessionId};
 use rand::RngExt;

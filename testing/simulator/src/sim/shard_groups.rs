@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coterie_common::Version;
-use coterie_common::record::Topic;
+use coterie_common::state::record::Topic;
 use coterie_peer::core::{CandidacyEvent, CandidacyId, CandidacyRequest, Input, LossReason};
 
 use super::Simulation;

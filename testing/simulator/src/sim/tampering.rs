@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::message::{
+use coterie_common::state::record::{Record, RecordUpdate, TopicChanges};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::{
     BallotId, CloseReason, Lapse, LinkMessage, MeshMessage, OwnAction, OwnRequest, Roster, RumorId,
     SessionMessage, Subject, SyncMessage, Vote,
 };
-use coterie_common::record::{Record, RecordUpdate, TopicChanges};
 use coterie_common::{
     Address, Amounts, Build, Change, Event, Finding, MemberId, Message, RejectReason, Scope, Version,
     VersionRange,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{Registration, SessionMessage};
-use coterie_common::record::{RecordAnswer, RecordKind};
+use coterie_common::state::record::{RecordAnswer, RecordKind};
+use coterie_common::wire::message::{Registration, SessionMessage};
 use coterie_common::{Quota, RejectReason, Rejection, Restriction, Rights, Scope, Timestamp, Token};
 use coterie_peer::core::Input;
 

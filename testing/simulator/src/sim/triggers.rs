@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::message::{Cause, LinkMessage};
+use coterie_common::wire::message::{Cause, LinkMessage};
 use coterie_common::{Instant, Message};
 use coterie_peer::core::Input as PeerInput;
 

@@ -3,7 +3,7 @@
 //! An old program is today's core with a lower maximum version. An old seed stores an entry above its range, and stops
 //! when it would apply that entry.
 
-use coterie_common::message::SessionMessage;
+use coterie_common::wire::message::SessionMessage;
 use coterie_common::{Build, Message, Version, VersionRange, Wire};
 use coterie_seed::core::entry::Body;
 use coterie_seed::core::{Effect, Input, SessionId, hello};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::Instant;
-use coterie_common::record::TopicState;
+use coterie_common::state::record::TopicState;
 use coterie_peer::core::CandidacyId;
 
 use crate::plan::fault::Worker;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use coterie_common::message::{ClusterId, Registration, Roster, SessionMessage};
+use coterie_common::wire::message::{ClusterId, Registration, Roster, SessionMessage};
 use coterie_common::{
     Address, Change, Epoch, Event, Incarnation, Instant, Member, MemberId, Message, Tags, Wire,
 };

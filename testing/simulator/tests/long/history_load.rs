@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coterie_common::Instant;
-use coterie_common::message::{SessionMessage, TransferMessage};
+use coterie_common::wire::message::{SessionMessage, TransferMessage};
 use coterie_simulator::check::checker::Checker;
 use coterie_simulator::check::invariant::Invariant;
 use coterie_simulator::check::observed::Observed;

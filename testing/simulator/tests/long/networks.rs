@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::network::NetworkKind;
+use coterie_common::detection::presets::NetworkKind;
 use coterie_simulator::check::marks::Marks;
 use coterie_simulator::model::latency::Latency;
 use coterie_simulator::plan::Plan;

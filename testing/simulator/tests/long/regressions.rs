@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use coterie_common::limits::ADDRESS_BAR_TIME;
+use coterie_common::base::limits::ADDRESS_BAR_TIME;
 use coterie_simulator::check::report::RunReport;
 use coterie_simulator::plan::{Plan, file};
 use coterie_simulator::run::run;

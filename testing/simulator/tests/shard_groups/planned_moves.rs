@@ -1,7 +1,7 @@
 //! Joins, withdrawals, drains and leaves, and the pushes and errors that belong to them.
 
 use coterie_common::Version;
-use coterie_common::limits::{RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX};
+use coterie_common::base::limits::{RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX};
 use coterie_simulator::model::host::Host;
 use coterie_simulator::plan::fault::{DRAINING, Fault, Worker};
 use coterie_simulator::plan::injected_bug::InjectedBug;

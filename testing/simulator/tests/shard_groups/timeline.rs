@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use coterie_common::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
 use coterie_common::{Address, Instant, Message};
 use coterie_peer::core::{CandidacyEvent, CandidacyId};
 use coterie_simulator::check::checker::Checker;

@@ -14,11 +14,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     Cause, CloseReason, ClusterId, DeathReport, Joiner, JurorVote, OwnAction, Roster, TagUpdate,
     TransferMessage,
 };
-use coterie_common::transfer::Progress;
+use coterie_common::wire::transfer::Progress;
 use coterie_common::{
     Address, Advertisement, Build, Campaign, CampaignUpdate, CatalogUpdate, Certainty, Change, Ended, Ending,
     Epoch, Event, Finding, HostEvidence, Incarnation, Leaders, Member, MemberId, RejectReason, Rejection,

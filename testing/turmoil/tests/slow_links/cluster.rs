@@ -11,10 +11,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use coterie::{LocalMember, ServiceInstance};
 use coterie_common::Address;
-use coterie_common::clock::seed_entropy;
+use coterie_common::base::clock::seed_entropy;
+use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::event_log::{Events, Format};
 use coterie_common::net::{EventLogOptions, tcp};
-use coterie_common::seed_list::SeedEntry;
 use coterie_seed::core::Registry;
 use coterie_seed::raft;
 use coterie_seed::tokio_shell as seed;

@@ -56,7 +56,7 @@ fn serve(manager: &Manager) {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!("cannot notify the service manager: {error}; correct or unset NOTIFY_SOCKET");
             }
-            crate::clock::sleep_thread(RETRY_INTERVAL);
+            crate::base::clock::sleep_thread(RETRY_INTERVAL);
         }
     }
 }

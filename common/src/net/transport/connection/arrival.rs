@@ -9,11 +9,11 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Sleep, sleep};
 
-use crate::limits::FRAME_TIME_MAX;
+use crate::base::limits::FRAME_TIME_MAX;
 use crate::net::transport::meter::Meter;
 use crate::net::transport::outbox::is_kernel_timeout;
 use crate::net::transport::stream::ReadHalf;
-use crate::transfer::{Lag, PROGRESS_INTERVAL, Progress};
+use crate::wire::transfer::{Lag, PROGRESS_INTERVAL, Progress};
 
 /// The result of one wait for input.
 pub(super) enum Read {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::limits::INBOX_GOSSIP_BYTES_MAX;
+use crate::base::limits::INBOX_GOSSIP_BYTES_MAX;
 use crate::{Message, Wire};
 
 /// The bytes that a queued message counts beside its payload. They stand for its memory and the time to handle it.

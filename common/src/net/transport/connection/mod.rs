@@ -26,12 +26,12 @@ pub use self::warnings::ConnectionWarnings;
 use super::auth::Authenticator;
 use super::outbox::{ConnectionEvent, Outbox, Recall, write};
 use super::stream::{Detached, ReadHalf, Stream};
-use crate::codec::{self, Decoded};
-use crate::compression::expand;
-use crate::fragment::Reassembler;
-use crate::frame::Frames;
-use crate::limits::{FIRST_FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use crate::message::{LogHello, LogMessage};
+use crate::base::limits::{FIRST_FRAME_TIME_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::wire::codec::{self, Decoded};
+use crate::wire::compression::expand;
+use crate::wire::fragment::Reassembler;
+use crate::wire::frame::Frames;
+use crate::wire::message::{LogHello, LogMessage};
 use crate::{Address, Message, PublicKey, Wire};
 
 /// The bytes reserved for each read. The value is small because a node has thousands of connections.
@@ -337,11 +337,13 @@ mod tests {
     use super::super::tcp::{TcpListener, TcpStream};
     use super::*;
     use crate::Wire;
-    use crate::limits::{
+    use crate::base::limits::{
         BACKUP_BYTES_MAX, FRAME_TIME_MAX, INBOX_FRAMES_MAX, OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX,
         WRITE_TIME_MAX,
     };
-    use crate::message::{CloseReason, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage};
+    use crate::wire::message::{
+        CloseReason, DirectoryState, LinkMessage, MeshMessage, SeedId, SessionMessage,
+    };
     use bytes::Bytes;
     use std::net::Ipv4Addr;
     use tokio::io::AsyncWriteExt;

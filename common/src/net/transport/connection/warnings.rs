@@ -52,7 +52,7 @@ impl ConnectionWarnings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::FrameError;
+    use crate::wire::frame::FrameError;
 
     #[test]
     fn each_host_and_cause_warns_once_per_interval() {

@@ -22,9 +22,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{JURY_MAX, JURY_TIME_MAX};
-use coterie_common::message::{Cause, JurorVote};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{JURY_MAX, JURY_TIME_MAX};
+use coterie_common::wire::message::{Cause, JurorVote};
 use coterie_common::{Address, Backoff, Instant, MemberId, Timeouts, Timestamp, Wire, majority};
 use rand::Rng;
 

@@ -17,9 +17,9 @@ mod schedule;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::knob::Knob;
-use coterie_common::limits::{JURY_MAX, SUSPICIONS_MAX};
-use coterie_common::message::{Cause, DeathReport, LinkMessage};
+use coterie_common::base::knob::Knob;
+use coterie_common::base::limits::{JURY_MAX, SUSPICIONS_MAX};
+use coterie_common::wire::message::{Cause, DeathReport, LinkMessage};
 use coterie_common::{
     Address, EventLine, Finding, Instant, MemberId, Message, RejectReason, Rejection, Wire,
 };

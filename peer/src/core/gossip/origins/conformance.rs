@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use coterie_common::Address;
-use coterie_common::message::RumorId;
+use coterie_common::wire::message::RumorId;
 
 use super::*;
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use coterie_common::limits::{ORIGINS_MAX, RUMOR_AGE_MAX};
-use coterie_common::message::{Expired, Head, OriginSummary, Rumor, Span};
+use coterie_common::base::limits::{ORIGINS_MAX, RUMOR_AGE_MAX};
+use coterie_common::wire::message::{Expired, Head, OriginSummary, Rumor, Span};
 use coterie_common::{Incarnation, Instant, MemberId};
 
 use super::origin::{Origin, REPAIR_TIME};
@@ -262,7 +262,7 @@ impl Origins {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use coterie_common::message::RumorId;
+    use coterie_common::wire::message::RumorId;
 
     use super::super::sequences::RANGES_MAX;
     use super::*;

@@ -5,8 +5,8 @@
 //!
 //! The view and the catalog fit the messages of every release, until an operator enables large views.
 
-use coterie_common::limits::{ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES};
-use coterie_common::message::{Capacity, ResourceUse};
+use coterie_common::base::limits::{ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES};
+use coterie_common::wire::message::{Capacity, ResourceUse};
 use coterie_common::{Address, Member, RejectReason, Rejection, Tags, Version, tag_bytes};
 
 use super::Registry;

@@ -3,17 +3,17 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use coterie_common::codec::{
-    decode, encode, encode_extended, from_large_bytes, from_trusted_bytes, to_bytes,
-};
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     BACKUP_BYTES_MAX, LARGE_ALL_INSTANCE_BYTES_MAX, LARGE_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX,
     OUTBOX_BYTES_MAX, SERVICE_NAME_BYTES_MAX, TAG_BYTES_MAX, TOMBSTONES_KEPT, VIEW_BYTES_MAX,
 };
-use coterie_common::message::{
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::codec::{
+    decode, encode, encode_extended, from_large_bytes, from_trusted_bytes, to_bytes,
+};
+use coterie_common::wire::message::{
     Joiner, OwnAction, OwnRequest, Roster, SeedId, SeedRecord, SessionMessage, Subject, TagUpdate, Vote,
 };
-use coterie_common::record::{Record, RecordUpdate};
 use coterie_common::{
     Advertisement, Certainty, Ended, Ending, Epoch, Finding, Incarnation, MemberId, MemberInstances, Message,
     RunId, SecretKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Wire,

@@ -13,11 +13,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::collections::btree_map::OccupiedEntry;
 
-use coterie_common::codec::append_bytes;
 use coterie_common::history::{
     Actor, ClusterEvent, EventCause, EventKind, HistoryEvent, InstanceChange, InstanceEvent, MemberEvent,
     Moment,
 };
+use coterie_common::wire::codec::append_bytes;
 use serde::{Deserialize, Serialize};
 
 /// What an event takes beside its encoding, and a stream beside its name and its events, in bytes.

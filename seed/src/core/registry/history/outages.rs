@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use coterie_common::codec::from_bytes;
 use coterie_common::history::{
     Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, HistoryPart, MemberEvent, UpdateKind,
 };
+use coterie_common::wire::codec::from_bytes;
 use coterie_common::{MemberId, Timestamp};
 
 use super::{Class, OUTAGES, Stream};

@@ -1,10 +1,10 @@
 //! Selects the events of the history that a query asks for.
 
-use coterie_common::codec::from_bytes;
 use coterie_common::history::{
     ClusterEvent, EventCause, EventKind, Gap, HistoryEvent, HistoryPart, HistoryQuery, HistorySubject,
     Moment, ShardsChange,
 };
+use coterie_common::wire::codec::from_bytes;
 use coterie_common::{Address, MemberId};
 
 use super::{Class, History, OUTAGES, Stream};

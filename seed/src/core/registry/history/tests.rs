@@ -3,9 +3,9 @@ use std::time::Duration;
 use coterie_common::history::{
     Claims, ClusterEvent, HistoryPart, HistoryQuery, HistorySubject, SeedOutage, ShardsChange, UpdateKind,
 };
-use coterie_common::message::{Cause, Note, OwnAction, OwnRequest, SeedId, Stages, Subject};
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::Candidacy;
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::message::{Cause, Note, OwnAction, OwnRequest, SeedId, Stages, Subject};
 use coterie_common::{
     Advertisement, CampaignUpdate, Certainty, Epoch, Finding, Health, MemberId, Service, ServiceInstance,
     ServiceUpdate, Timestamp, Version,
@@ -208,7 +208,7 @@ fn actor_belongs_only_to_the_next_entry() {
     cluster.apply(Body::Actor(actor));
     let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
     assert_eq!(last_actor(&cluster), None);
-    cluster.support(0, coterie_common::message::Revoked::Member(member));
+    cluster.support(0, coterie_common::wire::message::Revoked::Member(member));
     assert_eq!(last_actor(&cluster), None);
 }
 
@@ -252,7 +252,7 @@ fn many_names_stay_within_the_limit_of_their_class() {
     let log = &history.logs[Class::Elections as usize];
     let oldest = log.streams.values().map(|it| it.index[0].0.epoch.0).min();
     assert_eq!(log.dropped.map(|it| it.epoch.0 + 1), oldest);
-    assert!(coterie_common::codec::to_bytes(&history).len() < Class::Elections.bytes_max());
+    assert!(coterie_common::wire::codec::to_bytes(&history).len() < Class::Elections.bytes_max());
 }
 
 #[test]

@@ -4,9 +4,9 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::{INSTANCES_PER_MEMBER_MAX, INSTANCES_WITH_REASONS_MAX};
-use coterie_common::record::Refusals;
+use coterie_common::base::limits::{INSTANCES_PER_MEMBER_MAX, INSTANCES_WITH_REASONS_MAX};
+use coterie_common::state::record::Refusals;
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::{
     Epoch, InstanceChanges, MemberId, MemberInstances, Quota, RejectReason, Rejection, Scope,
     ServiceInstance, check_instance_totals, find_instance,

@@ -3,10 +3,10 @@
 use std::net::Ipv6Addr;
 
 use coterie_common::Health;
-use coterie_common::codec::from_bytes;
-use coterie_common::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX};
-use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
-use coterie_common::record::{Record, RecordUpdate};
+use coterie_common::base::limits::{ALL_INSTANCE_BYTES_MAX, INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::codec::from_bytes;
+use coterie_common::wire::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
 use coterie_common::{
     Address, Advertisement, Incarnation, Message, SecretKey, Service, ServiceUpdate, Timestamp, Version,
 };

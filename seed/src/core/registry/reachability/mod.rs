@@ -1,7 +1,7 @@
 //! Applies the entries that mark members as unreachable, or clear their marks.
 
 use coterie_common::Change;
-use coterie_common::message::{Subject, Vote};
+use coterie_common::wire::message::{Subject, Vote};
 
 use super::{Marks, Registry};
 use crate::core::entry::{Applied, ReachabilityRecord};

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coterie_common::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
-use coterie_common::message::{Cause, Lapse, OwnAction, Reachability, Stages};
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::base::limits::{ELECTIONS_MAX, EMPTY_GROUP_KEPT_FOR};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::{Candidacy, FailingCandidacies};
+use coterie_common::wire::message::{Cause, Lapse, OwnAction, Reachability, Stages};
 use coterie_common::{
     Advertisement, CampaignUpdate, Catalog, Epoch, Finding, Health, InstanceChanges, MemberId, Service,
     ServiceInstance, ServiceUpdate, Version,

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::INSTANCES_WITH_REASONS_MAX;
-use coterie_common::record::{self, RecordUpdate};
+use coterie_common::base::limits::INSTANCES_WITH_REASONS_MAX;
+use coterie_common::state::record::{self, RecordUpdate};
 use coterie_common::{
     CatalogUpdate, Change, Epoch, Event, Health, Member, MemberId, MemberInstances, RejectReason, Rejection,
     ServiceInstance, ServiceUpdate, differing_instances,

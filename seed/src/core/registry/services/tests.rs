@@ -2,11 +2,11 @@
 
 use std::net::Ipv6Addr;
 
-use coterie_common::codec::{from_bytes, to_bytes};
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     INSTANCES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX, SERVICE_NAME_BYTES_MAX, SERVICES_PER_MEMBER_MAX,
 };
-use coterie_common::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
+use coterie_common::wire::message::{OwnAction, OwnRequest, SeedRecord, SessionMessage};
 use coterie_common::{Address, Advertisement, Incarnation, Message, SecretKey, Service, Timestamp, Version};
 
 use super::*;

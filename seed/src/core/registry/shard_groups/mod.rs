@@ -4,15 +4,15 @@ mod group;
 
 use std::collections::BTreeMap;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::history::{ShardsChange, UpdateKind};
-use coterie_common::limits::{
+use coterie_common::base::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
-use coterie_common::message::GroupFailures;
-use coterie_common::record::{Record, Refusals, TopicChanges};
-use coterie_common::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
-use coterie_common::shards::member_hash;
+use coterie_common::history::{ShardsChange, UpdateKind};
+use coterie_common::state::record::{Record, Refusals, TopicChanges};
+use coterie_common::state::rendezvous::member_hash;
+use coterie_common::state::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
+use coterie_common::wire::message::GroupFailures;
 use coterie_common::{Epoch, EventLine, Member, MemberId, Quota, RejectReason, Rejection, Scope, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::ADMISSIONS_KEPT;
-use coterie_common::message::{SeedId, SeedRecord};
+use coterie_common::base::limits::ADMISSIONS_KEPT;
+use coterie_common::wire::message::{SeedId, SeedRecord};
 use coterie_common::{Address, RejectReason, Rejection, Timestamp, Token, TokenId};
 use serde::{Deserialize, Serialize};
 

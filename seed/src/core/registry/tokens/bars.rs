@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use coterie_common::limits::{ADDRESS_BAR_TIME, ADMISSIONS_KEPT, BARS_KEPT};
+use coterie_common::base::limits::{ADDRESS_BAR_TIME, ADMISSIONS_KEPT, BARS_KEPT};
 use coterie_common::{Address, Timestamp, TokenId, Version};
 use serde::{Deserialize, Serialize};
 

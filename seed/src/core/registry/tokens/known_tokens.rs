@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::limits::{ALL_SCOPE_BYTES_MAX, IDLE_TOKENS_KEPT};
+use coterie_common::base::limits::{ALL_SCOPE_BYTES_MAX, IDLE_TOKENS_KEPT};
 use coterie_common::{
     Address, Amounts, PublicKey, Quota, RejectReason, Rejection, Restriction, Scope, Token, TokenId,
 };

@@ -15,7 +15,7 @@ mod scopes;
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{Credentials, Joiner};
+use coterie_common::wire::message::{Credentials, Joiner};
 use coterie_common::{
     Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
     Version,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coterie_common::message::PermitSubject;
+use coterie_common::wire::message::PermitSubject;
 use coterie_common::{PublicKey, RejectReason, Rejection, Restriction, Timestamp, Token, TokenId};
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coterie_common::codec::{from_trusted_bytes, to_bytes};
-use coterie_common::limits::{ALL_SCOPE_BYTES_MAX, RENEWALS_KEPT};
+use coterie_common::base::limits::{ALL_SCOPE_BYTES_MAX, RENEWALS_KEPT};
+use coterie_common::wire::codec::{from_trusted_bytes, to_bytes};
 use coterie_common::{Address, PublicKey, RejectReason, Rejection, Restriction, Token, TokenId};
 use serde::{Deserialize, Serialize};
 

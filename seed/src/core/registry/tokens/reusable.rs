@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::{FORMER_ADDRESSES_KEPT, REUSABLE_ADDRESSES_KEPT};
+use coterie_common::base::limits::{FORMER_ADDRESSES_KEPT, REUSABLE_ADDRESSES_KEPT};
 use coterie_common::{Address, TokenId};
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::limits::REVOCATIONS_KEPT;
-use coterie_common::message::{Revocation, Revoked, SeedId};
+use coterie_common::base::limits::REVOCATIONS_KEPT;
+use coterie_common::wire::message::{Revocation, Revoked, SeedId};
 use coterie_common::{Change, Ending, Epoch, Event, RejectReason, Timestamp};
 
 use crate::core::entry::Applied;
@@ -84,7 +84,7 @@ fn execute(registry: &mut Registry, index: u64, at: Timestamp, revoked: Revoked,
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::message::{ClusterId, SeedId};
+    use coterie_common::wire::message::{ClusterId, SeedId};
     use coterie_common::{Incarnation, MemberId, SecretKey, Token};
 
     use super::*;

@@ -1,10 +1,10 @@
 //! Tests of reusable tokens, and of revocations that keep the token.
 
-use coterie_common::codec::to_bytes;
-use coterie_common::limits::{ADDRESS_BAR_TIME, FORMER_ADDRESSES_KEPT};
-use coterie_common::message::{OwnAction, Revoked, SeedId};
-use coterie_common::record::{Record, RecordUpdate};
-use coterie_common::shard_group::Candidacy;
+use coterie_common::base::limits::{ADDRESS_BAR_TIME, FORMER_ADDRESSES_KEPT};
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{OwnAction, Revoked, SeedId};
 
 use super::*;
 use crate::core::entry::{Applied, Body};

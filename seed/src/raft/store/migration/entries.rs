@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::message::{
+use coterie_common::wire::message::{
     BallotId, Cause, ClusterId, Joiner, JurorVote, OwnAction, OwnRequest, SeedId, SeedRecord, Stages,
     Subject, Vote,
 };

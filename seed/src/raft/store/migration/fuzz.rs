@@ -1,6 +1,6 @@
 //! The entry point through which `testing/fuzz` reaches the migration. It is not a stable API.
 
-use coterie_common::codec::{from_bytes, to_bytes};
+use coterie_common::wire::codec::{from_bytes, to_bytes};
 
 use super::rows::{self, Rows};
 use super::{entries, snapshot};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coterie_common::codec::{from_bytes, from_trusted_bytes, to_bytes};
-use coterie_common::limits::FRAME_BYTES_MAX;
+use coterie_common::base::limits::FRAME_BYTES_MAX;
+use coterie_common::wire::codec::{from_bytes, from_trusted_bytes, to_bytes};
 use redb::{Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableError, TableHandle};
 use serde::de::DeserializeOwned;
 

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::limits::EPOCHS_KEPT;
-use coterie_common::message::{SeedId, SeedRecord};
+use coterie_common::base::limits::EPOCHS_KEPT;
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{SeedId, SeedRecord};
 use coterie_common::{
     Address, Certainty, Ended, Ending, Epoch, Member, MemberId, RunId, Tags, Timestamp, tag_bytes,
 };

@@ -3,8 +3,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use coterie_common::codec::to_bytes;
-use coterie_common::message::{Cause, ClusterId, SeedId};
+use coterie_common::wire::codec::to_bytes;
+use coterie_common::wire::message::{Cause, ClusterId, SeedId};
 use coterie_common::{Certainty, Ending, RunId, Version, View, Wire};
 use redb::TableDefinition;
 use tempfile::TempDir;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coterie_bench::logs::confirms;
-use coterie_common::clock::{sleep_thread, time_including_suspend, wall};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend, wall};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};

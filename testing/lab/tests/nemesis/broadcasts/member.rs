@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coterie::{LocalMember, Messages};
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_local_cluster::directory::seed_list_path;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use coterie::{Leadership, LocalMember};
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
 use coterie_local_cluster::directory::seed_list_path;

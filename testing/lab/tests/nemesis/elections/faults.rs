@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::Role;
-use coterie_common::clock::{sleep_thread, time_including_suspend};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend};
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
 use rand::SeedableRng;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, time_including_suspend};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend};
 use serde_json::{Map, json};
 
 use super::cluster::{Cluster, DNS_PORT, Kind, MEMBER_HOSTS, SERVICE_PORT, members_of};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coterie_common::clock::{sleep_thread, time_including_suspend, wall};
+use coterie_common::base::clock::{sleep_thread, time_including_suspend, wall};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};

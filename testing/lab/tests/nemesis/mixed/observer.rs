@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use coterie_common::clock::sleep_thread;
+use coterie_common::base::clock::sleep_thread;
 use coterie_local_cluster::Tail;
 use serde_json::{Map, Value, json};
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_common::{Address, Role};
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;

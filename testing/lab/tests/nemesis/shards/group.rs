@@ -2,7 +2,7 @@
 
 use coterie_common::net::Authenticator;
 use coterie_common::net::observer::Observer;
-use coterie_common::shard_group::CandidateSummary;
+use coterie_common::state::shard_group::CandidateSummary;
 use coterie_common::{Address, MemberId, Role};
 use coterie_lab::{Lab, enter};
 

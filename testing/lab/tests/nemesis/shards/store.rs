@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 
 use super::record::{Record, Write};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coterie::{Candidacy, LocalMember, Shard};
 use coterie_common::Address;
-use coterie_common::clock::time_including_suspend;
+use coterie_common::base::clock::time_including_suspend;
 use coterie_lab::Lab;
 use coterie_local_cluster::NodeProcess;
 use coterie_local_cluster::directory::seed_list_path;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, UpdateKind,
 };
-use coterie_common::message::{Note, OwnAction, OwnRequest, SeedId};
+use coterie_common::wire::message::{Note, OwnAction, OwnRequest, SeedId};
 use coterie_common::{Epoch, Event, Incarnation, MemberId, Restriction, Timestamp, Version};
 
 use super::History;

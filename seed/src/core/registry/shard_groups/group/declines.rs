@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::shard_group::CandidateId;
+use coterie_common::state::shard_group::CandidateId;
 use serde::{Deserialize, Serialize};
 
 /// A shard that this many candidates decline is lent to no further one. When all work fails, each shard would otherwise

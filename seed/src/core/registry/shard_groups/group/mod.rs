@@ -15,12 +15,12 @@ mod planner_v5;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::base::limits::GROUP_SHARDS_MAX;
 use coterie_common::history::UpdateKind;
-use coterie_common::limits::GROUP_SHARDS_MAX;
-use coterie_common::message::GroupFailures;
-use coterie_common::shard_group::{
+use coterie_common::state::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
+use coterie_common::wire::message::GroupFailures;
 use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
 use serde::{Deserialize, Serialize};
 

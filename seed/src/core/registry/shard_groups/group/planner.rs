@@ -15,8 +15,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use coterie_common::Version;
-use coterie_common::shard_group::CandidateId;
-use coterie_common::shards::ShardHash;
+use coterie_common::state::rendezvous::ShardHash;
+use coterie_common::state::shard_group::CandidateId;
 
 use super::declines::Declines;
 use super::{Candidate, Group};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use coterie_common::Timestamp;
-use coterie_common::shards::ShardHash;
+use coterie_common::state::rendezvous::ShardHash;
 
 use super::{Candidate, Group};
 

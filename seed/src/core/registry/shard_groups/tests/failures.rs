@@ -1,6 +1,6 @@
 //! Candidates that decline shards, and candidacies that end by a failure.
 
-use coterie_common::shard_group::FailingCandidacies;
+use coterie_common::state::shard_group::FailingCandidacies;
 use rand::{RngExt, SeedableRng};
 
 use super::*;

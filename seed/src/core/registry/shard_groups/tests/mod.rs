@@ -4,8 +4,8 @@ mod unreachable;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coterie_common::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
-use coterie_common::shard_group::Owner;
+use coterie_common::base::limits::{CANDIDACIES_PER_MEMBER_MAX, GROUP_SHARDS_MAX};
+use coterie_common::state::shard_group::Owner;
 use coterie_common::{Address, Incarnation, RunId, Tags, Version, Wire};
 
 use super::*;
@@ -370,6 +370,7 @@ fn candidacies_of_all_groups_are_limited() {
     let refused = refusals(&mut store, 9_999, vec![candidacy(1, "jobs", 1)]);
     assert_eq!(refused, ["the shard groups already have the maximum of 32768 candidates"]);
     assert!(
-        to_bytes(&store.summaries(Timestamp::default())).len() < coterie_common::limits::MESSAGE_BYTES_MAX
+        to_bytes(&store.summaries(Timestamp::default())).len()
+            < coterie_common::base::limits::MESSAGE_BYTES_MAX
     );
 }

@@ -3,7 +3,7 @@
 //! A renewal passes the checks of a join's token, but changes nothing about the member. Its scope, its quotas and the
 //! target of its revocation stay those of the token that admitted it.
 
-use coterie_common::message::{Joiner, Renewal, RenewalVotes, SeedId};
+use coterie_common::wire::message::{Joiner, Renewal, RenewalVotes, SeedId};
 use coterie_common::{RejectReason, Rejection, Signature, Timestamp};
 
 use crate::core::entry::Applied;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coterie_common::message::{Revoked, SeedRecord};
+use coterie_common::wire::message::{Revoked, SeedRecord};
 use coterie_common::{MemberId, Quota, Restriction, Rights, Scope, SecretKey, Token, TokenSummary, Version};
 
 use super::*;
@@ -115,7 +115,7 @@ fn majority_cannot_record_a_token_that_admits_no_joiner() {
     assert!(cluster.renew(other, &withdrawn).unwrap_err().contains("not_member"));
     let barred = cluster.join(2, &withdrawn).unwrap();
     cluster.revoke(Revoked::MemberOnly(barred));
-    cluster.now = cluster.now.after(coterie_common::limits::ADDRESS_BAR_TIME);
+    cluster.now = cluster.now.after(coterie_common::base::limits::ADDRESS_BAR_TIME);
     let successor = cluster.join(2, &cluster.token(5, 1)).unwrap();
     assert!(cluster.renew(successor, &withdrawn).unwrap_err().contains("revoked for this address"));
 }

@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coterie_common::message::Joiner;
-use coterie_common::record::{Record, RecordUpdate, Refusals, cluster_too_old};
+use coterie_common::state::record::{Record, RecordUpdate, Refusals, cluster_too_old};
+use coterie_common::wire::message::Joiner;
 use coterie_common::{
     Address, Amounts, CampaignUpdate, Member, MemberId, Quota, RejectReason, Rejection, Scope, ServiceUpdate,
     Tags, Version, tag_bytes,

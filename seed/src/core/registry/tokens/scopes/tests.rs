@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use coterie_common::limits::{ALL_SCOPE_BYTES_MAX, IDLE_TOKENS_KEPT, SCOPE_BYTES_MAX};
-use coterie_common::message::{Cause, Lapse, OwnAction, Revoked, SeedRecord, Stages, Subject, TagUpdate};
-use coterie_common::shard_group::Candidacy;
+use coterie_common::base::limits::{ALL_SCOPE_BYTES_MAX, IDLE_TOKENS_KEPT, SCOPE_BYTES_MAX};
+use coterie_common::state::shard_group::Candidacy;
+use coterie_common::wire::message::{
+    Cause, Lapse, OwnAction, Revoked, SeedRecord, Stages, Subject, TagUpdate,
+};
 use coterie_common::{
     Advertisement, Finding, Health, Restriction, Rights, Service, ServiceInstance, Token, Version,
 };

@@ -1,0 +1,12 @@
+//! The state that the seeds replicate: views, services, elections and shard groups. It also has the rules by which a
+//! client follows that state.
+
+pub mod election;
+pub mod record;
+pub mod rejection;
+pub mod rejoin;
+pub mod rendezvous;
+pub mod rollback;
+pub mod service;
+pub mod shard_group;
+pub mod view;

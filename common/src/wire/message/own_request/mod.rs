@@ -1,0 +1,128 @@
+//! Requests that a member makes about itself. They need no ballot, because only the member can sign them.
+
+mod encoding;
+
+use serde::{Deserialize, Serialize};
+
+use super::history::Claims;
+use crate::state::record::RecordUpdate;
+use crate::{CampaignUpdate, Epoch, Member, MemberId, Proof, RunId, SecretKey, ServiceUpdate, Tags, Version};
+use encoding::signed_bytes;
+
+/// A member's action, signed with the key from which its run ID is derived.
+///
+/// Any node with the view can verify the sender, so a seed cannot forge the request. Replaying it has no effect,
+/// because it names the incarnation.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OwnRequest {
+    /// The requested action.
+    pub action: OwnAction,
+    /// The causes that the member states for it. Any claim needs cluster version 6.
+    pub claims: Claims,
+    proof: Proof,
+}
+
+/// An action that a member may request for itself.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum OwnAction {
+    /// Leaves the cluster.
+    Leave(MemberId),
+    /// Replaces the member's tags.
+    Update(TagUpdate),
+    /// Replaces the member's campaigns.
+    Campaigns(CampaignUpdate),
+    /// Replaces the member's services.
+    Services(ServiceUpdate),
+    /// Replaces a record of any later kind.
+    Record(RecordUpdate),
+
+    // ---- version 6 ----
+    /// Replaces the member's campaigns, and names the omitted ones that have ended by a failure.
+    FailedCampaigns {
+        /// The campaigns that remain.
+        update: CampaignUpdate,
+        /// The numbers of the failed campaigns. There are at most as many as a member may have campaigns.
+        failed: Vec<u64>,
+    },
+}
+
+impl OwnAction {
+    /// Returns the action for `update`. It needs cluster version 6 only if a campaign has `failed`.
+    pub fn campaigns(update: CampaignUpdate, failed: Vec<u64>) -> Self {
+        if failed.is_empty() {
+            OwnAction::Campaigns(update)
+        } else {
+            OwnAction::FailedCampaigns { update, failed }
+        }
+    }
+}
+
+/// A replacement of a member's tags.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TagUpdate {
+    /// The member.
+    pub member: MemberId,
+    /// The epoch of the tags to replace. A late or repeated request does not match it and has no effect.
+    pub after: Epoch,
+    /// The complete new set of tags.
+    pub tags: Tags,
+}
+
+impl OwnRequest {
+    /// Creates a request for `action`, signed with the member's `key`.
+    pub fn new(key: &SecretKey, action: OwnAction) -> Self {
+        Self::with_claims(key, action, Claims::default())
+    }
+
+    /// Like [`new`](Self::new), with the causes of the action.
+    pub fn with_claims(key: &SecretKey, action: OwnAction, claims: Claims) -> Self {
+        OwnRequest { proof: Proof::new(key, &signed_bytes(&action, &claims)), action, claims }
+    }
+
+    /// Creates a request that a JSON client has signed.
+    pub(crate) fn with_proof(action: OwnAction, claims: Claims, proof: Proof) -> Self {
+        OwnRequest { action, claims, proof }
+    }
+
+    /// Returns the requesting member.
+    pub fn member(&self) -> MemberId {
+        match &self.action {
+            OwnAction::Leave(member)
+            | OwnAction::Update(TagUpdate { member, .. })
+            | OwnAction::Services(ServiceUpdate { member, .. })
+            | OwnAction::Record(RecordUpdate { member, .. })
+            | OwnAction::FailedCampaigns { update: CampaignUpdate { member, .. }, .. }
+            | OwnAction::Campaigns(CampaignUpdate { member, .. }) => *member,
+        }
+    }
+
+    /// Returns whether the request no longer applies to the member `current`, because it was applied or superseded.
+    pub fn is_stale(&self, current: &Member) -> bool {
+        match &self.action {
+            OwnAction::Leave(_)
+            | OwnAction::Campaigns(_)
+            | OwnAction::FailedCampaigns { .. }
+            | OwnAction::Services(_)
+            | OwnAction::Record(_) => false,
+            OwnAction::Update(update) => current.updated != update.after,
+        }
+    }
+
+    /// Returns the first version that has this request.
+    pub fn version(&self) -> Version {
+        let of_action = match &self.action {
+            OwnAction::Services(update) if !update.reasons.is_empty() => Version::SIXTH,
+            OwnAction::Leave(_) | OwnAction::Update(_) => Version::FIRST,
+            OwnAction::Campaigns(_) => Version::THIRD,
+            OwnAction::Services(_) => Version::FOURTH,
+            OwnAction::FailedCampaigns { .. } => Version::SIXTH,
+            OwnAction::Record(update) => update.record.version(),
+        };
+        if self.claims.is_empty() { of_action } else { of_action.max(Version::SIXTH) }
+    }
+
+    /// Returns whether the member with `run_id` signed the request.
+    pub fn is_signed_by(&self, run_id: RunId) -> bool {
+        self.proof.signer(self.member().address, &signed_bytes(&self.action, &self.claims)) == Some(run_id)
+    }
+}
