@@ -1,45 +1,52 @@
 //! Dispatch of inputs to the core's modules. This is the only module that changes several of them.
 //!
-//! `session`, `records` and `queries` handle clients, `ballot` handles other seeds and probes, and `log` and `seed_set`
-//! handle Raft. `lease` grants leases, `lapse` ends the campaigns of members without one, and `revocation` removes members
-//! for an operator. `versions` negotiates and upgrades, `backup` exports the registry, and `upkeep` does the periodic
-//! work. This file forwards requests to the leader and returns their answers.
+//! | Subject | Files |
+//! |---|---|
+//! | Clients | `session`, `queries`, `records`, `elections`, `versions` |
+//! | Other seeds and probes | `ballot`, `reachability`, `round_trips` |
+//! | Raft | `log`, `seed_set` |
+//! | Leases | `lease`, `lease_lapse` |
+//! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
+//! | Backups, restores and limits | `backup`, `rejoin_period`, `capacity` |
+//! | The cluster's present health | `health_check`, `monitor`, `unserved_work`, `state_digests` |
+//! | Its past | `history`, `seed_events` |
+//! | Periodic work | `upkeep` |
+//!
+//! This file forwards requests to the leader and returns their answers.
 
 mod backup;
 mod ballot;
 mod capacity;
 mod elections;
+mod health_check;
 mod history;
-mod lapse;
 mod lease;
+mod lease_lapse;
 mod log;
-mod notes;
+mod monitor;
 mod operators;
-mod outages;
-mod problems;
 mod queries;
 mod reachability;
 mod records;
-mod rejoin;
-mod renewal;
+mod rejoin_period;
 mod revocation;
 mod round_trips;
-mod seed_outages;
+mod seed_events;
 mod seed_set;
 mod session;
-mod silence;
-mod startup;
-mod state;
+mod state_digests;
+mod token_renewal;
 mod tokens;
+mod unserved_work;
 mod upkeep;
 mod versions;
 
 use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
-pub(super) use rejoin::Rejoin;
-pub(super) use startup::Startup;
-pub(super) use state::StateDigests;
+pub(super) use health_check::Startup;
+pub(super) use rejoin_period::Rejoin;
+pub(super) use state_digests::StateDigests;
 
 use super::Seed;
 use super::effect::Input;

@@ -13,7 +13,7 @@ use coterie_common::wire::message::{
 };
 use coterie_common::{Address, Epoch, MemberId, Version};
 
-use super::rejoin;
+use super::rejoin_period;
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -50,7 +50,7 @@ impl Seed {
         if !self.has_caught_up() {
             return Some(CATCHING_UP.to_owned());
         }
-        self.is_in_rejoin_period().then(rejoin::warning)
+        self.is_in_rejoin_period().then(rejoin_period::warning)
     }
 
     /// Returns whether an observer would get the view now.

@@ -1,4 +1,4 @@
-//! The outages of services and elections that only a seed can see.
+//! Routes that list the services, elections and shards that nobody serves, where only a seed can see it.
 
 use coterie_common::Version;
 use coterie_common::wire::message::{Failures, Outages, SessionMessage};

@@ -1,14 +1,53 @@
-//! Routes that record the seeds' own outages and their changes of leader in the history.
+//! Routes that add the seeds' own observations to the log as notes: their outages, their changes of leader, stopped
+//! leases, and the named tokens that clients present. Like any request, a note waits 10 s for a leader.
 
+use coterie_common::Version;
 use coterie_common::health::problems::kinds;
 use coterie_common::history::SeedOutage;
-use coterie_common::wire::message::{MeshMessage, MonitorMessage, Note, ProblemList, SeedId};
+use coterie_common::wire::message::{
+    Answer, ForwardedRequest, MeshMessage, MonitorMessage, Note, ProblemList, SeedId,
+};
 
 use crate::core::Seed;
+use crate::core::entry::Body;
+use crate::core::forwarding::Caller;
 use crate::core::monitor::Gap;
 use crate::core::monitor::rules::{LEASE, NO_LEASE};
+use crate::core::request::RequestId;
 
 impl Seed {
+    pub(super) fn submit_note(&mut self, note: Note) {
+        let version = if let Note::Upgrade(target, _) = note { target } else { self.registry.version() };
+        if version >= Version::SEVENTH {
+            self.forward(ForwardedRequest::Note(Box::new(note)), Caller::Seed);
+        }
+    }
+
+    /// Proposes a note as the leader. The sender repeats one that arrives before the upgrade.
+    pub(super) fn open_note(&mut self, note: Box<Note>, request: RequestId) {
+        if self.registry.version() >= Version::SEVENTH {
+            self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request);
+        }
+    }
+
+    pub(super) fn handle_note_applied(&mut self, index: u64, body: &Body) {
+        if let Body::Note(note) = body
+            && let Note::Outage(outage) = &**note
+        {
+            self.monitor.last_outage = Some(outage.clone());
+            self.close_gap(index);
+        }
+        let requests = self.leader.seed_changes.close(body);
+        self.reply_to_all(requests, &Answer::Recorded { index });
+    }
+
+    /// Submits the named tokens that clients have presented, and that the registry lacks.
+    pub(super) fn poll_named_tokens(&mut self) {
+        for note in self.token_readers.poll_notes(self.cx.now, |id| self.registry.lacks_named_token(id)) {
+            self.submit_note(note);
+        }
+    }
+
     /// Follows this seed's readiness. A leader that has just become ready asks the other seeds for theirs.
     pub(super) fn poll_seed_outages(&mut self) {
         let (now, me, term) = (self.cx.now, self.id(), self.leadership.term());
