@@ -8,7 +8,7 @@ use coterie_common::net::observer::{ANSWER_TIME_MAX, Observer};
 use coterie_common::net::token_file::read_token;
 use coterie_common::net::{Authenticator, Failure, diagnostics};
 use coterie_common::wire::message::{Revoked, SessionMessage};
-use coterie_common::{MemberId, RejectReason, Rejection, Version};
+use coterie_common::{Feature, MemberId, RejectReason, Rejection, Version};
 
 use crate::seed_client::{AnySeed, find_member, print};
 use crate::tokens::inventory::{FULL_WAIT, Inventory, SHORT_WAIT};
@@ -39,7 +39,7 @@ async fn renewal_notice(seed: &AnySeed, member: MemberId) -> Option<String> {
         }
     };
     let token = inventory.tokens.iter().find(|it| it.summary.renewals.incoming.contains(&member.address))?;
-    let effect = if inventory.cluster_version >= Version::SEVENTH {
+    let effect = if inventory.cluster_version.supports(Feature::WithdrawnTokens) {
         format!(
             "The revocation bars it for {}, but its holder can still read, and join at another address",
             member.address
@@ -47,7 +47,7 @@ async fn renewal_notice(seed: &AnySeed, member: MemberId) -> Option<String> {
     } else {
         format!(
             "Below cluster version {} the member rejoins with it, and revoking the member again revokes it for all holders",
-            Version::SEVENTH
+            Feature::WithdrawnTokens.version()
         )
     };
     Some(format!(

@@ -1,6 +1,6 @@
 //! `coterie status --format seed-list`: prints the seeds and keys that the log has, as a seed list file.
 
-use coterie_common::Version;
+use coterie_common::Feature;
 use coterie_common::identity::seed_list::split_host_port;
 use coterie_common::net::observer::Observer;
 use coterie_common::net::{Failure, diagnostics};
@@ -13,7 +13,7 @@ pub(crate) async fn print_seed_list(status: &SeedStatus, session: &mut Observer)
     if status.cluster.is_none() {
         return Err(session.failure("has not joined a cluster yet"));
     }
-    if !session.supports(Version::SIXTH) {
+    if !session.supports(Feature::SeedListExport) {
         return Err(session.failure(
             "cannot list the keys of the seeds; it runs an older release, or has --max-cluster-version",
         ));

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use coterie_common::base::log_event::{Value, quoted};
 use coterie_common::net::{Failure, diagnostics};
-use coterie_common::{Endpoint, Health, MemberId, Version, View, check_catalog_name, format_tags};
+use coterie_common::{Endpoint, Feature, Health, MemberId, View, check_catalog_name, format_tags};
 use coterie_integrations::ServicesJson;
 
 use crate::members::{FORMULA_STARTS, tags_cell};
@@ -52,10 +52,10 @@ pub async fn services(args: ServicesArgs) -> Result<(), Failure> {
     if let Some(warning) = staleness_warning(&status) {
         diagnostics::print_line(&warning);
     }
-    if cluster_version < Version::FOURTH {
+    if !cluster_version.supports(Feature::Services) {
         return Err(Failure::running(format!(
             "services need cluster version {}, but the cluster is at version {cluster_version}; run `coterie upgrade`",
-            Version::FOURTH
+            Feature::Services.version()
         )));
     }
     let view = roster.view();

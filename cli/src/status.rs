@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
+use coterie_common::Feature;
 use coterie_common::health::problems::GroupState;
 use coterie_common::health::problems::{ElectionState, Workload};
 use coterie_common::net::Failure;
@@ -54,7 +55,7 @@ pub async fn status(args: StatusArgs) -> Result<(), Failure> {
     }
     let outages = session.outages().clone();
     let capacity = session.capacity().await.ok().flatten();
-    let has_list = matches!(format, StatusFormat::Text) && session.supports(coterie_common::Version::SEVENTH);
+    let has_list = matches!(format, StatusFormat::Text) && session.supports(Feature::Problems);
     let problems = if has_list {
         request_problems(&mut session).await.ok().and_then(|list| list.headline())
     } else {

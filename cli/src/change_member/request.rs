@@ -14,7 +14,7 @@ use coterie_common::wire::message::{
     ChangeMessage, ChangeRequest, CloseReason, LinkMessage, MemberChange, OperatorMessage, Permit,
     PermitSubject, SeedStatus, SessionMessage, TagEdits,
 };
-use coterie_common::{Address, Member, Message, Token, Version, Wire};
+use coterie_common::{Address, Feature, Member, Message, Token, Version, Wire};
 use coterie_integrations::VersionSurvey;
 use tokio::time::timeout;
 
@@ -95,20 +95,26 @@ impl<'a> Requester<'a> {
         let (needed, feature) = match change {
             MemberChange::Tags(_) if member.wire == Wire::Json => return Err(OWN_PROGRAM.to_owned()),
             _ if self.token.is_some() => (
-                Version::SEVENTH,
+                Feature::Operators.version(),
                 "use a seed's key and no --token-file, because an operator's token needs a member of release 0.4.0",
             ),
             MemberChange::Drain { resigns: true } => {
-                (Version::FIFTH, "--resign needs a member of release 0.2.0")
+                (Feature::ResigningDrains.version(), "--resign needs a member of release 0.2.0")
             }
             _ => (Version::FIRST, ""),
         };
         match self.survey.as_ref().and_then(|it| it.stated_versions(member.id)).map(|versions| versions.max) {
-            stated if member.wire == Wire::Json && stated < Some(Version::SEVENTH) => Err(format!(
-                "{OWN_PROGRAM}; a Python member can allow a drain from release 0.4.0, with `cryptography`"
-            )),
+            stated
+                if member.wire == Wire::Json && !stated.is_some_and(|it| it.supports(Feature::Operators)) =>
+            {
+                Err(format!(
+                    "{OWN_PROGRAM}; a Python member can allow a drain from release 0.4.0, with `cryptography`"
+                ))
+            }
             Some(stated) if stated < needed => Err(format!("{feature} or later; nothing was changed")),
-            stated => Ok(stated.unwrap_or(needed).clamp(Version::FOURTH, Version::SEVENTH)),
+            stated => Ok(stated
+                .unwrap_or(needed)
+                .clamp(Feature::MemberChanges.version(), Feature::Operators.version())),
         }
     }
 
@@ -143,12 +149,14 @@ impl<'a> Requester<'a> {
             let not_saved = must_save.then(|| "a Python member has no file for a drain".to_owned());
             return Ok(Report { campaigns: Some(campaigns), not_saved });
         }
-        if version >= Version::SEVENTH {
+        if version.supports(Feature::Operators) {
             let message = LinkMessage::Change(ChangeMessage::Request(Box::new(request)));
             return answer_of(version, exchange(&mut stream, message)).await;
         }
         let change = match request.change {
-            MemberChange::Drain { .. } if version < Version::FIFTH => MemberChange::Draining(true),
+            MemberChange::Drain { .. } if !version.supports(Feature::ResigningDrains) => {
+                MemberChange::Draining(true)
+            }
             change => change,
         };
         let report = answer_of(version, exchange(&mut stream, LinkMessage::ChangeRequest(change))).await?;
@@ -162,7 +170,7 @@ impl<'a> Requester<'a> {
     /// Asks the seeds in turn. A refusal is final, because the others would only log it again.
     async fn fetch_permit(&self, token: &Token, subject: &PermitSubject) -> Result<Permit, String> {
         let fetch = async |mut session: Observer| {
-            if !session.supports(Version::SEVENTH) {
+            if !session.supports(Feature::Operators) {
                 return Err(session.failure("does not support cluster version 7"));
             }
             session.send(SessionMessage::Operator(OperatorMessage::PermitRequest(Box::new((

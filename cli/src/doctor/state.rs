@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::net::observer::Observer;
 use coterie_common::wire::message::{SessionMessage, StateMessage};
-use coterie_common::{Backoff, Extensions, Version};
+use coterie_common::{Backoff, Extensions, Feature};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -36,7 +36,7 @@ pub(super) async fn compare(sessions: Vec<Observer>) -> Comparison {
         return Comparison { result: None, warnings: Vec::new() };
     }
     let (mut sessions, older): (Vec<_>, Vec<_>) =
-        sessions.into_iter().partition(|it| it.supports(Version::SEVENTH));
+        sessions.into_iter().partition(|it| it.supports(Feature::StateDigests));
     let (mut digests, mut pauses) = (Digests::default(), PAUSES);
     let mut index = 0;
     for round in 1..=ROUNDS {

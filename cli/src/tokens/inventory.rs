@@ -11,7 +11,7 @@ use coterie_common::net::observer::Observer;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::election::check_name;
 use coterie_common::wire::message::SeedStatus;
-use coterie_common::{TokenId, TokenSummary, Version};
+use coterie_common::{Feature, TokenId, TokenSummary, Version};
 use coterie_seed::tokio_shell::token_use::request_tokens;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -78,7 +78,7 @@ impl Inventory {
             |failure| format!("{failure}; the list lacks tokens that were used only for reads at this seed");
         let mut warnings: Vec<String> = failures.into_iter().map(incomplete).collect();
         warnings.extend(staleness_warning(&newest.status));
-        if newest.cluster_version < Version::FIFTH {
+        if !newest.cluster_version.supports(Feature::RestrictedTokens) {
             warnings.push(format!(
                 "the cluster is at version {}, so the seeds do not record signers and use limits; run `coterie upgrade`",
                 newest.cluster_version
@@ -119,10 +119,10 @@ impl Inventory {
 async fn ask(auth: Authenticator, name: &str) -> Result<Answer, Failure> {
     let mut session = Observer::open(&auth, name).await?;
     let status = session.status().await?;
-    if !session.supports(Version::FIFTH) {
+    if !session.supports(Feature::RestrictedTokens) {
         return Err(session.failure(&format!(
             "this seed cannot list tokens, because it does not support version {}",
-            Version::FIFTH
+            Feature::RestrictedTokens.version()
         )));
     }
     let tokens = request_tokens(&mut session).await?;

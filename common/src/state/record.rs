@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::PAUSE_TOLERANCE_MAX;
 use crate::state::shard_group::{self, Candidacy, FailingCandidacies, ShardChanges, ShardTable};
 use crate::{
-    Epoch, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version, check_instances,
+    Epoch, Feature, InstanceChanges, MemberId, RejectReason, Rejection, ServiceInstance, Version,
+    check_instances,
 };
 
 /// A kind of record. A member has at most one record of each kind.
@@ -40,12 +41,18 @@ impl RecordKind {
     pub const ALL: [RecordKind; 3] =
         [RecordKind::ShardGroups, RecordKind::Instances, RecordKind::PauseTolerance];
 
+    /// Returns the feature that adds this kind.
+    pub fn feature(self) -> Feature {
+        match self {
+            RecordKind::ShardGroups => Feature::ShardGroups,
+            RecordKind::Instances => Feature::Instances,
+            RecordKind::PauseTolerance => Feature::PauseTolerance,
+        }
+    }
+
     /// Returns the first cluster version that has this kind.
     pub fn version(self) -> Version {
-        match self {
-            RecordKind::ShardGroups | RecordKind::Instances => Version::FIFTH,
-            RecordKind::PauseTolerance => Version::SEVENTH,
-        }
+        self.feature().version()
     }
 
     /// Returns the kind's name, in the plural. It also names the kind's section of a snapshot, so it must not change.
@@ -109,7 +116,8 @@ impl Record {
             Record::Instances(instances) => {
                 instances.iter().map(ServiceInstance::version).fold(self.kind().version(), Version::max)
             }
-            Record::InstanceChanges(_) | Record::FailingShardGroups(_) => Version::SIXTH,
+            Record::InstanceChanges(_) => Feature::InstanceChanges.version(),
+            Record::FailingShardGroups(_) => Feature::FailedWork.version(),
         }
     }
 

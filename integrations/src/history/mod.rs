@@ -3,7 +3,7 @@
 mod event;
 mod time;
 
-use coterie_common::Version;
+use coterie_common::Feature;
 use coterie_common::history::{Gap, HistoryPart, Moment};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -15,7 +15,7 @@ pub use time::parse_time;
 pub fn history_unsupported() -> String {
     format!(
         "the history starts with cluster version {}, which this cluster has not reached; run `coterie upgrade`",
-        Version::SIXTH
+        Feature::History.version()
     )
 }
 

@@ -9,7 +9,7 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use coterie_common::state::election::check_name;
-use coterie_common::{Campaign, Epoch, KnownLeaders, Leaders, Version, View};
+use coterie_common::{Campaign, Epoch, Feature, KnownLeaders, Leaders, Version, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -74,7 +74,7 @@ struct LeaderJson<'a> {
 
 /// Returns the explanation for a cluster whose `version` has no elections, or `None` if it has them.
 pub fn elections_unsupported(version: Version) -> Option<String> {
-    let needed = Version::THIRD;
+    let needed = Feature::Elections.version();
     (version < needed).then(|| {
         format!(
             "elections need cluster version {needed}, but the cluster is at version {version}; run `coterie upgrade`"
@@ -254,7 +254,8 @@ pub(crate) async fn check_cluster_version(shared: &HttpState, view: &View) -> Re
     if shared.node.leaders().borrow().announced.epoch > Epoch(0) {
         return Ok(());
     }
-    let detail = version_below(shared, view, Version::THIRD).await.and_then(elections_unsupported);
+    let detail =
+        version_below(shared, view, Feature::Elections.version()).await.and_then(elections_unsupported);
     detail.map_or(Ok(()), |detail| Err(Problem(StatusCode::CONFLICT, detail)))
 }
 

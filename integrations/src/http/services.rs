@@ -11,7 +11,7 @@ use axum::http::header::ETAG;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use coterie_common::{Catalog, Endpoint, Epoch, Tags, Version, View, check_catalog_name};
+use coterie_common::{Catalog, Endpoint, Epoch, Feature, Tags, View, check_catalog_name};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
@@ -274,7 +274,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
 /// Fails while the node has no view, or if the cluster's version has no services.
 pub(crate) async fn check_catalog(shared: &HttpState) -> Result<(), Problem> {
     let (view, catalog) = shared.view_and_catalog()?;
-    let needed = Version::FOURTH;
+    let needed = Feature::Services.version();
     if catalog.endpoint_names().next().is_none()
         && let Some(version) = version_below(shared, &view, needed).await
     {

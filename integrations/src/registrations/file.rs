@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use coterie_common::net::Failure;
 use coterie_common::net::platform::{FileLock, Readers, read_text, regular_target, replace_file};
-use coterie_common::{ConsulFields, Health, Timestamp, Version};
+use coterie_common::{ConsulFields, Feature, Health, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -52,7 +52,11 @@ impl Content {
             !it.reports.is_empty()
                 || it.is_declared
                 || it.registration.checks.iter().any(|it| it.grpc.is_some())
-                || it.registration.to_instance(it.id.as_str(), Health::Healthy).version() > Version::FIFTH
+                || it
+                    .registration
+                    .to_instance(it.id.as_str(), Health::Healthy)
+                    .version()
+                    .supports(Feature::ConsulFields)
         };
         let format = if node.as_ref().is_some_and(|it| it.drain_resigns) {
             LATEST_FORMAT

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::state::election::check_name;
 use crate::state::service::is_host;
 use crate::{
-    RejectReason, Rejection, ServiceInstance, TaggedAddress, Tags, Value, Version, check_catalog_name,
-    tag_bytes,
+    Feature, RejectReason, Rejection, ServiceInstance, TaggedAddress, Tags, Value, Version,
+    check_catalog_name, tag_bytes,
 };
 
 pub use pattern::Pattern;
@@ -87,7 +87,7 @@ impl Scope {
     /// Returns the first cluster version that accepts this scope.
     pub(crate) fn version(&self) -> Version {
         let has_wide_name = self.services.iter().any(|pattern| pattern.as_str().contains(['_', '.']));
-        if has_wide_name { Version::SIXTH } else { Version::FIFTH }
+        if has_wide_name { Feature::ConsulFields.version() } else { Feature::RestrictedTokens.version() }
     }
 
     /// Checks that a member may advertise the service `name`.

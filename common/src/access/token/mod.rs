@@ -14,7 +14,8 @@ use crate::base::limits::SCOPE_BYTES_MAX;
 use crate::base::log_event::{hex, unhex};
 use crate::state::election::check_name;
 use crate::{
-    Address, Amounts, PublicKey, RejectReason, Rejection, Scope, SecretKey, Signature, Timestamp, Version,
+    Address, Amounts, Feature, PublicKey, RejectReason, Rejection, Scope, SecretKey, Signature, Timestamp,
+    Version,
 };
 
 /// A join token, written in hexadecimal.
@@ -87,9 +88,9 @@ impl Restriction {
     /// Returns the first version whose nodes can decode the restriction.
     pub fn version(&self) -> Version {
         match &self.rights {
-            Rights::ReadOnly => Version::FIFTH,
+            Rights::ReadOnly => Feature::RestrictedTokens.version(),
             Rights::Scoped(scope) => scope.version(),
-            Rights::Operator(_) => Version::SEVENTH,
+            Rights::Operator(_) => Feature::Operators.version(),
         }
     }
 

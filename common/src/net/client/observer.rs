@@ -19,7 +19,7 @@ use crate::wire::message::{
     SessionMessage, SilenceMessage,
 };
 use crate::wire::transfer::PROGRESS_NONCE;
-use crate::{Address, Build, Instant, MemberId, Message, Token, Version, Wire};
+use crate::{Address, Build, Feature, Instant, MemberId, Message, Token, Version, Wire};
 
 /// The timeout for connecting to a seed, and for the start of each answer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -137,9 +137,9 @@ impl Observer {
         &self.failures
     }
 
-    /// Returns whether the seed accepts the messages of `version`. Call it after an answer, such as a status.
-    pub fn supports(&self, version: Version) -> bool {
-        Build::versions_of(self.build()).contains(version)
+    /// Returns whether the seed accepts the messages of a feature or a version. Call it after an answer, such as a status.
+    pub fn supports(&self, needed: impl Into<Version>) -> bool {
+        Build::versions_of(self.build()).contains(needed.into())
     }
 
     /// Sends `message` to the seed.
@@ -206,7 +206,7 @@ impl Observer {
                     Some(version) => format!(
                         "closed the connection, because {} needs a seed that supports cluster version {version}; \
                          install a newer release on the seed",
-                        if version < Version::SEVENTH {
+                        if !version.supports(Feature::Operators) {
                             "a scoped or read-only token"
                         } else {
                             "an operator's token"
@@ -273,7 +273,7 @@ impl Observer {
 
     /// Requests the use of the cluster's limits. Call it after [`status`](Self::status). Seeds before version 5 report none.
     pub async fn capacity(&mut self) -> Result<Option<Capacity>, Failure> {
-        if !self.supports(Version::FIFTH) {
+        if !self.supports(Feature::LargeViews) {
             return Ok(None);
         }
         let is_answer = |message| match message {
@@ -287,7 +287,7 @@ impl Observer {
     ///
     /// A cluster below version 5 has no groups. Its seed gets no request, because it may be unable to decode one.
     pub async fn shard_groups(&mut self) -> Result<Vec<GroupSummary>, Failure> {
-        if !self.supports(Version::FIFTH) || self.cluster_version < Version::FIFTH {
+        if !self.supports(Feature::ShardGroups) || !self.cluster_version.supports(Feature::ShardGroups) {
             return Ok(Vec::new());
         }
         let is_answer = |message| match message {
@@ -305,7 +305,7 @@ impl Observer {
         &mut self,
         member: Option<MemberId>,
     ) -> Result<BTreeMap<MemberId, Duration>, Failure> {
-        if !self.supports(Version::SEVENTH) {
+        if !self.supports(Feature::PauseTolerance) {
             return Ok(BTreeMap::new());
         }
         let is_answer = |message| match message {
@@ -317,7 +317,7 @@ impl Observer {
 
     /// Requests the causes of the current drains, as [`pause_tolerances`](Self::pause_tolerances) requests those.
     pub async fn drains(&mut self) -> Result<BTreeMap<MemberId, DrainCause>, Failure> {
-        if !self.supports(Version::SEVENTH) {
+        if !self.supports(Feature::Operators) {
             return Ok(BTreeMap::new());
         }
         let is_answer = |message| match message {
@@ -329,7 +329,7 @@ impl Observer {
 
     /// Requests the candidates that wait in each election, as [`drains`](Self::drains) requests those.
     pub async fn queues(&mut self) -> Result<BTreeMap<String, Affected>, Failure> {
-        if !self.supports(Version::SEVENTH) {
+        if !self.supports(Feature::Operators) {
             return Ok(BTreeMap::new());
         }
         let is_answer = |message| match message {
@@ -348,7 +348,7 @@ impl Observer {
         if status.cluster.is_none() {
             return Err(self.failure("has not joined a cluster yet"));
         }
-        if !self.supports(Version::SIXTH) {
+        if !self.supports(Feature::History) {
             return Ok((status, None));
         }
         let is_answer = |message| match message {

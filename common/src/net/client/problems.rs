@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::observer::Observer;
 use super::snapshot::observe_with_groups;
-use crate::Version;
+use crate::Feature;
 use crate::base::clock::Clock;
 use crate::health::problems::{Problem, ProblemList, Workload, kinds};
 use crate::net::{Authenticator, Failure};
@@ -71,7 +71,7 @@ fn is_ready(list: &ProblemList) -> bool {
 async fn query(auth: Authenticator, seed: String) -> Result<Answer, Failure> {
     let mut session = Observer::open(&auth, &seed).await?;
     let status = session.status().await?;
-    if session.supports(Version::SEVENTH) {
+    if session.supports(Feature::Problems) {
         request_problems(&mut session).await.map(Answer::List)
     } else {
         Ok(Answer::Older(Box::new((status, session))))

@@ -27,7 +27,7 @@ use coterie_common::base::limits::{
     RUMOR_AGE_MAX, VIA_BYTES_MAX,
 };
 use coterie_common::wire::message::{LinkMessage, Rumor, RumorId, SyncMessage};
-use coterie_common::{Epoch, EventLine, Instant, MemberId, Message, RunId, Version, Wire};
+use coterie_common::{Epoch, EventLine, Feature, Instant, MemberId, Message, RunId, Wire};
 
 use fetch::Fetcher;
 use own::{Audience, OwnBroadcasts};
@@ -105,7 +105,9 @@ impl Gossip {
             report_missed(cx, Missed { origin: None, count: 1, cause: MissCause::Rejoined });
         }
         // Other members may lack the discarded broadcasts. A number that is stated and never sent gives them a notice.
-        if std::mem::take(&mut self.has_discarded_own) && cx.config.max_version >= Version::SIXTH {
+        if std::mem::take(&mut self.has_discarded_own)
+            && cx.config.max_version.supports(Feature::BroadcastRepair)
+        {
             let sequence = self.next_sequence(cx, members, me, Audience::Empty);
             self.rumors.origins.skip_own(cx.now, me, sequence);
         }
@@ -431,7 +433,7 @@ fn audience(cx: &Context, members: &Membership, overlay: &Overlay) -> Audience {
         overlay.links().len() == 0 || overlay.links().any(|link| link.syncs || link.may_begin_sync(cx));
     if members.view().len() <= 1 {
         Audience::Empty
-    } else if may_confirm && cx.config.max_version >= Version::SIXTH {
+    } else if may_confirm && cx.config.max_version.supports(Feature::BroadcastRepair) {
         Audience::Confirming
     } else {
         Audience::Older

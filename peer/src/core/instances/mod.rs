@@ -16,8 +16,8 @@ use std::sync::Arc;
 use coterie_common::history::Claims;
 use coterie_common::state::record::{Record, RecordUpdate, Refusals};
 use coterie_common::{
-    CatalogUpdate, Epoch, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
-    ServiceInstance, Version, differing_ids,
+    CatalogUpdate, Epoch, Feature, InstanceChanges, Instant, MemberId, RejectReason, Rejection, ServiceError,
+    ServiceInstance, differing_ids,
 };
 
 use crate::core::context::Context;
@@ -129,7 +129,7 @@ impl Instances {
 
     /// Returns whether the whole record needs cluster version 6.
     fn is_extended(&self) -> bool {
-        self.desired.iter().any(|instance| instance.version() > Version::FIFTH)
+        self.desired.iter().any(|instance| instance.version().supports(Feature::ConsulFields))
     }
 
     fn restart(&mut self) {

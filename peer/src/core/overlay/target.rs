@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use coterie_common::wire::message::CloseReason;
-use coterie_common::{Address, Instant, MemberId, Version, Wire};
+use coterie_common::{Address, Feature, Instant, MemberId, Wire};
 
 use super::link::{Direction, Link};
 use super::{Overlay, topology};
@@ -62,7 +62,8 @@ impl Link {
 
     fn is_basic(&self, cx: &Context) -> bool {
         // A peer below version 6 cannot distinguish the two kinds of JSON member.
-        let is_known = || cx.config.max_version >= Version::SIXTH && cx.now >= self.up_at + BASIC_AFTER;
+        let is_known =
+            || cx.config.max_version.supports(Feature::BroadcastRepair) && cx.now >= self.up_at + BASIC_AFTER;
         self.wire == Wire::Json && !self.syncs && is_known()
     }
 

@@ -2,7 +2,7 @@
 
 use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Instant, Version};
+use coterie_common::{Feature, Instant};
 
 use crate::core::Peer;
 use crate::core::effect::{CampaignId, CampaignState, Effect, LossReason};
@@ -47,10 +47,11 @@ impl Peer {
         if !lacks_lease && !self.seeds.lacks_lease() {
             self.elections.submit(self.cx.now);
         }
-        if self.seeds.are_all_older_than(Version::THIRD) {
-            self.elections.reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Version::THIRD));
+        if self.seeds.are_all_older_than(Feature::Elections) {
+            self.elections
+                .reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Feature::Elections.version()));
         }
-        let seeds = self.seeds.recipients(Version::THIRD, self.elections.has_failures());
+        let seeds = self.seeds.recipients(Feature::Elections, self.elections.has_failures());
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
         {
@@ -70,7 +71,7 @@ impl Peer {
             return Instant::NEVER;
         }
         let has_failures = self.elections.has_failures();
-        self.deadline_of_work_update(self.elections.deadline(), Version::THIRD, has_failures)
+        self.deadline_of_work_update(self.elections.deadline(), Feature::Elections, has_failures)
             .min(self.elections.pause_deadline(self.cx.now))
     }
 }

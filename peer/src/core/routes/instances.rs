@@ -2,7 +2,7 @@
 
 use coterie_common::state::record::RecordKind;
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Instant, MemberId, Version};
+use coterie_common::{Feature, Instant, MemberId};
 
 use crate::core::Peer;
 
@@ -11,18 +11,19 @@ const KIND: RecordKind = RecordKind::Instances;
 impl Peer {
     /// Sends the record if it is due, and warns while the seeds refuse a part of it.
     pub(super) fn poll_instances(&mut self) {
-        if self.instances.is_basic() && self.seeds.have_all_reached(Version::SIXTH) {
+        if self.instances.is_basic() && self.seeds.have_all_reached(Feature::ConsulFields) {
             self.instances.set_basic(false);
         }
         if let Some(me) = self.member_for_instances().filter(|me| self.cx.now >= self.instances.deadline(*me))
         {
-            let seeds = self.seeds.supporting(KIND.version());
+            let seeds = self.seeds.supporting(KIND.feature());
             // A seed of an earlier release could not decode an extension, and its cluster is below version 6.
-            if seeds.iter().any(|seed| self.seeds.version_of(*seed) < Version::SIXTH) {
+            if seeds.iter().any(|seed| !self.seeds.version_of(*seed).supports(Feature::ConsulFields)) {
                 self.instances.set_basic(true);
             }
             if !seeds.is_empty() {
-                let allows_changes = seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH));
+                let allows_changes =
+                    seeds.iter().all(|seed| self.seeds.has_reached(*seed, Feature::InstanceChanges));
                 let (attempt, update) = self.instances.next_update(self.cx.now, me, allows_changes);
                 self.send_own_request(
                     &seeds,
@@ -50,6 +51,6 @@ impl Peer {
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn instances_deadline(&self) -> Instant {
         let deadline = self.member_for_instances().map_or(Instant::NEVER, |me| self.instances.deadline(me));
-        self.deadline_of_update(deadline, KIND.version())
+        self.deadline_of_update(deadline, KIND.feature())
     }
 }

@@ -8,7 +8,7 @@ use coterie_common::wire::message::{
     CloseReason, ContentDigest, Credentials, OwnAction, Registration, SessionMessage, TransferMessage,
 };
 use coterie_common::{
-    CatalogUpdate, Epoch, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token, Version,
+    CatalogUpdate, Epoch, Feature, Incarnation, MemberId, Message, RejectReason, Rejection, Scope, Token,
 };
 
 use crate::core::Peer;
@@ -248,7 +248,7 @@ impl Peer {
             return self.handle_registration(seed, Registration::Rejected(rejection), None);
         }
         let view = self.membership.view();
-        let can_fetch = self.seeds.version_of(seed) >= Version::SEVENTH;
+        let can_fetch = self.seeds.version_of(seed).supports(Feature::FetchedAdmissions);
         // The changes may be on their way from a slow seed. Otherwise the fetch brings them.
         let skips_changes = can_fetch && self.seeds.expects_late_admission();
         if !view.is_empty() && !skips_changes {

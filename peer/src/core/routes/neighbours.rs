@@ -4,7 +4,7 @@
 
 use coterie_common::wire::message::{Cause, CloseReason, LinkMessage, Rumor, SessionMessage, SyncMessage};
 use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
-use coterie_common::{Address, Epoch, MemberId, Message, Version, VersionRange, Wire};
+use coterie_common::{Address, Epoch, Feature, MemberId, Message, VersionRange, Wire};
 use rand::seq::IndexedRandom;
 
 use crate::core::Counter;
@@ -54,7 +54,7 @@ impl Peer {
                 self.handle_linked(linked);
             }
             Message::Link(LinkMessage::Sync(SyncMessage::Begin)) => {
-                if self.cx.config.max_version >= Version::SIXTH {
+                if self.cx.config.max_version.supports(Feature::BroadcastRepair) {
                     self.overlay.mark_syncing(connection);
                 }
             }
@@ -76,7 +76,9 @@ impl Peer {
             Message::Versions(_) if wire == Wire::Json => self.handle_json_extension(connection),
             Message::Versions(build) => {
                 match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
-                    Ok(version) if version >= Version::SIXTH => self.overlay.mark_syncing(connection),
+                    Ok(version) if version.supports(Feature::BroadcastRepair) => {
+                        self.overlay.mark_syncing(connection)
+                    }
                     Ok(_) => {}
                     Err(reason) => self.reject_connection(connection, &CloseReason::Rejected(reason)),
                 }

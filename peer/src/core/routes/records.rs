@@ -3,7 +3,7 @@
 use coterie_common::history::Claims;
 use coterie_common::state::record::{RecordAnswer, RecordKind, seeds_too_old};
 use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Instant, Message, Rejection, Version};
+use coterie_common::{Feature, Instant, Message, Rejection};
 
 use crate::core::Peer;
 use crate::core::effect::{LossReason, SeedSlot};
@@ -31,29 +31,29 @@ impl Peer {
 
     /// Returns whether `seeds` accept claims and the reasons of advertised services.
     pub(super) fn accept_notes(&self, seeds: &[SeedSlot]) -> bool {
-        seeds.iter().all(|seed| self.seeds.has_reached(*seed, Version::SIXTH))
+        seeds.iter().all(|seed| self.seeds.has_reached(*seed, Feature::Reasons))
     }
 
-    /// Returns `deadline` if an update of `version` can be sent. Otherwise the update waits for a session instead.
-    pub(super) fn deadline_of_update(&self, deadline: Instant, version: Version) -> Instant {
-        self.deadline_of_work_update(deadline, version, false)
+    /// Returns `deadline` if an update of `feature` can be sent. Otherwise the update waits for a session instead.
+    pub(super) fn deadline_of_update(&self, deadline: Instant, feature: Feature) -> Instant {
+        self.deadline_of_work_update(deadline, feature, false)
     }
 
     /// Like `deadline_of_update`, for an update that may report failures.
     pub(super) fn deadline_of_work_update(
         &self,
         deadline: Instant,
-        version: Version,
+        feature: Feature,
         has_failures: bool,
     ) -> Instant {
         let is_possible =
-            || self.membership.is_member() && !self.seeds.recipients(version, has_failures).is_empty();
+            || self.membership.is_member() && !self.seeds.recipients(feature, has_failures).is_empty();
         if deadline < Instant::NEVER && is_possible() { deadline } else { Instant::NEVER }
     }
 
     /// Returns the reason why no connected seed can serve `kind`, if their release is too old.
     pub(in crate::core) fn unsupported(&self, kind: RecordKind) -> Option<Rejection> {
-        self.seeds.are_all_older_than(kind.version()).then(|| seeds_too_old(kind.name(), kind.version()))
+        self.seeds.are_all_older_than(kind.feature()).then(|| seeds_too_old(kind.name(), kind.version()))
     }
 
     pub(super) fn handle_record_answer(&mut self, RecordAnswer { kind, sequence, result }: RecordAnswer) {
@@ -80,7 +80,7 @@ impl Peer {
         }
         let is_open = |seed| self.seeds.open().any(|open| open == seed);
         let messages =
-            self.topics.poll_subscriptions(is_open, |topic| self.seeds.supporting(topic.kind.version()));
+            self.topics.poll_subscriptions(is_open, |topic| self.seeds.supporting(topic.kind.feature()));
         for (seed, message) in messages {
             self.seeds.send(&mut self.cx, seed, Message::Session(message));
         }

@@ -7,7 +7,7 @@ use coterie_common::wire::message::{
     CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
 };
 use coterie_common::wire::transfer::PROGRESS_NONCE;
-use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message, Version};
+use coterie_common::{Change, Epoch, Event, Feature, Incarnation, Instant, MemberId, Message};
 
 use crate::core::Counter;
 use crate::core::Peer;
@@ -160,10 +160,10 @@ impl Peer {
             }
             SessionMessage::ClusterVersion(version) => {
                 self.seeds.set_cluster_version(seed, version);
-                if version >= Version::FOURTH {
+                if version.supports(Feature::Services) {
                     self.services.handle_upgraded();
                 }
-                if version >= Version::FIFTH {
+                if version.supports(Feature::Instances) {
                     self.instances.handle_upgraded();
                 }
                 self.token.renewal.repeat(self.cx.now);

@@ -2,7 +2,7 @@
 
 use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
-use coterie_common::{Instant, MemberId, ServiceError, Version};
+use coterie_common::{Feature, Instant, MemberId, ServiceError};
 
 use crate::core::Peer;
 
@@ -13,14 +13,14 @@ impl Peer {
         self.cx.set_warning("this peer's services are not advertised", reason);
         let refusal = self.services.refused().values().next().map(|it| ServiceError::from(it).to_string());
         self.cx.set_warning("a service of this peer is not advertised", refusal);
-        if self.services.has_omitted_reasons() && self.seeds.have_all_reached(Version::SIXTH) {
+        if self.services.has_omitted_reasons() && self.seeds.have_all_reached(Feature::Reasons) {
             self.services.send_omitted_reasons();
         }
         let Some(me) = self.member_with_pending_services() else { return };
-        if self.seeds.are_all_older_than(Version::FOURTH) && self.services.rejection().is_none() {
-            self.services.reject(self.cx.now, seeds_too_old("services", Version::FOURTH));
+        if self.seeds.are_all_older_than(Feature::Services) && self.services.rejection().is_none() {
+            self.services.reject(self.cx.now, seeds_too_old("services", Feature::Services.version()));
         }
-        let seeds = self.seeds.supporting(Version::FOURTH);
+        let seeds = self.seeds.supporting(Feature::Services);
         let has_reasons = self.accept_notes(&seeds);
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.services.poll_update(self.cx.now, me, has_reasons)
@@ -38,6 +38,6 @@ impl Peer {
     /// Returns when the advertisement must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn services_deadline(&self) -> Instant {
         let me = self.member_with_pending_services();
-        me.map_or(Instant::NEVER, |me| self.deadline_of_update(self.services.deadline(me), Version::FOURTH))
+        me.map_or(Instant::NEVER, |me| self.deadline_of_update(self.services.deadline(me), Feature::Services))
     }
 }

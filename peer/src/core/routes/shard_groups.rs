@@ -105,7 +105,7 @@ impl Peer {
             return self.exit_without_leave();
         }
         let Some(me) = me.filter(|_| self.cx.now >= self.shard_groups.update_deadline()) else { return };
-        let seeds = self.seeds.recipients(KIND.version(), self.shard_groups.has_failures());
+        let seeds = self.seeds.recipients(KIND.feature(), self.shard_groups.has_failures());
         if !seeds.is_empty()
             && let Some((attempt, update)) = self.shard_groups.poll_update(self.cx.now, me)
         {
@@ -131,7 +131,7 @@ impl Peer {
         }
         let groups = &self.shard_groups;
         let update =
-            self.deadline_of_work_update(groups.update_deadline(), KIND.version(), groups.has_failures());
+            self.deadline_of_work_update(groups.update_deadline(), KIND.feature(), groups.has_failures());
         let report = self.report_deadline.filter(|at| self.stop_deadline.is_some() && self.cx.now < *at);
         let waits = [groups.lost_until(), self.hand_over_deadline(), report];
         waits.into_iter().flatten().fold(update.min(groups.pause_deadline(self.cx.now)), Instant::min)

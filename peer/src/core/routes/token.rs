@@ -2,7 +2,7 @@
 
 use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::{Renewal, RenewalMessage, SessionMessage};
-use coterie_common::{Instant, Message, Version};
+use coterie_common::{Feature, Instant, Message};
 
 use crate::core::{Counter, Peer};
 
@@ -23,10 +23,10 @@ impl Peer {
         if self.cx.now < self.token.renewal.deadline() || !self.cx.config.signs {
             return;
         }
-        let seeds = self.seeds.supporting(Version::SIXTH);
+        let seeds = self.seeds.supporting(Feature::TokenRenewals);
         // A seed can support the version before it has identified itself, and `token_deadline` counts on that seed.
-        if seeds.is_empty() && self.seeds.are_all_older_than(Version::SIXTH) {
-            let rejection = seeds_too_old("token renewals", Version::SIXTH);
+        if seeds.is_empty() && self.seeds.are_all_older_than(Feature::TokenRenewals) {
+            let rejection = seeds_too_old("token renewals", Feature::TokenRenewals.version());
             return self.token.renewal.warn_of_version(&mut self.cx, &rejection);
         }
         let Some(token) = self.token.current().filter(|_| !seeds.is_empty()) else { return };
@@ -40,7 +40,7 @@ impl Peer {
     pub(in crate::core) fn token_deadline(&self) -> Instant {
         let renewal = if self.cx.config.signs { self.token.renewal.deadline() } else { Instant::NEVER };
         let read = if self.membership.is_member() { self.token.next_read(&self.cx) } else { Instant::NEVER };
-        read.min(self.deadline_of_update(renewal, Version::SIXTH))
+        read.min(self.deadline_of_update(renewal, Feature::TokenRenewals))
     }
 
     pub(super) fn handle_renewal_message(&mut self, message: RenewalMessage) {

@@ -16,7 +16,7 @@ impl Peer {
     pub(super) fn poll_tolerance(&mut self) {
         let tolerance = self.cx.config.pause_tolerance;
         let Some(me) = self.membership.id().filter(|_| !tolerance.is_zero()) else { return };
-        let too_old = self.seeds.cluster_version().filter(|version| *version < KIND.version());
+        let too_old = self.seeds.cluster_version().filter(|version| !version.supports(KIND.feature()));
         let reason = too_old.map(|it| {
             self.unsupported(KIND).unwrap_or_else(|| cluster_too_old(KIND.name(), KIND.version(), it))
         });
@@ -33,8 +33,8 @@ impl Peer {
     }
 
     fn tolerance_recipients(&self) -> Vec<SeedSlot> {
-        let mut seeds = self.seeds.supporting(KIND.version());
-        seeds.retain(|seed| self.seeds.has_reached(*seed, KIND.version()));
+        let mut seeds = self.seeds.supporting(KIND.feature());
+        seeds.retain(|seed| self.seeds.has_reached(*seed, KIND.feature()));
         seeds
     }
 

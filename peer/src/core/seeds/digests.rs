@@ -5,7 +5,7 @@
 //! per session.
 
 use coterie_common::wire::message::{SessionMessage, ViewDigest};
-use coterie_common::{MemberId, Message, Version, View};
+use coterie_common::{Feature, MemberId, Message, View};
 
 use super::SeedSessions;
 use super::digest_progress::ViewId;
@@ -36,7 +36,7 @@ impl SeedSessions {
             let Some(member) = own.and_then(|own| view.get(own)) else { return };
             let id = (member.life, view.epoch);
             let slot = self.slots.get_mut(seed);
-            if slot.version >= Version::SECOND && slot.digests.poll(now, id) {
+            if slot.version.supports(Feature::ViewDigests) && slot.digests.poll(now, id) {
                 let message = Message::Session(SessionMessage::ViewDigest(self.digest.get(id, view)));
                 cx.emit(Effect::SendToSeed { seed, message });
             }
@@ -49,7 +49,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use coterie_common::{Address, Epoch, Incarnation, Member, RunId, Tags, VersionRange, Wire};
+    use coterie_common::{Address, Epoch, Incarnation, Member, RunId, Tags, Version, VersionRange, Wire};
 
     use super::*;
     use crate::core::config::Config;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::LEASE_RANGE;
 use coterie_common::wire::message::{Lease, SeedId};
-use coterie_common::{EventLine, Incarnation, Instant, Version, majority};
+use coterie_common::{EventLine, Feature, Incarnation, Instant, Version, majority};
 
 use crate::core::context::Context;
 use crate::core::effect::{Activity, Effect, SeedSlot};
@@ -54,7 +54,7 @@ impl LeaseGrants {
         let time = lease.time * (100 - CLOCK_DRIFT_PERCENT.get()) / 100;
         assert!(time < lease.time, "the lease of {:?} was not shortened: {time:?}", lease.time);
         let activity = Activity { incarnation: own, ping_sent_at, until: ping_sent_at + time };
-        let outlasts_session = cluster_version >= Version::SECOND;
+        let outlasts_session = cluster_version.supports(Feature::LastingLeases);
         // A seed that has moved to another address may have left a grant in its former slot.
         self.held.retain(|_, grant| grant.by != lease.by);
         self.held.insert(slot, Grant { by: lease.by, activity, voters: lease.voters, outlasts_session });

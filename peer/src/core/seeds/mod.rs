@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
 use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
-use coterie_common::{Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
+use coterie_common::{Feature, Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
 
 use clusters::Clusters;
@@ -198,7 +198,7 @@ impl SeedSessions {
     /// Records the cluster version that a seed announced.
     pub(crate) fn set_cluster_version(&mut self, seed: SeedSlot, version: Version) {
         self.slots.get_mut(seed).cluster_version = version;
-        let accepts = self.open().any(|seed| self.has_reached(seed, Version::SIXTH));
+        let accepts = self.open().any(|seed| self.has_reached(seed, Feature::FailedWork));
         self.accepts_failures = accepts;
     }
 

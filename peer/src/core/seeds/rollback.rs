@@ -30,7 +30,7 @@ use coterie_common::base::limits::REGISTRATION_TIME_MAX;
 use coterie_common::state::record::Topic;
 use coterie_common::state::rollback::{contradicts, went_back};
 use coterie_common::wire::message::{ContentDigest, SessionMessage, TransferMessage};
-use coterie_common::{Address, Catalog, Epoch, Instant, MemberId, Message, Version, View};
+use coterie_common::{Address, Catalog, Epoch, Feature, Instant, MemberId, Message, View};
 use rand::RngExt;
 
 use super::SeedSessions;
@@ -274,7 +274,8 @@ impl SeedSessions {
                 self.history.digests_left = DIGESTS_MAX;
             }
             (Step::ListDue { seed, .. }, _)
-                if self.history.may_request_digest() && self.version_of(seed) >= Version::SEVENTH =>
+                if self.history.may_request_digest()
+                    && self.version_of(seed).supports(Feature::RollbackDigests) =>
             {
                 self.history.digests_left -= 1;
                 self.send(
@@ -409,7 +410,7 @@ impl SeedSessions {
 
 #[cfg(test)]
 mod tests {
-    use coterie_common::{Incarnation, LocalHealth};
+    use coterie_common::{Incarnation, LocalHealth, Version};
 
     use super::*;
     use crate::core::config::Config;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::PINGS_PER_LEASE;
 use coterie_common::wire::message::ClusterId;
-use coterie_common::{Backoff, Instant, Leaders, LocalHealth, Version};
+use coterie_common::{Backoff, Feature, Instant, Leaders, LocalHealth, Version};
 
 use super::digest_progress::DigestProgress;
 use super::gaps::GapRequests;
@@ -196,7 +196,7 @@ impl Slot {
     /// after a ping, and this peer needs it to report failed work.
     pub(super) fn request_cluster_version(&mut self) {
         if let SessionState::Up { pinged, .. } = &mut self.state
-            && self.version >= Version::SIXTH
+            && self.version.supports(Feature::FailedWork)
             && self.cluster_version == Version::FIRST
         {
             *pinged = None;

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use coterie_common::{Epoch, Leaders, Version, majority};
+use coterie_common::{Epoch, Feature, Leaders, Version, majority};
 
 use super::SeedSessions;
 use crate::core::effect::SeedSlot;
 
 impl SeedSessions {
-    /// Returns the seeds that know this member and accept the messages of `version`. The leader is first.
-    pub(crate) fn supporting(&self, version: Version) -> Vec<SeedSlot> {
+    /// Returns the seeds that know this member and accept the messages of `feature`. The leader is first.
+    pub(crate) fn supporting(&self, feature: Feature) -> Vec<SeedSlot> {
         let mut seeds: Vec<SeedSlot> =
-            self.introduced().filter(|seed| self.slots.get(*seed).version >= version).collect();
+            self.introduced().filter(|seed| self.slots.get(*seed).version.supports(feature)).collect();
         seeds.sort_by_key(|seed| !self.slots.get(*seed).is_leader);
         seeds
     }
@@ -21,10 +21,10 @@ impl SeedSessions {
         self.slots.get(seed).version
     }
 
-    /// Returns whether both the session with `seed` and its cluster have reached `version`.
-    pub(crate) fn has_reached(&self, seed: SeedSlot, version: Version) -> bool {
+    /// Returns whether both the session with `seed` and its cluster have reached `feature`.
+    pub(crate) fn has_reached(&self, seed: SeedSlot, feature: Feature) -> bool {
         let slot = self.slots.get(seed);
-        slot.version.min(slot.cluster_version) >= version
+        slot.version.min(slot.cluster_version).supports(feature)
     }
 
     /// Returns the highest cluster version that a seed with a quorum has announced on its current session.
@@ -41,9 +41,9 @@ impl SeedSessions {
         self.slots.lease()
     }
 
-    /// Returns whether some seed knows this member, and each that does [has reached](Self::has_reached) `version`.
-    pub(crate) fn have_all_reached(&self, version: Version) -> bool {
-        self.introduced().next().is_some() && self.introduced().all(|seed| self.has_reached(seed, version))
+    /// Returns whether some seed knows this member, and each that does [has reached](Self::has_reached) `feature`.
+    pub(crate) fn have_all_reached(&self, feature: Feature) -> bool {
+        self.introduced().next().is_some() && self.introduced().all(|seed| self.has_reached(seed, feature))
     }
 
     /// Returns whether this peer can report failed work to the cluster.
@@ -51,22 +51,22 @@ impl SeedSessions {
         self.accepts_failures
     }
 
-    /// Returns the seeds that can get an update of `version`. An update that `has_failures` waits until a session has
+    /// Returns the seeds that can get an update of `feature`. An update that `has_failures` waits until a session has
     /// announced cluster version 6 again, because a commit of the older form would lose them.
-    pub(crate) fn recipients(&self, version: Version, has_failures: bool) -> Vec<SeedSlot> {
-        let mut seeds = self.supporting(version);
+    pub(crate) fn recipients(&self, feature: Feature, has_failures: bool) -> Vec<SeedSlot> {
+        let mut seeds = self.supporting(feature);
         if has_failures && self.accepts_failures {
-            seeds.retain(|seed| self.has_reached(*seed, Version::SIXTH));
+            seeds.retain(|seed| self.has_reached(*seed, Feature::FailedWork));
         }
         seeds
     }
 
-    /// Returns whether some seed has completed the handshake, and none of those supports `version`.
-    pub(crate) fn are_all_older_than(&self, version: Version) -> bool {
+    /// Returns whether some seed has completed the handshake, and none of those supports `feature`.
+    pub(crate) fn are_all_older_than(&self, feature: Feature) -> bool {
         self.identified()
             .map(|seed| self.slots.get(seed).version)
             .max()
-            .is_some_and(|newest| newest < version)
+            .is_some_and(|newest| !newest.supports(feature))
     }
 
     /// Records the leaders that `seed` has announced, for the history check.

@@ -4,7 +4,7 @@ use coterie_common::base::limits::{REPORTED_WARNING_BYTES_MAX, REPORTED_WARNINGS
 use coterie_common::base::short_line::short_line;
 use coterie_common::health::warnings::without_hook_command;
 use coterie_common::wire::message::{ProblemMessage, SessionMessage};
-use coterie_common::{Message, Version};
+use coterie_common::{Feature, Message};
 
 use super::{SeedSessions, SeedSlot};
 use crate::core::context::Context;
@@ -31,7 +31,7 @@ impl SeedSessions {
             return;
         }
         let mut current: Vec<_> = cx.warnings.logged().take(REPORTED_WARNINGS_MAX).map(public_text).collect();
-        for seed in self.supporting(Version::SEVENTH) {
+        for seed in self.supporting(Feature::Problems) {
             let texts = std::mem::take(&mut current);
             if self.slots.get(seed).sent_warnings != texts {
                 self.slots.get_mut(seed).sent_warnings.clone_from(&texts);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::history::Claims;
 use coterie_common::wire::message::{DrainCause, OwnAction, OwnRequest};
-use coterie_common::{MemberId, Timestamp, Version};
+use coterie_common::{Feature, MemberId, Timestamp};
 
 use super::Registry;
 
@@ -24,7 +24,7 @@ impl Registry {
     pub(super) fn record_drain(&mut self, request: &OwnRequest, at: Timestamp) {
         let OwnAction::Services(update) = &request.action else { return };
         let is_applied = self.services_of(update.member).is_some_and(|(epoch, _)| epoch.0 == self.applied);
-        if !is_applied || self.version < Version::SEVENTH {
+        if !is_applied || !self.version.supports(Feature::Operators) {
             return;
         }
         if !update.advertisement.is_draining {

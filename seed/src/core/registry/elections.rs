@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::base::limits::ELECTIONS_MAX;
 use coterie_common::{
-    Campaign, CampaignUpdate, Epoch, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
+    Campaign, CampaignUpdate, Epoch, Feature, Leaders, MemberId, RejectReason, Rejection, Timestamp, Version,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +117,7 @@ impl Elections {
         has_failed: impl Fn(&Campaign) -> bool,
     ) {
         self.queues.retain(|name, queue| {
-            if version >= Version::SIXTH
+            if version.supports(Feature::FailedWork)
                 && !queue.iter().any(|it| is_kept(name, it))
                 && queue.iter().any(&has_failed)
             {
@@ -130,7 +130,7 @@ impl Elections {
                 self.changed.entry(name.clone()).or_insert(Some(former));
                 if let Some(next) = queue.first_mut()
                     && next.token <= former.token
-                    && version >= Version::SIXTH
+                    && version.supports(Feature::RisingTokens)
                 {
                     next.token = index;
                 }

@@ -6,7 +6,7 @@
 use coterie_common::base::limits::CAPACITY_WARNING_PERCENT;
 use coterie_common::state::record::cluster_too_old;
 use coterie_common::wire::message::{Answer, Capacity, CloseReason, ForwardedRequest, SessionMessage};
-use coterie_common::{EventLine, RejectReason, Rejection, Version};
+use coterie_common::{EventLine, Feature, RejectReason, Rejection};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
@@ -46,8 +46,12 @@ impl Seed {
 
     /// Checks the cluster version, and the members that have a session here. The operator's command checks all members.
     fn check_large_views(&self) -> Result<(), Rejection> {
-        if self.registry.version() < Version::FIFTH {
-            return Err(cluster_too_old("large views", Version::FIFTH, self.registry.version()));
+        if !self.registry.version().supports(Feature::LargeViews) {
+            return Err(cluster_too_old(
+                "large views",
+                Feature::LargeViews.version(),
+                self.registry.version(),
+            ));
         }
         let member_on = |id| self.registry.member(self.sessions.member_on(id)?);
         self.sessions.without_large_views().find_map(member_on).map_or(Ok(()), |member| {

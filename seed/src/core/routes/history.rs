@@ -2,7 +2,7 @@
 
 use coterie_common::history::{Actor, HistoryMessage, HistoryQuery};
 use coterie_common::wire::message::{CloseReason, MeshMessage, SeedId, SessionMessage};
-use coterie_common::{Version, Wire};
+use coterie_common::{Feature, Wire};
 
 use super::queries::CATCHING_UP;
 use crate::core::Seed;
@@ -16,7 +16,7 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         let mut part = self.registry.history(query);
-        if self.sessions.version(id) >= Version::SEVENTH {
+        if self.sessions.version(id).supports(Feature::Notes) {
             self.registry.attribute_to_outages(&mut part);
         }
         part.events.retain(|(_, event)| event.version() <= self.sessions.version(id));
@@ -41,7 +41,7 @@ impl Seed {
 
     /// Keeps the origin of a request. Below version 6, the log cannot record it.
     pub(super) fn handle_actor(&mut self, request: RequestId, actor: Actor) {
-        if self.registry.version() >= Version::SIXTH {
+        if self.registry.version().supports(Feature::History) {
             self.cx.actors.insert(request, actor);
         }
     }
@@ -51,7 +51,7 @@ impl Seed {
         let me = self.leadership.me();
         if let Some(actor) = self.cx.actors.get(RequestId { seed: me, number }).cloned()
             && leader != me
-            && self.leadership.versions_of(&self.cx, leader).max >= Version::SIXTH
+            && self.leadership.versions_of(&self.cx, leader).max.supports(Feature::History)
         {
             self.cx.send_to_seed(leader, MeshMessage::Actor { number, actor: Box::new(actor) });
         }

@@ -19,13 +19,12 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
 use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
-use coterie_common::{Address, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Version, Wire};
+use coterie_common::{Address, Feature, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
 
 use crate::core::Counter;
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::leader::Suspicion;
-use crate::core::sessions::JSON_EXTENSION;
 use crate::core::voter::Permission;
 
 /// The number of ping intervals without a renewal after which the leader suspects a member with a lease. It starts
@@ -122,7 +121,9 @@ impl Seed {
     fn can_grant_to(&self, member: &Member) -> bool {
         match member.wire {
             Wire::Native => true,
-            Wire::Json => member.life != RunId::NONE && self.registry.version() >= JSON_EXTENSION,
+            Wire::Json => {
+                member.life != RunId::NONE && self.registry.version().supports(Feature::JsonExtension)
+            }
         }
     }
 
@@ -174,8 +175,8 @@ impl Seed {
         if from == self.leadership.me() {
             return self.voter.allow_grant(self.cx.now, member, number, term);
         }
-        let may_have_lapsed =
-            self.registry.version() >= Version::FIFTH && self.registry.campaign_sequence(member).is_some();
+        let may_have_lapsed = self.registry.version().supports(Feature::Lapses)
+            && self.registry.campaign_sequence(member).is_some();
         let answer = if may_have_lapsed {
             MeshMessage::NoVotePendingAfter { member, number, term, index: self.registry.leaders_epoch().0 }
         } else {

@@ -8,7 +8,7 @@ use coterie_common::wire::message::{
     MeshMessage, MonitorMessage, Outages, Problem, ProblemList, ProblemMessage, SeedId, SeedReport,
     SessionMessage,
 };
-use coterie_common::{Catalog, Version};
+use coterie_common::{Catalog, Feature};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
@@ -90,8 +90,12 @@ impl Seed {
         let is_monitoring = |seed: &SeedId| {
             *seed != self.id()
                 && self.leadership.is_available(self.cx.now, &self.registry, *seed)
-                && self.leadership.versions_of(&self.cx, *seed).max.min(self.cx.config.max_version)
-                    >= Version::SEVENTH
+                && self
+                    .leadership
+                    .versions_of(&self.cx, *seed)
+                    .max
+                    .min(self.cx.config.max_version)
+                    .supports(Feature::Problems)
         };
         self.registry.seeds().keys().copied().filter(is_monitoring).collect()
     }

@@ -11,7 +11,7 @@ use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, MemberId, Version};
+use coterie_common::{Address, Epoch, Feature, MemberId};
 
 use super::rejoin_period;
 use crate::core::Counter;
@@ -220,7 +220,7 @@ impl Seed {
     pub(super) fn handle_status_request(&mut self, id: SessionId) {
         self.sessions.send_cluster_version(&mut self.cx, &self.registry, id);
         let outages = self.outages();
-        if outages != Outages::default() && self.sessions.version(id) >= Version::FIFTH {
+        if outages != Outages::default() && self.sessions.version(id).supports(Feature::Outages) {
             self.sessions.send(&mut self.cx, id, SessionMessage::Outages(outages));
         }
         self.send_failures(id);

@@ -21,7 +21,7 @@ use coterie_common::wire::message::{
     Cause, DeathReport, MarkCount, MeshMessage, Reachability, ReachabilityProposal, SessionMessage,
     SilenceMessage, Subject, Vote, VoteReply,
 };
-use coterie_common::{Epoch, EventLine, MemberId, Rejection, Version};
+use coterie_common::{Epoch, EventLine, Feature, MemberId, Rejection};
 
 use crate::core::effect::SessionId;
 use crate::core::entry::{Applied, ReachabilityRecord};
@@ -35,7 +35,7 @@ impl Seed {
     pub(super) fn vote_for_mark(&self, death: &VoteReply) -> Option<VoteReply> {
         let Subject::Death(member) = death.vote.subject else { return None };
         let is_needed = death.vote.finding.is_dead() == Some(true)
-            && self.registry.version() >= Version::SIXTH
+            && self.registry.version().supports(Feature::Marks)
             && (self.can_hold_lease(member) || self.has_pause_tolerance(member))
             && !self.registry.marks().is_unreachable(member);
         is_needed.then(|| {
@@ -69,7 +69,7 @@ impl Seed {
         for to in self.registry.voters() {
             if to == self.leadership.me() {
                 self.voter.handle_reachability_proposal(&mut self.cx, &self.registry, to, proposal);
-            } else if self.leadership.versions_of(&self.cx, to).max >= Version::SIXTH {
+            } else if self.leadership.versions_of(&self.cx, to).max.supports(Feature::Marks) {
                 self.cx.send_to_seed(to, MeshMessage::ReachabilityProposal(proposal));
             }
         }
@@ -120,7 +120,7 @@ impl Seed {
             || report.suspected.is_some_and(|at| report.timestamp.since(at) > SESSION_SILENCE_MAX.get());
         report.cause == Cause::ConnectionLost
             && was_silent
-            && self.sessions.version(id) < Version::SEVENTH
+            && !self.sessions.version(id).supports(Feature::PauseTolerance)
             && self.has_pause_tolerance(report.dead)
     }
 
@@ -142,7 +142,9 @@ impl Seed {
         }
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => self.handle_member_returned(member),
-            Some(leader) if self.leadership.versions_of(&self.cx, leader).max >= Version::SEVENTH => {
+            Some(leader)
+                if self.leadership.versions_of(&self.cx, leader).max.supports(Feature::PauseTolerance) =>
+            {
                 self.cx.send_to_seed(leader, MeshMessage::MemberReturned(member));
             }
             // The next leader probes every marked member.
@@ -193,7 +195,7 @@ impl Seed {
     }
 
     fn send_mark_count(&mut self, id: SessionId, members: usize, includes_receiver: bool) {
-        if members > 0 && self.sessions.version(id) >= Version::SEVENTH {
+        if members > 0 && self.sessions.version(id).supports(Feature::MarkCounts) {
             let count = MarkCount {
                 epoch: self.registry.epoch(),
                 members: members as u64,

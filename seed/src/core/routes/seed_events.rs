@@ -1,7 +1,7 @@
 //! Routes that add the seeds' own observations to the log as notes: their outages, their changes of leader, stopped
 //! leases, and the named tokens that clients present. Like any request, a note waits 10 s for a leader.
 
-use coterie_common::Version;
+use coterie_common::Feature;
 use coterie_common::health::problems::kinds;
 use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{
@@ -18,14 +18,14 @@ use crate::core::request::RequestId;
 impl Seed {
     pub(super) fn submit_note(&mut self, note: Note) {
         let version = if let Note::Upgrade(target, _) = note { target } else { self.registry.version() };
-        if version >= Version::SEVENTH {
+        if version.supports(Feature::Notes) {
             self.forward(ForwardedRequest::Note(Box::new(note)), Caller::Seed);
         }
     }
 
     /// Proposes a note as the leader. The sender repeats one that arrives before the upgrade.
     pub(super) fn open_note(&mut self, note: Box<Note>, request: RequestId) {
-        if self.registry.version() >= Version::SEVENTH {
+        if self.registry.version().supports(Feature::Notes) {
             self.leader.seed_changes.propose(&mut self.cx, Body::Note(note), request);
         }
     }

@@ -7,7 +7,7 @@ use coterie_common::state::record::cluster_too_old;
 use coterie_common::wire::message::{
     MeshMessage, Renewal, RenewalBallotMessage, RenewalMessage, RenewalVotes, SeedId, SessionMessage,
 };
-use coterie_common::{EventLine, MemberId, RejectReason, Rejection, Version};
+use coterie_common::{EventLine, Feature, MemberId, RejectReason, Rejection};
 
 use crate::core::effect::SessionId;
 use crate::core::entry::{Applied, Body};
@@ -31,13 +31,17 @@ impl Seed {
         }
         let version = self.registry.version();
         // An older leader could not decode an operator's token.
-        if version >= Version::SIXTH && renewal.token.operator().is_none() {
+        if version.supports(Feature::TokenRenewals) && renewal.token.operator().is_none() {
             if let Some(leader) = self.leadership.leader() {
                 self.send_renewal_message(leader, RenewalBallotMessage::Request(renewal));
             }
         } else if self.is_ready() {
             let checked = self.registry.check_renewal(&renewal, Some(self.cx.system_time()));
-            let result = checked.and(Err(cluster_too_old("token renewals", Version::SIXTH, version)));
+            let result = checked.and(Err(cluster_too_old(
+                "token renewals",
+                Feature::TokenRenewals.version(),
+                version,
+            )));
             self.answer_renewal(renewal.member, renewal.sequence, &result);
         }
     }
@@ -67,7 +71,7 @@ impl Seed {
 
     /// Answers, proposes or opens a ballot on a renewal that the seed `via` has passed to this one as the leader.
     fn open_renewal(&mut self, via: SeedId, renewal: Box<Renewal>) {
-        if !self.leadership.leads() || self.registry.version() < Version::SIXTH {
+        if !self.leadership.leads() || !self.registry.version().supports(Feature::TokenRenewals) {
             return;
         }
         let Renewal { member, sequence, .. } = *renewal;
@@ -116,7 +120,7 @@ impl Seed {
 
     fn answer_renewal(&mut self, member: MemberId, sequence: u64, result: &Result<(), Rejection>) {
         for id in self.sessions.of(member) {
-            if self.sessions.version(id) >= Version::SIXTH {
+            if self.sessions.version(id).supports(Feature::TokenRenewals) {
                 let answer = RenewalMessage::Answer { sequence, result: result.clone() };
                 self.sessions.send(&mut self.cx, id, SessionMessage::Renewal(answer));
             }
@@ -126,7 +130,7 @@ impl Seed {
     fn send_renewal_message(&mut self, to: SeedId, message: RenewalBallotMessage) {
         if to == self.leadership.me() {
             self.handle_renewal_ballot_message(to, message);
-        } else if self.leadership.versions_of(&self.cx, to).max >= Version::SIXTH {
+        } else if self.leadership.versions_of(&self.cx, to).max.supports(Feature::TokenRenewals) {
             self.cx.send_to_seed(to, MeshMessage::Renewal(message));
         }
     }

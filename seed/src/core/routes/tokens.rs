@@ -2,8 +2,8 @@
 
 use coterie_common::wire::message::{CloseReason, Joiner, RenewalMessage, SessionMessage};
 use coterie_common::{
-    CampaignUpdate, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token, TokenRenewals,
-    TokenSummary, Version,
+    CampaignUpdate, Feature, MemberId, RejectReason, Rejection, ServiceUpdate, Timestamp, Token,
+    TokenRenewals, TokenSummary,
 };
 
 use crate::core::Seed;
@@ -26,7 +26,7 @@ impl Seed {
     /// Sends a member its scope, before its admission.
     pub(super) fn announce_scope(&mut self, id: SessionId, member: MemberId) {
         if let Some(scope) = self.registry.scope_of(member).cloned()
-            && self.sessions.version(id) >= Version::FIFTH
+            && self.sessions.version(id).supports(Feature::RestrictedTokens)
         {
             self.sessions.send(&mut self.cx, id, SessionMessage::Scope(scope));
         }
@@ -43,7 +43,9 @@ impl Seed {
         let refused = self.registry.refused_campaigns(update);
         match refused.first() {
             None => {}
-            Some((_, first)) if self.sessions.version(id) < Version::FIFTH => return Err(first.clone()),
+            Some((_, first)) if !self.sessions.version(id).supports(Feature::RestrictedTokens) => {
+                return Err(first.clone());
+            }
             Some(_) => {
                 let message = SessionMessage::CampaignsRefused { sequence: update.sequence, refused };
                 self.sessions.send(&mut self.cx, id, message);
@@ -57,7 +59,7 @@ impl Seed {
         let (sequence, refused) = (update.sequence, self.registry.refused_services(update));
         let message = match refused.first() {
             None => return,
-            Some((_, first)) if self.sessions.version(id) < Version::FIFTH => {
+            Some((_, first)) if !self.sessions.version(id).supports(Feature::RestrictedTokens) => {
                 SessionMessage::ServicesRejected { sequence, rejection: first.clone() }
             }
             Some(_) => SessionMessage::ServicesRefused { sequence, refused },
@@ -81,7 +83,7 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         let mut tokens = self.tokens();
-        if self.sessions.version(id) < Version::SEVENTH {
+        if !self.sessions.version(id).supports(Feature::Operators) {
             // An older client cannot decode an operator's rights, so it gets only the ID.
             for token in &mut tokens {
                 if token.restriction.take_if(|it| it.operator().is_some()).is_some() {
@@ -92,7 +94,7 @@ impl Seed {
         for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
             let renewed = part.iter().filter(|token| token.renewals != TokenRenewals::default());
             let renewals: Vec<_> = renewed.map(|token| (token.id, token.renewals.clone())).collect();
-            if !renewals.is_empty() && self.sessions.version(id) >= Version::SIXTH {
+            if !renewals.is_empty() && self.sessions.version(id).supports(Feature::TokenRenewals) {
                 self.sessions.send(
                     &mut self.cx,
                     id,

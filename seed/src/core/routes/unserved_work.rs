@@ -1,6 +1,6 @@
 //! Routes that list the services, elections and shards that nobody serves, where only a seed can see it.
 
-use coterie_common::Version;
+use coterie_common::Feature;
 use coterie_common::wire::message::{Failures, Outages, SessionMessage};
 
 use crate::core::Seed;
@@ -36,7 +36,7 @@ impl Seed {
     /// Sends the failures to a session that supports them, if there are any.
     pub(super) fn send_failures(&mut self, id: SessionId) {
         let failures = self.failures();
-        if failures != Failures::default() && self.sessions.version(id) >= Version::SIXTH {
+        if failures != Failures::default() && self.sessions.version(id).supports(Feature::FailedWork) {
             self.sessions.send(&mut self.cx, id, SessionMessage::Failures(Box::new(failures)));
         }
     }

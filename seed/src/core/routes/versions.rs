@@ -4,21 +4,22 @@
 //! decode the request. Members never block an upgrade, because each session negotiates its own version.
 
 use coterie_common::wire::message::{Answer, CloseReason, ForwardedRequest, Note, SessionMessage};
-use coterie_common::{Build, EventLine, RejectReason, Rejection, Version, VersionRange, Wire};
+use coterie_common::{Build, EventLine, Feature, RejectReason, Rejection, Version, VersionRange, Wire};
 
 use crate::core::Seed;
 use crate::core::effect::SessionId;
 use crate::core::entry::Body;
 use crate::core::forwarding::Caller;
 use crate::core::request::RequestId;
-use crate::core::sessions::JSON_EXTENSION;
 
 impl Seed {
     /// Handles a client's statement of its versions. Closes the session if the two ends share no version.
     ///
     /// A JSON client announces the extension this way. If either end lacks it, the session stays basic.
     pub(super) fn handle_versions(&mut self, id: SessionId, wire: Wire, build: Build) {
-        if wire == Wire::Json && self.cx.config.max_version.min(build.versions.max) < JSON_EXTENSION {
+        if wire == Wire::Json
+            && !self.cx.config.max_version.min(build.versions.max).supports(Feature::JsonExtension)
+        {
             return;
         }
         match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
@@ -36,7 +37,8 @@ impl Seed {
         } else if let Err(rejection) = self.leadership.check_upgrade(&self.cx, &self.registry, target) {
             Err(rejection)
         } else {
-            if let Some(actor) = self.sessions.actor(id).filter(|_| self.registry.version() < Version::SIXTH)
+            if let Some(actor) =
+                self.sessions.actor(id).filter(|_| !self.registry.version().supports(Feature::History))
             {
                 self.submit_note(Note::Upgrade(target, actor.clone()));
             }

@@ -47,7 +47,6 @@ use recent_changes::RecentChanges;
 use recent_instances::RecentInstances;
 use rosters::RosterCache;
 use schedule::Schedule;
-pub(crate) use session::JSON_EXTENSION;
 use session::Session;
 use silence::{Silence, silence_max};
 use slices::Slices;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Event, Instant, MemberId, Message, RunId, Version, Wire};
+use coterie_common::{Address, Change, Epoch, Event, Feature, Instant, MemberId, Message, RunId, Wire};
 
 use super::recent_changes::RecentChanges;
 use super::recent_instances::RecentInstances;
@@ -248,7 +248,8 @@ impl Sessions {
         // A JSON client names itself in its request. A native peer is identified by its session.
         let is_peer_list = session.wire == Wire::Json;
         let requester = requester.or(session.member.map(|member| member.address));
-        let compares_catalog = !is_peer_list && session.member.is_some() && session.version >= Version::FIFTH;
+        let compares_catalog =
+            !is_peer_list && session.member.is_some() && session.version.supports(Feature::Instances);
         self.push_to(cx, registry, presence, &[id]);
         let mut roster = self.rosters.get(cx, registry, presence, is_peer_list);
         if requester.is_some_and(|requester| registry.at(requester).is_some()) {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coterie_common::base::limits::{RELAY_BYTES_MAX, RELAY_TIME_MAX, RELAYS_MAX};
 use coterie_common::wire::message::{CloseReason, Relay, SessionMessage};
-use coterie_common::{Address, Instant, Version, Wire};
+use coterie_common::{Address, Feature, Instant, Wire};
 
 use super::Sessions;
 use super::silence::silence_max;
@@ -98,7 +98,7 @@ impl Sessions {
         };
         self.relays.next_session = session.0.wrapping_add(1);
         let (content, via) = (broadcast.content.clone(), broadcast.via.clone());
-        if self.version(session) < Version::SIXTH {
+        if !self.version(session).supports(Feature::BroadcastRepair) {
             self.send(cx, session, SessionMessage::Broadcast { content, via });
             self.send(cx, broadcast.observer, SessionMessage::BroadcastResult(Ok(peer)));
             return true;
@@ -124,7 +124,7 @@ impl Sessions {
             let member = registry.member(session.member?)?;
             let is_unresponsive = session.is_quiet(cx.now, silence)
                 || session.relayed_at.is_some_and(|at| cx.now.since(at) >= ANSWER_OVERDUE_AFTER);
-            let rank = (is_unresponsive, session.version < Version::SIXTH);
+            let rank = (is_unresponsive, !session.version.supports(Feature::BroadcastRepair));
             (session.wire == Wire::Native && !excluded.contains(id))
                 .then_some((rank, (*id, member.id.address)))
         });

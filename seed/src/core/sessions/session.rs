@@ -6,13 +6,9 @@ use std::time::Duration;
 use coterie_common::history::Actor;
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::{ClusterId, ViewDigest};
-use coterie_common::{Build, Epoch, Instant, LocalHealth, MemberId, Version, Wire};
+use coterie_common::{Build, Epoch, Feature, Instant, LocalHealth, MemberId, Version, Wire};
 
 use super::rate::RateLimiter;
-
-/// The first version that has the extension of the JSON protocol. Every seed of a cluster at this version honours its
-/// grants to JSON members.
-pub(crate) const JSON_EXTENSION: Version = Version::FOURTH;
 
 /// A connection from a peer or an observer.
 #[derive(Clone, Debug)]
@@ -136,12 +132,12 @@ impl Session {
     /// Returns whether the other end uses the JSON protocol without its extension. Such a client understands only
     /// member lists and deaths.
     pub(super) fn is_basic(&self) -> bool {
-        self.wire == Wire::Json && self.version < JSON_EXTENSION
+        self.wire == Wire::Json && !self.version.supports(Feature::JsonExtension)
     }
 
     /// Returns whether the other end is a member that accepts `CompactChanges`.
     pub(super) fn accepts_compact_changes(&self) -> bool {
-        self.wire == Wire::Native && self.member.is_some() && self.version >= Version::FIFTH
+        self.wire == Wire::Native && self.member.is_some() && self.version.supports(Feature::CompactPushes)
     }
 
     /// Returns whether a member at the other end pings when it is idle, so that silence ends the session.

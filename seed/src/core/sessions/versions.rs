@@ -2,7 +2,7 @@
 
 use coterie_common::history::Actor;
 use coterie_common::wire::message::{MemberReport, SessionMessage, ViewDigest};
-use coterie_common::{Build, Message, Version, Wire};
+use coterie_common::{Build, Feature, Message, Version, Wire};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -17,9 +17,9 @@ impl Sessions {
 
     /// Returns whether the client on a session can receive large views. A JSON client gets parts or a sample.
     pub(crate) fn supports_large_views(&self, id: SessionId) -> bool {
-        self.all
-            .get(&id)
-            .is_some_and(|session| session.wire == Wire::Json || session.version >= Version::FIFTH)
+        self.all.get(&id).is_some_and(|session| {
+            session.wire == Wire::Json || session.version.supports(Feature::LargeViews)
+        })
     }
 
     /// Returns the sessions whose clients cannot receive large views.

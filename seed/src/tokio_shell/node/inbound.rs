@@ -5,7 +5,7 @@ use coterie_common::base::clock::wall;
 use coterie_common::net::limiter::{Limit, host_of};
 use coterie_common::net::{ConnectionEvent, Failure, Stream};
 use coterie_common::wire::message::{CloseReason, MeshMessage, OperatorMessage, SessionMessage};
-use coterie_common::{Message, Version, Wire};
+use coterie_common::{Feature, Message, Wire};
 
 use super::Node;
 use super::access::{Access, Verdict};
@@ -277,7 +277,7 @@ impl Node {
             && let Some(build) = connection.build.take()
         {
             let version = build.versions.max.min(self.options.max_version);
-            connection.accepts_compression = wire == Wire::Native && version >= Version::SEVENTH;
+            connection.accepts_compression = wire == Wire::Native && version.supports(Feature::Compression);
             self.step(Input::Session { session: SessionId(id), wire, message: Message::Versions(build) });
         }
         let Some(connection) = self.connections.get_mut(id) else { return };

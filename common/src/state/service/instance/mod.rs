@@ -14,7 +14,7 @@ use crate::base::limits::{
     INSTANCE_ID_BYTES_MAX, INSTANCES_PER_MEMBER_MAX,
 };
 use crate::base::short_line::{is_short_line, short_line};
-use crate::{Epoch, EventLine, MemberId, Version};
+use crate::{Epoch, EventLine, Feature, MemberId, Version};
 
 mod encoding;
 
@@ -170,7 +170,11 @@ impl ServiceInstance {
     #[doc(hidden)]
     pub fn version(&self) -> Version {
         let is_basic = !self.has_extension() && !self.service.contains(['_', '.']);
-        if is_basic && self.size() <= INSTANCE_BYTES_MAX { Version::FIFTH } else { Version::SIXTH }
+        if is_basic && self.size() <= INSTANCE_BYTES_MAX {
+            Feature::Instances.version()
+        } else {
+            Feature::ConsulFields.version()
+        }
     }
 
     /// Returns whether the instance has a field that a node below version 6 cannot decode.

@@ -7,7 +7,7 @@
 
 use coterie_common::base::limits::{ALL_TAGS_BYTES_MAX, MEMBERS_MAX, TAG_ALLOWANCE_BYTES, TAG_POOL_BYTES};
 use coterie_common::wire::message::{Capacity, ResourceUse};
-use coterie_common::{Address, Member, RejectReason, Rejection, Tags, Version, tag_bytes};
+use coterie_common::{Address, Feature, Member, RejectReason, Rejection, Tags, tag_bytes};
 
 use super::Registry;
 use super::instances::Usage;
@@ -75,7 +75,7 @@ impl Registry {
         if self.has_large_views {
             Limits::LARGE
         } else {
-            Limits { can_be_raised: self.version >= Version::FIFTH, ..Limits::STANDARD }
+            Limits { can_be_raised: self.version.supports(Feature::LargeViews), ..Limits::STANDARD }
         }
     }
 
@@ -88,7 +88,11 @@ impl Registry {
     /// Returns the name, the use and the limit of each resource. Below version 5, all tags count as the pool.
     pub(crate) fn resources(&self) -> [(&'static str, usize, usize); 5] {
         let (limits, registered) = (self.limits(), self.records.instances());
-        let pooled = if self.version < Version::FIFTH { self.tag_bytes } else { self.view_size.pooled };
+        let pooled = if !self.version.supports(Feature::TagAllowances) {
+            self.tag_bytes
+        } else {
+            self.view_size.pooled
+        };
         [
             ("members", self.members.len(), MEMBERS_MAX),
             ("view_bytes", self.view_size.encoded, limits.view_bytes),
@@ -115,7 +119,8 @@ impl Registry {
 
     /// Checks that additional bytes of tags fit within the limit of the versions below 5. Later versions always pass.
     pub fn check_all_tags(&self, additional: usize) -> Result<(), Rejection> {
-        if self.version < Version::FIFTH && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX {
+        if !self.version.supports(Feature::TagAllowances) && self.tag_bytes + additional > ALL_TAGS_BYTES_MAX
+        {
             Err(Rejection::new(
                 RejectReason::Limit,
                 format!("the tags of all members would exceed the limit of {ALL_TAGS_BYTES_MAX} bytes"),
@@ -127,7 +132,7 @@ impl Registry {
 
     /// Checks that a member at `address` with `tags` fits, in place of any member there. Versions below 5 always pass.
     pub fn check_view_size(&self, address: Address, tags: &Tags) -> Result<(), Rejection> {
-        if self.version < Version::FIFTH {
+        if !self.version.supports(Feature::TagAllowances) {
             return Ok(());
         }
         let old = ViewSize::total(self.at(address).into_iter());

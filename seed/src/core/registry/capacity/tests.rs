@@ -16,7 +16,7 @@ use coterie_common::wire::message::{
 };
 use coterie_common::{
     Advertisement, Certainty, Ended, Ending, Epoch, Finding, Incarnation, MemberId, MemberInstances, Message,
-    RunId, SecretKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Wire,
+    RunId, SecretKey, Service, ServiceInstance, ServiceUpdate, Timestamp, Version, Wire,
 };
 
 use super::*;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use coterie_common::base::limits::{ADDRESS_BAR_TIME, ADMISSIONS_KEPT, BARS_KEPT};
-use coterie_common::{Address, Timestamp, TokenId, Version};
+use coterie_common::{Address, Feature, Timestamp, TokenId, Version};
 use serde::{Deserialize, Serialize};
 
 use super::admissions::Admissions;
@@ -41,7 +41,7 @@ impl Bars {
     /// Drops the withdrawals that have no recorded admission. From the seventh `version` on, it drops them only beyond
     /// the limit, in the order of expiry.
     pub(crate) fn prune(&mut self, admissions: &Admissions, version: Version) {
-        let kept = if version >= Version::SEVENTH { ADMISSIONS_KEPT } else { 0 };
+        let kept = if version.supports(Feature::WithdrawnTokens) { ADMISSIONS_KEPT } else { 0 };
         let excess = self.withdrawn.len().saturating_sub(kept);
         let unrecorded =
             self.withdrawn.extract_if(.., |(token, address)| !admissions.has_admitted(*token, *address));

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{Credentials, Joiner};
 use coterie_common::{
-    Address, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals, TokenSummary,
-    Version,
+    Address, Feature, PublicKey, RejectReason, Rejection, Timestamp, Token, TokenId, TokenRenewals,
+    TokenSummary,
 };
 
 use super::Registry;
@@ -43,10 +43,10 @@ impl Registry {
         }
         self.admissions.check_valid(&self.seeds, token, now)?;
         // An earlier version records every address, so churn would evict the records of revoked tokens.
-        if token.is_reusable() && self.version() < Version::FOURTH {
+        if token.is_reusable() && !self.version().supports(Feature::ReusableTokens) {
             return reject(format!(
                 "a reusable token needs cluster version {}, but the cluster is at version {}; run `coterie upgrade`",
-                Version::FOURTH,
+                Feature::ReusableTokens.version(),
                 self.version()
             ));
         }
@@ -163,7 +163,7 @@ impl Registry {
             return self.renewed_tokens.check_unchanged(token);
         }
         // The seeds may have voted before the revocation.
-        if self.version() >= Version::SEVENTH
+        if self.version().supports(Feature::WithdrawnTokens)
             && self.bars.is_withdrawn(id, address)
             && !self.admissions.has_admitted(id, address)
         {
@@ -175,14 +175,16 @@ impl Registry {
     /// Records that `token` has admitted the member at `address`.
     pub(super) fn record_admission(&mut self, token: &Token, address: Address) {
         let was_admitted = self.readmits(token.id(), address);
-        if token.is_reusable() && self.version() >= Version::FOURTH {
+        if token.is_reusable() && self.version().supports(Feature::ReusableTokens) {
             self.reusable_tokens.add(token.id(), address);
         } else {
             self.admissions.add(token, address);
         }
         // Under `--admit open`, no seed has verified an unrestricted token, and it may name any key.
         let names_seed_key = self.seeds.values().any(|record| record.key == Some(token.seed));
-        if self.version() >= Version::FIFTH && (names_seed_key || was_admitted || token.scope().is_some()) {
+        if self.version().supports(Feature::RestrictedTokens)
+            && (names_seed_key || was_admitted || token.scope().is_some())
+        {
             let holdings = self.holdings_at(address).unwrap_or_default();
             self.known_tokens.add_member(token, address, &holdings);
         }
@@ -202,8 +204,10 @@ impl Registry {
     pub(super) fn revoke_tokens_of(&mut self, address: Address) {
         let host_range = Address::new(address.ip(), 0)..=Address::new(address.ip(), u16::MAX);
         let members = self.members.range(host_range).map(|(address, _)| *address).collect();
-        if let Some(token) =
-            self.renewed_tokens.token_at(address).filter(|_| self.version() >= Version::SEVENTH)
+        if let Some(token) = self
+            .renewed_tokens
+            .token_at(address)
+            .filter(|_| self.version().supports(Feature::WithdrawnTokens))
         {
             self.bars.withdraw(token, address);
             self.bars.prune(&self.admissions, self.version());

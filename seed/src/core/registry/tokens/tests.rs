@@ -6,6 +6,8 @@ use coterie_common::state::shard_group::Candidacy;
 use coterie_common::wire::codec::to_bytes;
 use coterie_common::wire::message::{OwnAction, Revoked, SeedId};
 
+use coterie_common::Version;
+
 use super::*;
 use crate::core::entry::{Applied, Body};
 use crate::core::registry::test_cluster::{Cluster, address};

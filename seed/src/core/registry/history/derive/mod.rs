@@ -8,7 +8,7 @@ use coterie_common::history::{
     Actor, Claims, ClusterEvent, EventCause, EventKind, HistoryEvent, MemberEvent, Moment, UpdateKind,
 };
 use coterie_common::wire::message::{Note, OwnAction, OwnRequest, SeedId};
-use coterie_common::{Epoch, Event, Incarnation, MemberId, Restriction, Timestamp, Version};
+use coterie_common::{Epoch, Event, Feature, Incarnation, MemberId, Restriction, Timestamp, Version};
 
 use super::History;
 use crate::core::entry::{Applied, Body, Entry, Outcome};
@@ -75,7 +75,7 @@ impl Registry {
     pub(in crate::core::registry) fn before_entry(&self, body: &Body) -> Before {
         let mut before =
             Before { version: self.version, had_large_views: self.has_large_views, ..Before::default() };
-        if self.version < Version::SIXTH {
+        if !self.version.supports(Feature::History) {
             return before;
         }
         let services = |member| MemberServices::of(self, member);
@@ -114,7 +114,7 @@ impl Registry {
         outcome: &Outcome,
     ) {
         let (leaders, shards) = (self.elections.take_changes(), self.records.take_shard_changes(index));
-        if self.version < Version::SIXTH {
+        if !self.version.supports(Feature::History) {
             return;
         }
         let (moment, body) = (Moment { epoch: Epoch(index), at: entry.at }, &entry.body);
@@ -147,7 +147,7 @@ impl Registry {
         for_each_member_event(body, outcome, |member, event| recorder.push_member(member, event, body));
         // A program's own changes of its tags have no claim.
         if let Some(OwnRequest { action: OwnAction::Update(update), claims, .. }) = request
-            && self.version >= Version::SEVENTH
+            && self.version.supports(Feature::Operators)
             && !claims.is_empty()
             && !outcome.changes.is_empty()
         {
@@ -199,7 +199,7 @@ impl Registry {
         event: ClusterEvent,
     ) {
         drop((self.elections.take_changes(), self.records.take_shard_changes(index)));
-        if self.version >= Version::SIXTH {
+        if self.version.supports(Feature::History) {
             let moment = Moment { epoch: Epoch(index), at: now };
             self.history.starts.get_or_insert(moment);
             self.history.next_actor = None;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coterie_common::{Timestamp, Version};
+use coterie_common::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::core::registry::record_store::EntryContext;
@@ -40,7 +40,10 @@ impl FailedNames {
     /// Forgets the old failures, and counts those of `entry`.
     pub(super) fn finish_entry(&mut self, entry: EntryContext<'_>) {
         self.names.retain(|it| entry.at.since(it.at) < REMEMBERED_FOR);
-        for hash in std::mem::take(&mut self.new).into_iter().filter(|_| entry.version >= Version::SEVENTH) {
+        for hash in std::mem::take(&mut self.new)
+            .into_iter()
+            .filter(|_| entry.version.supports(Feature::StablePlacement))
+        {
             let count = self.count(hash).saturating_add(1);
             self.names.retain(|it| it.hash != hash);
             self.names.push(FailedName { hash, count, at: entry.at });

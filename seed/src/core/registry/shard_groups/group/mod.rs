@@ -21,7 +21,7 @@ use coterie_common::state::shard_group::{
     Candidacy, CandidateId, CandidateSummary, Grant, GroupSummary, ShardChanges,
 };
 use coterie_common::wire::message::GroupFailures;
-use coterie_common::{Epoch, EventLine, MemberId, Timestamp, Version};
+use coterie_common::{Epoch, EventLine, Feature, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(in crate::core::registry) use declines::Declines;
@@ -209,7 +209,7 @@ impl Group {
             candidate.shed(0, |_| (), index, at);
             is_changed = true;
         }
-        is_changed |= if entry.version >= Version::SIXTH {
+        is_changed |= if entry.version.supports(Feature::FailedWork) {
             planner::plan(self, name, entry)
         } else {
             planner_v5::plan(self, index, at)

@@ -14,7 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use coterie_common::Version;
+use coterie_common::Feature;
 use coterie_common::state::rendezvous::ShardHash;
 use coterie_common::state::shard_group::CandidateId;
 
@@ -61,7 +61,7 @@ pub(super) fn plan(group: &mut Group, name: &str, entry: EntryContext<'_>) -> bo
     let (excluded, included): (Vec<_>, Vec<_>) = active.partition(|(id, _)| has_reachable && is_marked(id));
     let salt = ShardHash::of_group(name);
     let mut marked = BTreeMap::<u64, u32>::new();
-    for (_, candidate) in excluded.iter().filter(|_| entry.version >= Version::SEVENTH) {
+    for (_, candidate) in excluded.iter().filter(|_| entry.version.supports(Feature::StablePlacement)) {
         *marked.entry(candidate.hash).or_default() += 1;
     }
     let participants = included.into_iter().map(|(id, candidate)| {

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use coterie_common::state::record::{Record, RecordUpdate, Refusals, cluster_too_old};
 use coterie_common::wire::message::Joiner;
 use coterie_common::{
-    Address, Amounts, CampaignUpdate, Member, MemberId, Quota, RejectReason, Rejection, Scope, ServiceUpdate,
-    Tags, Version, tag_bytes,
+    Address, Amounts, CampaignUpdate, Feature, Member, MemberId, Quota, RejectReason, Rejection, Scope,
+    ServiceUpdate, Tags, tag_bytes,
 };
 
 use super::known_tokens::Bounds;
@@ -41,7 +41,7 @@ impl Registry {
         } else if !self.is_secure() {
             Err(Rejection::new(RejectReason::NotAllowed, "a scoped token needs a secure cluster"))
         } else if self.version < joiner.version() {
-            let is_wide = joiner.version() > Version::FIFTH;
+            let is_wide = joiner.version().supports(Feature::ConsulFields);
             let feature = if is_wide { "scopes with `_` or `.` in a service" } else { "scoped tokens" };
             Err(cluster_too_old(feature, joiner.version(), self.version))
         } else {

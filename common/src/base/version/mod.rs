@@ -9,23 +9,29 @@
 //! [`Version::FIRST`]. Pings, pongs, closes and that frame are the same in every version.
 //!
 //! To add a version, append variants and never change a released type. Return the new version from
-//! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too.
+//! [`Message::version`] for each new message. Every change to the rules of the registry needs a new version too. List
+//! each addition as a [`Feature`].
 //!
-//! The versions up to [`Version::SEVENTH`] are frozen. A new feature adds one variant to `SessionMessage`, which wraps an
-//! enum of the feature's messages. Each new struct ends with [`Extensions`], so that it can gain optional fields.
+//! The versions up to [`Version::SEVENTH`] are frozen, so new messages and entries go into version 8. A new feature adds
+//! one variant to `SessionMessage`, which wraps an enum of the feature's messages. Each new struct ends with
+//! [`Extensions`], so that it can gain optional fields.
 //!
 //! [`Extensions`]: crate::base::extensions::Extensions
 //! [`Message::Versions`]: crate::Message::Versions
 //! [`Message::version`]: crate::Message::version
 
+mod features;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use features::Feature;
+
 /// The maximum length of a release name, in bytes.
 pub const RELEASE_BYTES_MAX: usize = 64;
 
-/// A version of the protocol, the log and the store.
+/// A version of the protocol, the log and the store. [`Feature`] lists what each one adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Version(pub u8);
@@ -33,21 +39,17 @@ pub struct Version(pub u8);
 impl Version {
     /// The version of a node that states no range.
     pub const FIRST: Version = Version(1);
-    /// Adds leases that outlast a session, upgrades, backups and view digests.
+    /// The second version.
     pub const SECOND: Version = Version(2);
-    /// Adds leader elections.
+    /// The third version.
     pub const THIRD: Version = Version(3);
-    /// Adds services, reusable join tokens, and revocations that keep the member's token.
+    /// The highest version of release 0.1.1.
     pub const FOURTH: Version = Version(4);
-    /// Adds shard groups, instances, restricted tokens, allowances of tags, large views, compact pushes, and the entry
-    /// that ends the campaigns of a member without a lease.
+    /// The highest version of release 0.2.0.
     pub const FIFTH: Version = Version(5);
-    /// Gives each leader of an election a higher token than the last, whatever the members send. Adds the repair of
-    /// broadcasts, changes of single instances, unreachable members, failing candidates, renewed join tokens, Consul's
-    /// names and fields, and the history.
+    /// The highest version of release 0.3.0.
     pub const SIXTH: Version = Version(6);
-    /// Adds admissions that a peer fetches once, the comparison of the seeds' state, pause tolerances, operators' tokens,
-    /// the seeds' notes in the log, and compression.
+    /// The highest version of release 0.4.0.
     pub const SEVENTH: Version = Version(7);
     /// The highest version that this program supports.
     pub const LATEST: Version = Version::SEVENTH;
