@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coterie_common::net::startup::Startup;
 use coterie_common::net::tcp::Bound;
-use coterie_common::state::rejoin::REJOIN_WARNING;
+use coterie_common::state::pinned::REJOIN_WARNING;
 use coterie_common::{Change, Epoch, View};
 use coterie_peer::tokio_shell::{self as peer, PeerEvent};
 #[cfg(not(coterie_simulated))]

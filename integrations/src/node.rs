@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coterie_common::access::denials::Denial;
+use coterie_common::health::warnings::Warning;
 use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::wire::message::MemberChange;
 use coterie_common::{Address, Catalog, EventLine, KnownLeaders, Rejection, Token};
@@ -91,8 +92,8 @@ pub trait NodeApi: fmt::Debug + Send + Sync + 'static {
     /// Logs and counts a request that the access rules have refused.
     fn record_denial(&self, denial: Denial) -> NodeFuture<()>;
 
-    /// Sets the node's health warning about `subject`, or clears it if `reason` is `None`.
-    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;
+    /// Sets the node's health `warning`, or clears it if `detail` is `None`.
+    fn set_warning(&self, warning: Warning, detail: Option<String>) -> NodeFuture<()>;
 
     /// Returns the store of HTTP registrations, which only the `peer` program has.
     fn registrations(&self) -> Option<Registrations> {

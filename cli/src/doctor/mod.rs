@@ -13,7 +13,7 @@ use coterie_common::Timestamp;
 use coterie_common::base::clock::wall;
 use coterie_common::base::log_event::escape_controls;
 use coterie_common::health::problems::{Problem, ProblemList, Severity, Workload, kinds};
-use coterie_common::health::warnings::CERTIFICATE_WARNING;
+use coterie_common::health::warnings::Received;
 use coterie_common::health::wording::counted;
 use coterie_common::identity::seed_list::{parse_port, split_host_port};
 use coterie_common::net::icmp::Pinger;
@@ -264,8 +264,11 @@ fn check_seed_status(
     cluster: Option<ClusterId>,
 ) -> Vec<CheckResult> {
     let seed = &status.seed;
-    // The list of problems has the certificate. Scripts that were written before that warning must not fail for it.
-    let warnings = status.warnings.iter().filter(|(warning, _)| !warning.starts_with(CERTIFICATE_WARNING));
+    // The list of problems has the other warnings.
+    let warnings = status
+        .warnings
+        .iter()
+        .filter(|(warning, _)| Received::new(warning).kind.is_none_or(|kind| kind.fails_doctor));
     let warnings = warnings.map(|(warning, _)| {
         Err(format!("{seed} has a health warning: {warning}. See docs/reference/health.md"))
     });

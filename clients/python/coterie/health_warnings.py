@@ -1,4 +1,4 @@
-"""The lasting problems that a member reports to the seeds. The Rust twin is `common/src/health/warnings.rs`.
+"""The lasting problems that a member reports to the seeds. The Rust twin is `common/src/health/warnings`.
 
 Every reader of the cluster can see them, so a text holds no error message and no content of a file.
 """

@@ -2,6 +2,7 @@
 //! client follows that state.
 
 pub mod election;
+pub mod pinned;
 pub mod record;
 pub mod rejection;
 pub mod rejoin;

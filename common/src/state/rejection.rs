@@ -107,9 +107,9 @@ impl Rejection {
     }
 
     /// Returns the answer to a correct report about a member that has since returned. Its reason is one that older
-    /// reporters know. Newer ones recognise the detail, so that must not change.
+    /// reporters know. Newer ones recognise the detail.
     pub fn returned_from_pause() -> Self {
-        Rejection::new(RejectReason::Alive, "it has returned within its pause tolerance")
+        Rejection::new(RejectReason::Alive, super::pinned::RETURNED_FROM_PAUSE)
     }
 
     /// Returns the text for a user: the detail, or the reason if there is no detail.

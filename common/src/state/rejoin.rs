@@ -6,9 +6,6 @@
 use crate::base::limits::{REJOIN_QUIET_TIME, REJOIN_TIME, REJOIN_TIME_MAX};
 use crate::{Change, Event, Instant, Timeouts};
 
-/// The start of a seed's health warning during the period. Clients recognise the period by it, so it must not change.
-pub const REJOIN_WARNING: &str = "members are rejoining after a restore";
-
 /// The timer of a rejoin period. A node discards it while members cannot join, and starts a new one afterwards.
 #[derive(Clone, Copy, Debug)]
 pub struct RejoinPeriod {

@@ -102,11 +102,11 @@ impl ManagedFile {
         Ok(ManagedFile { path: path.into(), format: Format::Template(Box::new(template)), text: None })
     }
 
-    /// Returns the command-line option that configures the file, for use in warnings.
-    pub(crate) fn option(&self) -> String {
+    /// Returns the command-line option that configures the file, and the words that tell it from the option's other files.
+    pub(crate) fn option(&self) -> (&'static str, String) {
         match self.format {
-            Format::Hosts => "--hosts-file".to_owned(),
-            Format::Template(_) => format!("--template for {}", self.path.display()),
+            Format::Hosts => ("--hosts-file", String::new()),
+            Format::Template(_) => ("--template", format!("for {}", self.path.display())),
         }
     }
 

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::hooks::command::RunningHooks;
 use crate::hooks::death_checkpoint::Checkpoint;
-use crate::hooks::health::HookHealth;
+use crate::hooks::health::{Hook, HookHealth};
 use crate::http::deaths::{EndedJson, EvidenceJson, is_death};
 use crate::http::seed_client::{Consistency, SeedClient};
 use crate::known::KnownMembers;
@@ -64,7 +64,7 @@ impl DeathCommand {
         mut known: watch::Receiver<KnownMembers>,
         health: Arc<HookHealth>,
     ) {
-        let hook = format!("--on-death {}", self.command);
+        let hook = Hook::new("--on-death", &self.command);
         let mut seen = None;
         loop {
             let latest = known.borrow_and_update().clone();

@@ -3,17 +3,40 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use coterie_common::health::warnings::HOOK_FAILING;
 use tokio::sync::watch;
 
 use crate::Metric;
 use crate::hooks::command::RunningHooks;
 use crate::node::NodeApi;
 
+/// Identifies a hook, or one of its steps.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Hook {
+    /// The name in the node's own log. It may hold a secret.
+    pub(crate) name: String,
+    /// The option that configures the hook. Every reader may see it.
+    option: &'static str,
+}
+
+impl Hook {
+    /// Returns the hook that `option` configures with `argument`, such as a command. The argument may be empty.
+    pub(crate) fn new(option: &'static str, argument: &str) -> Self {
+        let name = if argument.is_empty() { option.to_owned() } else { format!("{option} {argument}") };
+        Hook { name, option }
+    }
+
+    /// Returns the step that reads this hook's template again.
+    pub(crate) fn reloading(self) -> Self {
+        Hook { name: format!("reloading {}", self.name), ..self }
+    }
+}
+
 /// The hooks that are failing, for the log, the metrics and the node's health warnings.
 #[derive(Debug, Default)]
 pub(crate) struct HookHealth {
-    /// The last error of each failing hook, by the option that configures the hook.
-    failing: watch::Sender<BTreeMap<String, String>>,
+    /// The last error of each failing hook.
+    failing: watch::Sender<BTreeMap<Hook, String>>,
     failures: AtomicU64,
     /// Runs the hooks' commands.
     pub(crate) commands: RunningHooks,
@@ -21,14 +44,14 @@ pub(crate) struct HookHealth {
 
 impl HookHealth {
     /// Records the result of one attempt. Logs an error unless it repeats the hook's previous one.
-    pub(crate) fn record(&self, hook: &str, result: &Result<(), String>) {
+    pub(crate) fn record(&self, hook: &Hook, result: &Result<(), String>) {
         self.failures.fetch_add(u64::from(result.is_err()), Ordering::Relaxed);
         self.failing.send_if_modified(|failing| match result {
             Ok(()) => failing.remove(hook).is_some(),
             Err(reason) if failing.get(hook) == Some(reason) => false,
             Err(reason) => {
-                tracing::warn!("{hook}: {reason}; retrying");
-                failing.insert(hook.to_owned(), reason.clone());
+                tracing::warn!("{}: {reason}; retrying", hook.name);
+                failing.insert(hook.clone(), reason.clone());
                 true
             }
         });
@@ -50,11 +73,12 @@ impl HookHealth {
     /// Keeps a health warning at `node` for each failing hook. Never returns.
     pub(crate) async fn warn(&self, node: &dyn NodeApi) {
         let mut failing = self.failing.subscribe();
-        let mut warned = BTreeMap::new();
+        let mut warned = BTreeMap::<Hook, String>::new();
         loop {
             let current = failing.borrow_and_update().clone();
             for hook in warned.keys().chain(current.keys()) {
-                node.set_warning(format!("{hook} is failing"), current.get(hook).cloned()).await;
+                let warning = HOOK_FAILING.about_private(&hook.name, hook.option);
+                node.set_warning(warning, current.get(hook).cloned()).await;
             }
             warned = current;
             // `self` holds the sender, so this cannot fail.

@@ -10,7 +10,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cursor::Cursor;
 use crate::files::managed_file::ManagedFile;
-use crate::hooks::health::HookHealth;
+use crate::hooks::health::{Hook, HookHealth};
 use crate::http::events::as_json;
 use crate::known::KnownMembers;
 
@@ -118,7 +118,7 @@ impl ViewHooks {
             polls.tick().await;
             for file in &mut self.files {
                 is_changed |= file.poll_disk();
-                health.record(&format!("reloading {}", file.option()), &file.check_template());
+                health.record(&hook_of(file).reloading(), &file.check_template());
             }
         }
     }
@@ -132,11 +132,16 @@ impl ViewHooks {
         }
         for file in &mut self.files {
             let result = file.update(view, catalog).map(|is_new| has_new_text |= is_new);
-            health.record(&file.option(), &result);
+            health.record(&hook_of(file), &result);
             is_written &= result.is_ok();
         }
         (is_written, has_new_text)
     }
+}
+
+fn hook_of(file: &ManagedFile) -> Hook {
+    let (option, argument) = file.option();
+    Hook::new(option, &argument)
 }
 
 /// Runs `command` after a file has got a new text, and retries it until it succeeds. One run covers all earlier writes.
@@ -146,7 +151,7 @@ async fn run_after_writes(
     health: &HookHealth,
 ) {
     let Some(command) = command else { return std::future::pending().await };
-    let hook = format!("--on-file-change {command}");
+    let hook = Hook::new("--on-file-change", &command);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut done = 0;
     loop {
@@ -174,7 +179,7 @@ async fn run_commands(
     health: &HookHealth,
 ) {
     let Some(command) = command else { return std::future::pending().await };
-    let hook = format!("--on-event {command}");
+    let hook = Hook::new("--on-event", &command);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut failures = 0;
     let mut done: Option<Position> = None;
@@ -190,7 +195,11 @@ async fn run_commands(
             if timeout(backoff.next_delay(), next_event(&mut written, Some(position))).await.is_err() {
                 continue;
             }
-            tracing::warn!("{hook}: skipping epoch {} after {failures} failures", position.cursor.epoch);
+            tracing::warn!(
+                "{}: skipping epoch {} after {failures} failures",
+                hook.name,
+                position.cursor.epoch
+            );
         }
         done = Some(position);
         failures = 0;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coterie_common::Timestamp;
 use coterie_common::base::clock::wall;
-use coterie_common::health::warnings::CERTIFICATE_WARNING;
+use coterie_common::health::warnings::CERTIFICATE_EXPIRING;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use yasna::models::{GeneralizedTime, UTCTime};
@@ -89,7 +89,7 @@ fn take_time(der: &mut &[u8]) -> Option<Timestamp> {
 pub(crate) async fn warn_of_expiry(mut certificate: watch::Receiver<Certificate>, node: Arc<dyn NodeApi>) {
     loop {
         let warning = certificate.borrow_and_update().validity.and_then(|it| it.warning(wall()));
-        node.set_warning(CERTIFICATE_WARNING.to_owned(), warning).await;
+        node.set_warning((&CERTIFICATE_EXPIRING).into(), warning).await;
         if let Ok(Err(_)) = timeout(CHECK_INTERVAL, certificate.changed()).await {
             return;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use coterie_common::net::check::check;
 use coterie_common::net::{Authenticator, Identity};
-use coterie_common::state::rejoin::REJOIN_WARNING;
+use coterie_common::state::pinned::REJOIN_WARNING;
 use coterie_common::wire::message::ClusterId;
 use coterie_common::{Catalog, Role, Version, View, Wire, majority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};

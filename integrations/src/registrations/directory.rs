@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use coterie_common::base::clock::wall;
 use coterie_common::base::limits::{DEFINITION_BYTES_MAX, DEFINITION_FILES_MAX};
+use coterie_common::health::warnings::{SAVED_REGISTRATION_CONFLICTS, SERVICES_DIR_NOT_APPLIED};
 use coterie_common::net::platform::read_text;
 use coterie_common::net::process::reloads;
 use tokio::sync::{mpsc, oneshot};
@@ -123,8 +124,7 @@ impl ServicesDirectory {
             replies.drain(..).for_each(|reply| drop(reply.send(warning.clone())));
             if deferred.is_some() || !store.table().deferred.is_empty() {
                 deferred = store.edit(|table, now| table.restore_deferred(now, wall()));
-                let subject = "a saved registration conflicts with --services-dir".to_owned();
-                store.0.host.set_warning(subject, deferred.clone()).await;
+                store.0.host.set_warning((&SAVED_REGISTRATION_CONFLICTS).into(), deferred.clone()).await;
             }
             tokio::select! {
                 _ = timeout(POLL_INTERVAL, reloads.changed()) => {}
@@ -162,7 +162,7 @@ impl ServicesDirectory {
                     .iter()
                     .for_each(|error| tracing::warn!("{error}; the previous definitions stay in use"));
                 warning.clone_from(&error);
-                store.0.host.set_warning("an edit of --services-dir is not applied".to_owned(), error).await;
+                store.0.host.set_warning((&SERVICES_DIR_NOT_APPLIED).into(), error).await;
             }
         }
     }

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::base::clock::wall;
+use coterie_common::health::warnings::{
+    REGISTRATIONS_EDIT_MOVED, REGISTRATIONS_NOT_SAVED, UNHEALTHY_REGISTRATIONS,
+};
 use coterie_common::net::Failure;
 use coterie_supervision::spawn_checks_thread;
 use tokio::sync::watch;
@@ -79,7 +82,7 @@ async fn warn_of_stale_registrations(store: Registrations) {
         let warning = stale_warning(&store.table());
         if warning != last {
             last.clone_from(&warning);
-            store.0.host.set_warning("unhealthy registrations fill this peer".to_owned(), warning).await;
+            store.0.host.set_warning((&UNHEALTHY_REGISTRATIONS).into(), warning).await;
         }
         sleep(WARNING_INTERVAL).await;
         let _ = changes.changed().await;
@@ -184,20 +187,20 @@ async fn keep_saving(store: Registrations, file: Arc<RegistrationsFile>, saved: 
         let failures = failures + u64::from(error.is_some());
         saved.send_replace(SaveProgress { revision, error: error.clone(), failures });
         if error != last_error {
-            store.0.host.set_warning("the registrations are not saved".to_owned(), error).await;
+            store.0.host.set_warning((&REGISTRATIONS_NOT_SAVED).into(), error).await;
         }
     }
 }
 
 /// Warns of an overwritten edit of the file, for as long as its copy exists.
 async fn warn_of_edit(host: Arc<dyn InstanceHost>, copy: PathBuf) {
-    let subject = format!("an edit of the registrations file was moved to {}", copy.display());
+    let warning = REGISTRATIONS_EDIT_MOVED.about(copy.display());
     let advice =
         "the peer reads its file only at the start; register the changes over HTTP, and delete that copy";
-    tracing::warn!("{subject}: {advice}");
-    host.set_warning(subject.clone(), Some(advice.to_owned())).await;
+    tracing::warn!("{}", warning.own_text(advice));
+    host.set_warning(warning.clone(), Some(advice.to_owned())).await;
     while copy.exists() {
         sleep(WARNING_INTERVAL).await;
     }
-    host.set_warning(subject, None).await;
+    host.set_warning(warning, None).await;
 }

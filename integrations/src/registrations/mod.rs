@@ -26,6 +26,7 @@ mod unlogged;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use coterie_common::health::warnings::Warning;
 use coterie_common::{Advertisement, EventLine, ServiceError, ServiceInstance};
 
 use crate::node_future::NodeFuture;
@@ -67,6 +68,6 @@ pub trait InstanceHost: fmt::Debug + Send + Sync + 'static {
     /// Writes a line to the event log.
     fn log(&self, line: EventLine) -> NodeFuture<()>;
 
-    /// Sets the peer's health warning about `subject`, or clears it if `reason` is `None`.
-    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()>;
+    /// Sets the peer's health `warning`, or clears it if `detail` is `None`.
+    fn set_warning(&self, warning: Warning, detail: Option<String>) -> NodeFuture<()>;
 }

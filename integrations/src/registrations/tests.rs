@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coterie_common::Health::{Degraded, Healthy, Unhealthy};
 use coterie_common::base::limits::{CHECK_BYTES_MAX, CHECK_OUTPUT_BYTES_MAX, CHECKS_PER_MEMBER_MAX};
+use coterie_common::health::warnings::Warning;
 use coterie_common::{Advertisement, EventLine, Health, Instant, ServiceError, ServiceInstance, Timestamp};
 use coterie_supervision::FailureKind;
 use serde_json::{Value, from_value, json};
@@ -63,7 +64,7 @@ impl InstanceHost for Host {
         unreachable!("the table never waits")
     }
 
-    fn set_warning(&self, _: String, _: Option<String>) -> NodeFuture<()> {
+    fn set_warning(&self, _: Warning, _: Option<String>) -> NodeFuture<()> {
         unreachable!("the table never waits")
     }
 }

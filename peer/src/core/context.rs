@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coterie_common::health::warnings::Warning;
 use coterie_common::wire::message::CloseReason;
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, MemberId, Message, SecretKey, SeededRng,
@@ -102,10 +103,9 @@ impl Context {
         self.emit(Effect::Warn(text));
     }
 
-    /// Sets or clears the health warning about `subject`. The operator is warned once it persists, and again when it
-    /// clears.
-    pub(crate) fn set_warning(&mut self, subject: &str, reason: Option<String>) {
-        self.warnings.set(self.now, subject, reason);
+    /// Sets or clears a health warning. The operator is warned once it persists, and again when it clears.
+    pub(crate) fn set_warning(&mut self, warning: impl Into<Warning>, detail: Option<String>) {
+        self.warnings.set(self.now, warning, detail);
     }
 
     /// Emits the health warnings that are due.

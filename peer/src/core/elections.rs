@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::base::limits::CAMPAIGNS_PER_MEMBER_MAX;
+use coterie_common::health::warnings::LEADER_FAILING;
 use coterie_common::history::Claims;
 use coterie_common::state::election::check_name;
 use coterie_common::state::record::Refusals;
@@ -415,7 +416,7 @@ impl Elections {
                 "this peer delays new campaigns in {election}; check the errors of the program that leads"
             )
         });
-        cx.set_warning("a leader keeps failing", reason);
+        cx.set_warning(&LEADER_FAILING, reason);
     }
 
     /// Returns when the next pause ends, or `Instant::NEVER` if there is none.

@@ -60,6 +60,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coterie_common::health::warnings::Warning;
 use coterie_common::history::Claims;
 use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::wire::message::{ClusterId, LinkMessage};
@@ -231,8 +232,8 @@ impl Peer {
     }
 
     /// Sets or clears a health warning that the shell detected. It is emitted with the core's own warnings.
-    pub fn set_warning(&mut self, subject: &str, reason: Option<String>) {
-        self.cx.set_warning(subject, reason);
+    pub fn set_warning(&mut self, warning: impl Into<Warning>, detail: Option<String>) {
+        self.cx.set_warning(warning, detail);
     }
 
     /// Records that the system clock showed `time` at `at`. The timestamps in reports and messages follow it.

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use coterie_common::access::denials::Denial;
+use coterie_common::health::warnings::Warning;
 use coterie_common::net::{Authenticator, Failure};
 use coterie_common::state::record::Topic;
 use coterie_common::wire::message::MemberChange;
@@ -184,9 +185,9 @@ impl coterie_integrations::NodeApi for PeerApi {
         Box::pin(async move { handle.record_denial(denial).await })
     }
 
-    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
+    fn set_warning(&self, warning: Warning, detail: Option<String>) -> NodeFuture<()> {
         let handle = self.peer.clone();
-        Box::pin(async move { handle.set_warning(subject, reason).await })
+        Box::pin(async move { handle.set_warning(warning, detail).await })
     }
 
     fn registrations(&self) -> Option<Registrations> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use coterie_common::health::warnings::Warning;
 use coterie_common::history::Claims;
 use coterie_common::net::Failure;
 use coterie_common::wire::message::DrainCause;
@@ -129,8 +130,8 @@ impl InstanceHost for PeerHost {
         Box::pin(async move { handle.log(line).await })
     }
 
-    fn set_warning(&self, subject: String, reason: Option<String>) -> NodeFuture<()> {
+    fn set_warning(&self, warning: Warning, detail: Option<String>) -> NodeFuture<()> {
         let handle = self.0.clone();
-        Box::pin(async move { handle.set_warning(subject, reason).await })
+        Box::pin(async move { handle.set_warning(warning, detail).await })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coterie_common::health::warnings::ADDRESS_LOST;
 use coterie_common::identity::seed_list::{SeedEntry, parse_port, split_host_port};
 use coterie_common::net::own_address::OwnAddress;
 use coterie_common::net::tcp::{self, Bound};
@@ -13,8 +14,6 @@ use super::node::Handle;
 /// The initial and maximum time between two checks. The time grows only while the host lacks the address, because a
 /// check then needs the network. Behind NAT, that is always so.
 const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
-
-const WARNING_SUBJECT: &str = "this host no longer has the peer's address";
 
 /// Moves the peer whenever this host lacks its `address` and `own` stands for another address that the host has.
 pub(super) async fn follow_address(peer: Handle, own: OwnAddress, mut address: Address) {
@@ -29,7 +28,7 @@ pub(super) async fn follow_address(peer: Handle, own: OwnAddress, mut address: A
         sleep(backoff.next_delay()).await;
         if tcp::is_local(address.ip()) {
             if std::mem::take(&mut has_warned) {
-                peer.set_warning(WARNING_SUBJECT.to_owned(), None).await;
+                peer.set_warning(&ADDRESS_LOST, None).await;
             }
             was_local = true;
             backoff.reset();
@@ -49,7 +48,7 @@ pub(super) async fn follow_address(peer: Handle, own: OwnAddress, mut address: A
             }
             Err(cause) if was_local => {
                 has_warned = true;
-                peer.set_warning(WARNING_SUBJECT.to_owned(), Some(cause)).await;
+                peer.set_warning(&ADDRESS_LOST, Some(cause)).await;
             }
             Err(_) => {}
         }

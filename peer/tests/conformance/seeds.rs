@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use coterie_common::state::pinned::REJOIN_WARNING;
 use coterie_common::state::record::{Record, RecordAnswer};
-use coterie_common::state::rejoin::REJOIN_WARNING;
 use coterie_common::wire::message::{
     CloseReason, ContentDigest, Joiner, Lease, LogPosition, MarkCount, OwnAction, Registration, SeedId,
     SeedMetrics, SeedStatus, SessionMessage, SilenceMessage, TransferMessage,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::base::limits::{BALLOT_TIME_MAX, EVIDENCE_AGE_MAX};
+use coterie_common::health::warnings::Warning;
 use coterie_common::wire::message::{MeshMessage, SeedId};
 use coterie_common::{
     Address, ConfirmedDeaths, EventLine, Histogram, Instant, SeededRng, Timestamp, WallClock, Warnings,
@@ -135,15 +136,10 @@ impl Context {
         self.emit(Effect::Propose(entry.with_timestamp(self.system_time())));
     }
 
-    /// Raises a health warning with the given reason, or clears it if the reason is `None`. The warning is printed once
+    /// Raises a health warning with the given detail, or clears it if the detail is `None`. The warning is printed once
     /// it has persisted, and again when it clears.
-    pub(crate) fn set_warning(&mut self, name: &str, reason: Option<String>) {
-        self.warnings.set(self.now, name, reason);
-    }
-
-    /// Raises or clears a health warning that is printed without delay.
-    pub(crate) fn set_urgent_warning(&mut self, name: &str, reason: Option<String>) {
-        self.warnings.set_urgent(self.now, name, reason);
+    pub(crate) fn set_warning(&mut self, warning: impl Into<Warning>, detail: Option<String>) {
+        self.warnings.set(self.now, warning, detail);
     }
 
     /// Emits the health warnings that are due.

@@ -57,6 +57,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::base::limits::SEED_SILENCE_MAX;
+use coterie_common::health::warnings::{DISK_STALLED, Warning};
 use coterie_common::wire::message::{LogPosition, SeedId};
 use coterie_common::{Address, Histogram, Instant, Message, Tally, Timestamp};
 
@@ -279,8 +280,8 @@ impl Seed {
     /// Records how long a disk write has been stalled, or `None` if none is stalled.
     pub fn note_disk(&mut self, stalled_for: Option<Duration>) {
         self.is_disk_stalled = stalled_for.is_some();
-        self.cx.set_urgent_warning(
-            "disk",
+        self.cx.set_warning(
+            &DISK_STALLED,
             stalled_for.map(|time| format!("a write has been stalled for {:.1} s", time.as_secs_f64())),
         );
     }
@@ -296,9 +297,9 @@ impl Seed {
         self.leadership.set_commit_stall(reason);
     }
 
-    /// Raises a health warning on behalf of the shell with the given reason, or clears it if the reason is `None`.
-    pub fn set_warning(&mut self, name: &str, reason: Option<String>) {
-        self.cx.set_warning(name, reason);
+    /// Raises a health warning on behalf of the shell with the given detail, or clears it if the detail is `None`.
+    pub fn set_warning(&mut self, warning: impl Into<Warning>, detail: Option<String>) {
+        self.cx.set_warning(warning, detail);
     }
 
     /// Increments a counter on behalf of the shell. The status lists it with the core's counters.

@@ -2,7 +2,7 @@
 
 use super::kinds::{self, Kind};
 use crate::base::short_line::short_line;
-use crate::health::warnings::{WARN_AFTER, without_hook_command};
+use crate::health::warnings::{Received, WARN_AFTER};
 use crate::health::wording::rough_duration;
 use crate::wire::message::{Affected, Problem, ProblemList, SeedStatus, Severity};
 use crate::{Extensions, Timestamp, majority};
@@ -81,11 +81,10 @@ impl Problem {
     }
 
     /// Returns the problem for a health warning of `seed`.
-    pub fn of_seed_warning(seed: &str, warning: &str) -> Self {
-        let warning = without_hook_command(warning).unwrap_or_else(|| warning.to_owned());
-        let summary = format!("seed {seed}: {}", warning.split(": ").next().unwrap_or_default());
+    pub fn of_seed_warning(seed: &str, warning: &Received) -> Self {
+        let summary = format!("seed {seed}: {}", warning.key);
         let problem = Problem::new(&kinds::SEED_WARNING, &summary, &summary);
-        problem.with_detail(&format!("seed {seed}: {warning}")).affecting(&[seed])
+        problem.with_detail(&format!("seed {seed}: {}", warning.text)).affecting(&[seed])
     }
 }
 
@@ -138,7 +137,7 @@ mod tests {
 
     #[test]
     fn warning_of_a_hook_has_only_its_option() {
-        let detail = |warning| Problem::of_seed_warning("s1", warning).detail;
+        let detail = |warning| Problem::of_seed_warning("s1", &Received::new(warning)).detail;
         assert_eq!(
             detail("--on-event curl -H 'Key: secret' is failing: exit 1"),
             "seed s1: --on-event is failing"

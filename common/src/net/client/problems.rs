@@ -10,6 +10,7 @@ use super::snapshot::observe_with_groups;
 use crate::Feature;
 use crate::base::clock::Clock;
 use crate::health::problems::{Problem, ProblemList, Workload, kinds};
+use crate::health::warnings::Received;
 use crate::net::{Authenticator, Failure};
 use crate::wire::message::{ProblemMessage, SeedStatus, SessionMessage};
 
@@ -91,7 +92,12 @@ pub async fn request_problems(session: &mut Observer) -> Result<ProblemList, Fai
 async fn list_of_older(seeds: Vec<(SeedStatus, Observer)>) -> Result<Option<ProblemList>, Failure> {
     let (mut problems, mut outages) = (Vec::new(), Vec::new());
     for (status, session) in &seeds {
-        problems.extend(status.warnings.iter().map(|(text, _)| Problem::of_seed_warning(&status.seed, text)));
+        problems.extend(
+            status
+                .warnings
+                .iter()
+                .map(|(text, _)| Problem::of_seed_warning(&status.seed, &Received::new(text))),
+        );
         outages.push(session.outages().clone());
     }
     let Some((status, mut session)) = seeds.into_iter().min_by_key(|(status, _)| status.stale_for) else {

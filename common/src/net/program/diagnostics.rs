@@ -15,6 +15,7 @@ use super::sink::LineSink;
 use crate::Instant;
 use crate::base::clock::wall;
 use crate::base::log_event::escape_controls_in_lines;
+use crate::health::warnings::Warning;
 
 /// The sink for stderr, which is set at process startup.
 static STDERR: OnceLock<Arc<LineSink>> = OnceLock::new();
@@ -107,7 +108,7 @@ fn print(line: &str) {
 }
 
 /// Returns the subject of the health warning for stderr, with a reason if stderr is blocked.
-pub(super) fn blockage(now: Instant) -> Option<(String, Option<String>)> {
+pub(super) fn blockage(now: Instant) -> Option<(Warning, Option<String>)> {
     STDERR.get().map(|sink| sink.blockage(now))
 }
 

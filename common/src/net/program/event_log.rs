@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::sink::{LineSink, Problems};
 use crate::base::address::file_name_part;
 use crate::base::clock::wall;
+use crate::health::warnings::Warning;
 use crate::net::platform::{is_same_file, open_log, stdout_without_buffer};
 use crate::{Address, EventLine, Instant, Role};
 
@@ -110,7 +111,7 @@ impl EventLog {
     }
 
     /// Returns the subject of each sink's health warning, with a reason if the sink is blocked.
-    pub(super) fn blockages(&self, now: Instant) -> impl Iterator<Item = (String, Option<String>)> + '_ {
+    pub(super) fn blockages(&self, now: Instant) -> impl Iterator<Item = (Warning, Option<String>)> + '_ {
         self.sinks.iter().map(move |sink| sink.blockage(now))
     }
 

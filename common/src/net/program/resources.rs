@@ -2,13 +2,14 @@
 
 use super::diagnostics;
 use crate::Instant;
+use crate::health::warnings::{CANNOT_ACCEPT, Warning};
 use crate::net::{EventLog, listener};
 
-/// Returns the subject of each resource warning, with a reason if the problem exists now.
+/// Returns each resource warning, with a detail if the problem exists now.
 pub fn resource_warnings(
     now: Instant,
     event_log: &EventLog,
-) -> impl Iterator<Item = (String, Option<String>)> + '_ {
-    let unaccepted = ("cannot accept connections".to_owned(), listener::shortage());
+) -> impl Iterator<Item = (Warning, Option<String>)> + '_ {
+    let unaccepted = (Warning::from(&CANNOT_ACCEPT), listener::shortage());
     event_log.blockages(now).chain(diagnostics::blockage(now)).chain([unaccepted])
 }

@@ -13,6 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::Instant;
+use crate::health::warnings::{OUTPUT_BLOCKED, Warning};
 use crate::net::platform::{Alarm, open_log, rotate_if_full};
 
 /// The capacity of a sink's buffer, in bytes.
@@ -189,14 +190,14 @@ impl LineSink {
     /// Returns the subject of this sink's health warning, with a reason if it drops lines or a write hangs.
     ///
     /// The reason omits the number of dropped lines, because each new number would log the warning again.
-    pub(super) fn blockage(&self, now: Instant) -> (String, Option<String>) {
+    pub(super) fn blockage(&self, now: Instant) -> (Warning, Option<String>) {
         let mut state = self.lock();
         if state.is_writing {
             state.seen.get_or_insert(now);
         }
         let hangs = state.seen.is_some_and(|since| now.since(since) >= HANGS_AFTER);
         let reason = state.blocked.clone().or(hangs.then(|| STALLED.to_owned()));
-        (format!("cannot write to {}", self.name), reason.filter(|_| !state.finished))
+        (OUTPUT_BLOCKED.about(&self.name), reason.filter(|_| !state.finished))
     }
 
     fn run(&self, file: File, lost_line: impl Fn(u64) -> String) {
@@ -323,8 +324,8 @@ mod tests {
         let lines = 2 * BUFFER_BYTES_MAX / line.len();
         (0..lines).for_each(|_| sink.push(line.as_bytes()));
         assert!(sink.lock().lost > 0, "a full buffer and pipe must drop lines");
-        let (subject, reason) = sink.blockage(Instant::START);
-        assert_eq!((subject.as_str(), reason.is_some()), ("cannot write to a pipe", true), "{reason:?}");
+        let (warning, reason) = sink.blockage(Instant::START);
+        assert_eq!((warning.key(), reason.is_some()), ("cannot write to a pipe", true), "{reason:?}");
         let reading = std::thread::spawn(move || {
             let mut text = String::new();
             io::Read::read_to_string(&mut reader, &mut text).unwrap();

@@ -31,8 +31,8 @@ use super::{
     Capacity, Cause, ClusterId, CompactChange, Evidence, Failures, Joiner, JurorVote, Lease, LogPosition,
     MemberReport, OwnRequest, Relay, Revoked, SeedChange, SharedRoster, ViewDigest,
 };
+use crate::state::pinned::REJOIN_WARNING;
 use crate::state::record::{RecordAnswer, Refusals, Topic, TopicUpdate};
-use crate::state::rejoin::REJOIN_WARNING;
 use crate::state::shard_group::GroupSummary;
 use crate::{
     Address, CatalogUpdate, Change, Ended, Epoch, EventLine, Histogram, Incarnation, Leaders, MemberId,

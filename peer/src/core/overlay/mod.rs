@@ -15,6 +15,7 @@ mod topology;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::base::limits::LINKS_MAX;
+use coterie_common::health::warnings::NO_LINKS;
 use coterie_common::wire::message::{CloseReason, Links};
 use coterie_common::{Address, Epoch, EventLine, Instant, MemberId, Wire};
 
@@ -83,7 +84,7 @@ impl Overlay {
     pub(crate) fn update_warnings(&self, cx: &mut Context, members: &Membership) {
         let others = members.view().len() > 1 && self.links.is_empty();
         let reason = others.then(|| format!("the view has {} members", members.view().len()));
-        cx.set_warning("no link to any other peer", reason);
+        cx.set_warning(&NO_LINKS, reason);
     }
 
     /// Returns the link with the member at `address`.

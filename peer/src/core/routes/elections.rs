@@ -1,5 +1,6 @@
 //! Connects the campaigns to the membership, the lease and the sessions.
 
+use coterie_common::health::warnings::CANNOT_LEAD;
 use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant};
@@ -39,7 +40,7 @@ impl Peer {
         let lacks_lease = self.elections.lacks_lease(has_lease);
         let reason =
             || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
-        self.cx.set_warning("this peer cannot lead an election", lacks_lease.then(reason));
+        self.cx.set_warning(&CANNOT_LEAD, lacks_lease.then(reason));
         let me = self.membership.id().filter(|_| self.membership.is_member() && !self.elections.is_idle());
         let Some(me) = me else { return };
         self.elections.poll_leadership(&mut self.cx, me, has_lease);

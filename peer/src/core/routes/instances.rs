@@ -1,5 +1,6 @@
 //! Connects this peer's record of instances to the membership and the sessions.
 
+use coterie_common::health::warnings::INSTANCE_REFUSED;
 use coterie_common::state::record::RecordKind;
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant, MemberId};
@@ -36,7 +37,7 @@ impl Peer {
             }
         }
         let reason = self.instances.first_error();
-        self.cx.set_warning("an instance of this peer is not registered", reason);
+        self.cx.set_warning(&INSTANCE_REFUSED, reason);
     }
 
     /// Returns this peer's ID, if it may send its instances.

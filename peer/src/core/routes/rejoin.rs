@@ -1,5 +1,6 @@
 //! Starts the rejoin period after a cut-off, and ends it.
 
+use coterie_common::health::warnings::VIEW_INCOMPLETE;
 use coterie_common::{Address, Change, Event};
 
 use crate::core::Peer;
@@ -33,6 +34,6 @@ impl Peer {
         let reason = || {
             "it serves its former members and services, if any, until the members have rejoined".to_owned()
         };
-        self.cx.set_warning("this peer's view is incomplete", self.rejoin.is_withholding().then(reason));
+        self.cx.set_warning(&VIEW_INCOMPLETE, self.rejoin.is_withholding().then(reason));
     }
 }

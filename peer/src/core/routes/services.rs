@@ -1,5 +1,6 @@
 //! Connects this peer's advertisement to the membership and the sessions.
 
+use coterie_common::health::warnings::{SERVICE_REFUSED, SERVICES_NOT_ADVERTISED};
 use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant, MemberId, ServiceError};
@@ -10,9 +11,9 @@ impl Peer {
     /// Sends the advertisement if it is due, and warns while the seeds reject it or a part of it.
     pub(super) fn poll_services(&mut self) {
         let reason = self.services_outcome().and_then(Result::err).map(|error| error.to_string());
-        self.cx.set_warning("this peer's services are not advertised", reason);
+        self.cx.set_warning(&SERVICES_NOT_ADVERTISED, reason);
         let refusal = self.services.refused().values().next().map(|it| ServiceError::from(it).to_string());
-        self.cx.set_warning("a service of this peer is not advertised", refusal);
+        self.cx.set_warning(&SERVICE_REFUSED, refusal);
         if self.services.has_omitted_reasons() && self.seeds.have_all_reached(Feature::Reasons) {
             self.services.send_omitted_reasons();
         }

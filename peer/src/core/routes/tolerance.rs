@@ -1,6 +1,7 @@
 //! Connects this peer's pause tolerance to the membership and the sessions.
 
 use coterie_common::Instant;
+use coterie_common::health::warnings::TOLERANCE_WITHOUT_EFFECT;
 use coterie_common::history::Claims;
 use coterie_common::state::record::{RecordKind, cluster_too_old};
 use coterie_common::wire::message::OwnAction;
@@ -20,7 +21,7 @@ impl Peer {
         let reason = too_old.map(|it| {
             self.unsupported(KIND).unwrap_or_else(|| cluster_too_old(KIND.name(), KIND.version(), it))
         });
-        self.cx.set_warning("this peer's pause tolerance has no effect", reason.map(|it| it.detail));
+        self.cx.set_warning(&TOLERANCE_WITHOUT_EFFECT, reason.map(|it| it.detail));
         if self.cx.now >= self.tolerance_deadline() {
             let (attempt, update) = self.tolerance.next_update(self.cx.now, me, tolerance);
             self.send_own_request(

@@ -24,6 +24,7 @@ mod warnings;
 use std::time::Duration;
 
 use coterie_common::base::limits::{JOIN_WAIT_MAX, LEASE_RANGE, SEEDS_MAX, SESSION_SILENCE_MAX};
+use coterie_common::health::warnings::{NO_LEASE, NO_SEED_WITH_QUORUM};
 use coterie_common::wire::message::{CloseReason, ClusterId, Lease, SessionMessage};
 use coterie_common::{Feature, Incarnation, Instant, LocalHealth, Message, Version, VersionRange, majority};
 use rand::{Rng, RngExt};
@@ -269,9 +270,9 @@ impl SeedSessions {
     /// Sets or clears the health warnings about the quorum and the lease.
     pub(crate) fn update_warnings(&self, cx: &mut Context) {
         let reason = || self.reasons.describe_no_quorum(&self.slots);
-        cx.set_warning("no seed with a quorum is reachable", (!self.has_quorum(cx.now)).then(reason));
+        cx.set_warning(&NO_SEED_WITH_QUORUM, (!self.has_quorum(cx.now)).then(reason));
         let reason = || "too few seeds have granted one".to_owned();
-        cx.set_warning("this peer has no lease and may have been removed", self.lacks_lease().then(reason));
+        cx.set_warning(&NO_LEASE, self.lacks_lease().then(reason));
     }
 
     /// Returns whether a seed knows this member and a seed of its cluster recently showed a quorum.

@@ -18,6 +18,9 @@ use std::collections::BTreeMap;
 use coterie_common::base::limits::{
     CANDIDACIES_PER_MEMBER_MAX, DECLINED_SHARDS_MAX, RELEASE_WARNING_AFTER, RELEASES_PER_UPDATE_MAX,
 };
+use coterie_common::health::warnings::{
+    CANDIDACY_REFUSED, CANNOT_OWN_SHARDS, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING,
+};
 use coterie_common::state::record::{Record, RecordUpdate, Refusals, Topic};
 use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
 use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
@@ -346,7 +349,7 @@ impl ShardGroups {
     fn update_warnings(&self, cx: &mut Context, lacks_lease: bool) {
         let reason =
             || "it has no lease; check that it reaches all seeds and that all run with --lease".to_owned();
-        cx.set_warning("this peer cannot own shards", lacks_lease.then(reason));
+        cx.set_warning(&CANNOT_OWN_SHARDS, lacks_lease.then(reason));
         let hanging = self.candidacies.values().find_map(|candidacy| {
             let shard = candidacy.requested_for(cx.now, RELEASE_WARNING_AFTER)?;
             let (group, seconds) = (&candidacy.topic().name, RELEASE_WARNING_AFTER.as_secs());
@@ -354,20 +357,20 @@ impl ShardGroups {
                 "the application has kept shard {shard} of {group} for over {seconds} s since the request"
             ))
         });
-        cx.set_warning("a release of a shard hangs", hanging);
+        cx.set_warning(&RELEASE_HANGS, hanging);
         let failing = self.candidacies.values().find_map(|candidacy| {
             let (shard, group) = (candidacy.declined().next()?, &candidacy.topic().name);
             Some(format!(
                 "the application keeps releasing shard {shard} of {group} without a request; check its errors"
             ))
         });
-        cx.set_warning("the work on a shard keeps failing", failing);
+        cx.set_warning(&SHARD_FAILING, failing);
         let restarting = self.pauses.paused().next().map(|group| {
             format!("this peer delays new candidacies in {group}; check the errors of the worker")
         });
-        cx.set_warning("a worker of a shard group keeps failing", restarting);
+        cx.set_warning(&WORKER_FAILING, restarting);
         let refusal = self.candidacies.values().find_map(OwnCandidacy::refusal);
-        cx.set_warning("the seeds refuse a candidacy", refusal.map(str::to_owned));
+        cx.set_warning(&CANDIDACY_REFUSED, refusal.map(str::to_owned));
     }
 
     /// Returns the attempt number and the update of `member`, if one is due.

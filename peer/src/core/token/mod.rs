@@ -10,6 +10,7 @@ mod renewal;
 
 use std::time::Duration;
 
+use coterie_common::health::warnings::TOKEN_FILE_UNUSABLE;
 use coterie_common::{Address, Instant, RejectReason, Rejection, Token};
 
 use renewal::TokenRenewal;
@@ -26,9 +27,6 @@ const READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause before a second read confirms that the file is invalid, and not half-written.
 const CONFIRM_INVALID_AFTER: Duration = Duration::from_millis(250);
-
-/// The subject of the warning about a file that yields no token.
-const INVALID_FILE: &str = "the token file is unusable, so this peer keeps its last token";
 
 /// The progress of a read of the token file. At most one runs at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +108,7 @@ impl JoinToken {
     /// Records why a read has found the file invalid, or that it has not. Warns from the second such read in a row.
     pub(crate) fn note_file_error(&mut self, cx: &mut Context, error: Option<String>) {
         self.invalid_reads = if error.is_some() { self.invalid_reads.saturating_add(1) } else { 0 };
-        cx.warnings.set_urgent(cx.now, INVALID_FILE, error.filter(|_| self.invalid_reads > 1));
+        cx.set_warning(&TOKEN_FILE_UNUSABLE, error.filter(|_| self.invalid_reads > 1));
     }
 
     /// Starts a read, if the token comes from a file and no read runs.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coterie_common::health::warnings::NEW_TOKEN_REJECTED;
 use coterie_common::{Backoff, EventLine, Instant, RejectReason, Rejection, TokenId};
 use rand::RngExt;
 
@@ -23,12 +24,6 @@ struct Presentation {
     has_warned_of_version: bool,
 }
 
-impl Presentation {
-    fn warning_subject(&self) -> String {
-        format!("the seeds reject the new token {} in the token file", self.token)
-    }
-}
-
 /// This member's renewal, if its token file has changed since its admission.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TokenRenewal {
@@ -42,7 +37,7 @@ impl TokenRenewal {
     /// Ends the last presentation, and starts that of `token`.
     pub(super) fn restart(&mut self, cx: &mut Context, token: Option<TokenId>) {
         if let Some(ended) = &self.presentation {
-            cx.set_warning(&ended.warning_subject(), None);
+            cx.set_warning(NEW_TOKEN_REJECTED.about(ended.token), None);
         }
         self.sequence += 1;
         self.presentation = token.map(|token| Presentation {
@@ -80,14 +75,14 @@ impl TokenRenewal {
         let Some(presentation) = self.presentation.as_mut().filter(|_| sequence == self.sequence) else {
             return;
         };
-        let subject = presentation.warning_subject();
+        let warning = NEW_TOKEN_REJECTED.about(presentation.token);
         let Err(rejection) = result else {
             presentation.due = Instant::NEVER;
             presentation.backoff.reset();
             if !std::mem::replace(&mut presentation.is_recorded, true) {
                 cx.log(EventLine::new("TOKEN_RENEWED").with("peer", cx.me).show("token", presentation.token));
             }
-            return cx.set_warning(&subject, None);
+            return cx.set_warning(warning, None);
         };
         if presentation.due == Instant::NEVER {
             return;
@@ -96,10 +91,10 @@ impl TokenRenewal {
         self.sequence += 1;
         match rejection.reason {
             RejectReason::NotAllowed | RejectReason::Limit => {
-                cx.warnings.set_urgent(cx.now, &subject, Some(rejection.message().to_owned()));
+                cx.set_warning(warning, Some(rejection.message().to_owned()));
             }
             RejectReason::BadRequest => {
-                cx.set_warning(&subject, None);
+                cx.set_warning(warning, None);
                 self.warn_of_version(cx, &rejection);
             }
             _ => {}

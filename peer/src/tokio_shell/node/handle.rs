@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coterie_common::health::warnings::Warning;
 use coterie_common::net::Stream;
 use coterie_common::net::tcp::Bound;
 use coterie_common::wire::message::{LinkMessage, Rumor};
@@ -106,7 +107,7 @@ pub(super) enum NodeEvent {
     /// An input from the application.
     Input(Input),
     Own(OwnEvent),
-    Warning(String, Option<String>),
+    Warning(Warning, Option<String>),
     /// The peer's new address, and its new listener unless the current one accepts connections there.
     Move(Address, Option<Bound>),
     Stop,
@@ -224,9 +225,9 @@ impl Handle {
         seeds.await.ok()
     }
 
-    /// Sets or clears the health warning about `subject`.
-    pub async fn set_warning(&self, subject: String, reason: Option<String>) {
-        let _ = self.node_events.send(NodeEvent::Warning(subject, reason)).await;
+    /// Sets or clears a health warning.
+    pub async fn set_warning(&self, warning: impl Into<Warning>, detail: Option<String>) {
+        let _ = self.node_events.send(NodeEvent::Warning(warning.into(), detail)).await;
     }
 
     /// Returns the address at which this host reaches the peer now.

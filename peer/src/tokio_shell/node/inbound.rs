@@ -68,7 +68,7 @@ impl Node {
             }
             NodeEvent::Input(input) => self.step(input),
             NodeEvent::Own(event) => self.handle_own_event(event),
-            NodeEvent::Warning(subject, reason) => self.core.set_warning(&subject, reason),
+            NodeEvent::Warning(warning, detail) => self.core.set_warning(warning, detail),
             NodeEvent::Move(address, listener) => {
                 if let Err(error) = self.move_to(address, listener) {
                     self.exit_result = Some(Err(format!("cannot move to {address}: {error}")));

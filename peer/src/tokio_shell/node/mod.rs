@@ -439,8 +439,8 @@ impl Node {
     /// is idle.
     fn handle_deadline(&mut self) {
         self.core.note_system_time(self.clock.now(), wall());
-        for (subject, reason) in resource_warnings(self.clock.now(), &self.event_log) {
-            self.core.set_warning(&subject, reason);
+        for (warning, detail) in resource_warnings(self.clock.now(), &self.event_log) {
+            self.core.set_warning(warning, detail);
         }
         self.denials.poll(self.clock.now()).inspect(|line| self.event_log.log(line));
         self.step(Input::Wake);

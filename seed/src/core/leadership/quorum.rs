@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coterie_common::health::warnings::{CANNOT_COMMIT, VOTER_CHANGE_BLOCKED};
 use coterie_common::wire::message::SeedId;
 use coterie_common::{EventLine, Instant, majority};
 
@@ -37,13 +38,13 @@ impl Leadership {
     pub(crate) fn poll_warnings(&self, cx: &mut Context, registry: &Registry) {
         // Before the bootstrap, the shell reports what the seed is waiting for.
         let blocker = registry.cluster().is_some().then(|| self.commit_blocker(cx.now, registry)).flatten();
-        cx.set_warning("this seed cannot commit changes", blocker);
+        cx.set_warning(&CANNOT_COMMIT, blocker);
         // Every seed reports this, so that the operator sees it on any of them. A removed seed must keep running until
         // the change completes.
         let desired = registry.desired_voters();
         let is_changing = registry.cluster().is_some() && registry.voter_sets() != [desired.clone()];
         let blocked = is_changing.then(|| self.missing_quorum(cx.now, registry, &desired)).flatten();
-        cx.set_warning("a change of voters is blocked", blocked);
+        cx.set_warning(&VOTER_CHANGE_BLOCKED, blocked);
     }
 
     /// Describes the missing seeds if `voters` has no available quorum.

@@ -1,6 +1,7 @@
 //! The entries that a leader proposes to record the seeds' directory IDs, their keys and the lease duration.
 
 use coterie_common::KeyChange;
+use coterie_common::health::warnings::NOT_SECURE_YET;
 use coterie_common::wire::message::SeedId;
 
 use super::Leadership;
@@ -41,7 +42,7 @@ impl Leadership {
             if reason.is_none() {
                 cx.propose(Body::Secure(listed.clone()));
             }
-            return cx.set_warning("the cluster is not secure yet", reason);
+            return cx.set_warning(&NOT_SECURE_YET, reason);
         }
         let own = cx.config.keys.own.iter().map(|key| (self.me, &key.changes));
         let known = self.others.iter().map(|(id, other)| (*id, &other.key_changes)).chain(own);

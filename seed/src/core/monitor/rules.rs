@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::health::problems::kinds::{self, Kind};
+use coterie_common::health::warnings::{Received, SEED_NOT_CONNECTED};
 use coterie_common::health::wording::{counted, rough_duration};
 use coterie_common::history::SeedOutage;
 use coterie_common::wire::message::{Affected, Problem, SeedReport};
@@ -34,20 +35,20 @@ pub(crate) struct SeedState<'a> {
 /// Returns the problems of the seeds themselves. `listed` is the length of the answering seed's list.
 pub(crate) fn of_seeds(seeds: &[SeedState<'_>], listed: usize) -> Vec<Problem> {
     let reports = || seeds.iter().filter_map(|seed| Some((seed.name, seed.report?)));
-    let mut warnings: Vec<_> =
-        reports().flat_map(|(name, it)| it.warnings.iter().map(move |text| (name, text))).collect();
+    let mut warnings: Vec<_> = reports()
+        .flat_map(|(name, it)| it.warnings.iter().map(move |text| (name, Received::new(text))))
+        .collect();
     let mut problems = Vec::new();
     for SeedState { name, .. } in seeds.iter().filter(|seed| !seed.is_available) {
-        let (summary, subject) =
-            (format!("seed {name} does not answer"), format!("seed {name} is not connected"));
+        let summary = format!("seed {name} does not answer");
         // Every other seed has this warning, and one cause is enough.
-        let cause = warnings.extract_if(.., |(_, text)| text.starts_with(&subject)).last();
+        let cause = warnings.extract_if(.., |(_, it)| it.is_about(&SEED_NOT_CONNECTED, name)).last();
         problems.push(
             Problem::new(&kinds::SEED_UNAVAILABLE, name, &summary)
-                .with_detail(cause.map_or(&summary, |it| it.1)),
+                .with_detail(cause.as_ref().map_or(&summary, |(_, it)| &it.text)),
         );
     }
-    problems.extend(warnings.into_iter().map(|(seed, warning)| Problem::of_seed_warning(seed, warning)));
+    problems.extend(warnings.iter().map(|(seed, warning)| Problem::of_seed_warning(seed, warning)));
     let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
     for (name, report) in reports() {
         report.settings.iter().for_each(|(option, value)| {

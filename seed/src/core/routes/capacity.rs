@@ -4,6 +4,7 @@
 //! view is small, so that it fails when it is deployed and not when the cluster grows. JSON clients get views in parts.
 
 use coterie_common::base::limits::CAPACITY_WARNING_PERCENT;
+use coterie_common::health::warnings::NEARLY_FULL;
 use coterie_common::state::record::cluster_too_old;
 use coterie_common::wire::message::{Answer, Capacity, CloseReason, ForwardedRequest, SessionMessage};
 use coterie_common::{EventLine, Feature, RejectReason, Rejection};
@@ -16,8 +17,6 @@ use crate::core::request::RequestId;
 
 const CLIENT_TOO_OLD: &str =
     "this cluster has large views, which need a client that supports version 5; run release 0.2.0 or later";
-
-const NEARLY_FULL: &str = "the cluster is nearly full";
 
 impl Seed {
     /// Returns how full the view and the catalog are, and how many members read the catalog from this seed.
@@ -103,6 +102,6 @@ impl Seed {
                 names.join(" and ")
             )
         });
-        self.cx.set_warning(NEARLY_FULL, reason);
+        self.cx.set_warning(&NEARLY_FULL, reason);
     }
 }

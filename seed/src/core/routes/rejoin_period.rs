@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use coterie_common::base::limits::REJOIN_TIME_MAX;
-use coterie_common::state::rejoin::{REJOIN_WARNING, RejoinPeriod};
+use coterie_common::health::warnings::{MEMBERS_REJOINING, Warning};
+use coterie_common::state::rejoin::RejoinPeriod;
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{Change, Instant};
+use coterie_common::{Change, Instant, Role};
 
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
@@ -57,7 +58,7 @@ impl Seed {
             Rejoin::Running(period) if now < period.end() => Rejoin::Running(period),
             Rejoin::Running(_) => {
                 let members = self.registry.members().len();
-                self.cx.emit(Effect::Warn(format!("{REJOIN_WARNING}: cleared with {members} members")));
+                self.cx.emit(Effect::Warn(text(&format!("cleared with {members} members"))));
                 Rejoin::Over
             }
             Rejoin::Undecided | Rejoin::Over => Rejoin::Over,
@@ -89,7 +90,9 @@ impl Seed {
 
 /// Returns the text of the health warning, which is also the reason that a rejected observer gets.
 pub(super) fn warning() -> String {
-    format!(
-        "{REJOIN_WARNING}: this seed lists no members, services or leaders until they have had time to return"
-    )
+    text("this seed lists no members, services or leaders until they have had time to return")
+}
+
+fn text(detail: &str) -> String {
+    Warning::from(&MEMBERS_REJOINING).public_text(Role::Seed, detail)
 }

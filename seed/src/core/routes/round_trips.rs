@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coterie_common::base::limits::JSON_PROBE_EVERY;
 use coterie_common::detection::round_trip::NEAR_MAX;
+use coterie_common::health::warnings::MEMBER_LINK_SLOW;
 use coterie_common::{Address, Instant, Message, Wire};
 
 use crate::core::Seed;
@@ -94,6 +95,6 @@ impl Seed {
                  --failure-timeout on all nodes"
             )
         });
-        self.cx.set_warning("the link to a member is slow", reason);
+        self.cx.set_warning(&MEMBER_LINK_SLOW, reason);
     }
 }

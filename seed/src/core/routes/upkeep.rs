@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::BALLOTS_MAX;
+use coterie_common::health::warnings::CANNOT_PROBE;
 use coterie_common::wire::message::{Answer, Cause, CloseReason, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};
 
@@ -21,9 +22,6 @@ const UPKEEP_INTERVAL: Knob<Duration> = Knob::new("UPKEEP_INTERVAL", Duration::f
 /// about 200 times the cost of scanning one, so an idle seed stays idle in a large cluster.
 const SCAN_INTERVAL_PER_ITEM: Knob<Duration> = Knob::new("SCAN_INTERVAL_PER_ITEM", Duration::from_micros(50));
 const SCAN_INTERVAL_MAX: Knob<Duration> = Knob::new("SCAN_INTERVAL_MAX", Duration::from_secs(1));
-
-/// The health warning of a seed whose probes keep failing.
-const CANNOT_PROBE: &str = "this seed cannot probe or vote";
 
 impl Seed {
     pub(in crate::core) fn poll_upkeep(&mut self) {
@@ -45,7 +43,7 @@ impl Seed {
         self.leadership.poll_warnings(&mut self.cx, &self.registry);
         let is_unable = self.voter.cannot_probe(self.cx.now);
         self.cx.set_warning(
-            CANNOT_PROBE,
+            &CANNOT_PROBE,
             is_unable.then(|| {
                 "it is out of file descriptors or ports, has no route, or keeps stalling".to_owned()
             }),

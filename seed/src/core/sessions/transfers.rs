@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use coterie_common::base::limits::{TRANSFER_PAUSE_MAX, TRANSFER_RATE_MIN};
+use coterie_common::health::warnings::MEMBER_LINK_TOO_SLOW;
 use coterie_common::wire::transfer::{PROGRESS_NONCE, Progress};
 use coterie_common::{Message, Wire};
 
 use super::Sessions;
 use crate::core::context::Context;
 use crate::core::effect::{Effect, SessionId};
-
-/// The subject of the health warning.
-const SLOW_LINKS: &str = "the link to a member is too slow";
 
 /// The maximum number of addresses in the warning.
 const SLOW_LINKS_MAX: usize = 8;
@@ -47,6 +45,6 @@ impl Sessions {
                 addresses.join(", ")
             )
         });
-        cx.set_warning(SLOW_LINKS, reason);
+        cx.set_warning(&MEMBER_LINK_TOO_SLOW, reason);
     }
 }

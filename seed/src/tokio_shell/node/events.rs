@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::access::denials::Denial;
 use coterie_common::health::metric::Metrics;
+use coterie_common::health::warnings::Warning;
 use coterie_common::net::Stream;
 use coterie_common::wire::message::{Answer, Joiner, ProblemList, SeedId};
 use coterie_common::{EventLine, Finding, HostEvidence, ProbeOrder, PublicKey, Rejection, Token};
@@ -34,7 +35,7 @@ pub(super) enum TaskEvent {
     Problems(oneshot::Sender<ProblemList>),
     TakeSnapshot,
     WriteFailed(std::io::Error),
-    Warning(String, Option<String>),
+    Warning(Warning, Option<String>),
     /// A listener or the HTTP server has refused a client.
     Denied(Denial),
     Log(EventLine),

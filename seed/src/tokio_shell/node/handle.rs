@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coterie_common::access::denials::Denial;
 use coterie_common::health::metric::Metrics;
+use coterie_common::health::warnings::Warning;
 use coterie_common::wire::message::{Answer, Joiner, ProblemList, SeedId};
 use coterie_common::{EventLine, PublicKey, RejectReason, Rejection, Token};
 use tokio::sync::{mpsc, oneshot};
@@ -55,9 +56,9 @@ impl Handle {
         let _ = self.task_events.send(TaskEvent::TakeSnapshot).await;
     }
 
-    /// Sets or clears the health warning about `subject`.
-    pub async fn set_warning(&self, subject: String, reason: Option<String>) {
-        let _ = self.task_events.send(TaskEvent::Warning(subject, reason)).await;
+    /// Sets or clears a health warning.
+    pub async fn set_warning(&self, warning: impl Into<Warning>, detail: Option<String>) {
+        let _ = self.task_events.send(TaskEvent::Warning(warning.into(), detail)).await;
     }
 
     /// Logs and counts a request that one of the seed's HTTP ports has refused.

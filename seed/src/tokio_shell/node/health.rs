@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coterie_common::base::clock::{Clock, wall};
 use coterie_common::base::limits::SEED_SILENCE_MAX;
+use coterie_common::health::warnings::{CONNECTION_LIMIT, DISK_SLOW, RAFT_CONNECTION_DOWN, SEED_LINK_SLOW};
 use coterie_common::net::EventLog;
 use coterie_common::net::listener::connections_max;
 use coterie_common::net::resources::resource_warnings;
@@ -60,7 +61,7 @@ impl Health {
             self.check_resources(core, mesh, event_log, open);
             self.check_disk_and_quorum(core, log);
             self.check_commits(core, log);
-            core.set_warning("the link to another seed is slow", slow_links(core, log));
+            core.set_warning(&SEED_LINK_SLOW, slow_links(core, log));
         }
     }
 
@@ -68,13 +69,10 @@ impl Health {
     fn check_resources(&self, core: &mut Seed, mesh: &Mesh, event_log: &EventLog, open: usize) {
         let limit = connections_max();
         let full = (open >= limit).then(|| format!("{open} connections are open, and the limit is {limit}"));
-        core.set_warning("connection limit reached", full);
-        core.set_warning(
-            "a seed is connected, but its Raft connection is down",
-            mesh.raft_connection_warning(),
-        );
-        for (subject, reason) in resource_warnings(self.clock.now(), event_log) {
-            core.set_warning(&subject, reason);
+        core.set_warning(&CONNECTION_LIMIT, full);
+        core.set_warning(&RAFT_CONNECTION_DOWN, mesh.raft_connection_warning());
+        for (warning, detail) in resource_warnings(self.clock.now(), event_log) {
+            core.set_warning(warning, detail);
         }
     }
 
@@ -82,7 +80,7 @@ impl Health {
     fn check_disk_and_quorum(&mut self, core: &mut Seed, log: &NodeLog) {
         let now = self.clock.now();
         let (begun, done) = log.store.commits();
-        core.set_warning("the disk is slow", self.disk.check(now, begun, done));
+        core.set_warning(&DISK_SLOW, self.disk.check(now, begun, done));
         core.note_disk(self.disk.hung_for(now));
         core.note_measured("log_write", log.store.writes());
         core.note_unacknowledged(log.consensus().as_ref().and_then(Consensus::unacknowledged_for));

@@ -126,7 +126,7 @@ impl Node {
             }
             // Fail now. Raft would notice only at its next write, which may be much later.
             TaskEvent::WriteFailed(error) => return Err(log_stopped(&self.options.data, &error)),
-            TaskEvent::Warning(subject, cause) => self.core.set_warning(&subject, cause),
+            TaskEvent::Warning(warning, detail) => self.core.set_warning(warning, detail),
             TaskEvent::Denied(denial) => self.record_denial(denial),
             TaskEvent::Log(line) => self.event_log.log(&line),
             TaskEvent::CheckToken(token, reply) => {

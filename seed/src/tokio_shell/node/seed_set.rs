@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coterie_common::health::warnings::{NOT_IN_CLUSTER, SEED_NOT_CONNECTED};
 use coterie_common::identity::seed_list::SeedEntry;
 use coterie_common::net::Failure;
 use coterie_common::net::task::report;
@@ -21,14 +22,6 @@ use crate::core::bootstrap::{Bootstrap, Decision, decide};
 use crate::core::hello::removal_reason;
 use crate::core::{Commit, Input, Payload};
 use crate::tokio_shell::dial;
-
-/// The subject of the health warning for a seed that has not joined a cluster yet.
-const WAITING: &str = "not in a cluster yet";
-
-/// Returns the subject of the health warning for an unreachable seed.
-fn not_connected(seed: &str) -> String {
-    format!("seed {seed} is not connected")
-}
 
 impl Node {
     /// Once this seed is ready, trusts only the seed keys in the registry. A removed seed stays trusted until it has
@@ -77,17 +70,17 @@ impl Node {
             Decision::NotASeed(cluster) => {
                 let own = &self.options.own;
                 let text = format!("not a seed of cluster {cluster}: waiting for coterie seed-add {own}");
-                self.core.set_warning(WAITING, Some(text));
+                self.core.set_warning(&NOT_IN_CLUSTER, Some(text));
                 return Ok(());
             }
             Decision::Wait(missing) => {
                 self.dial_discovered(&missing);
                 let text = self.handshakes.waiting_warning(self.identity.directory_id, &missing);
-                self.core.set_warning(WAITING, Some(text));
+                self.core.set_warning(&NOT_IN_CLUSTER, Some(text));
                 return Ok(());
             }
         };
-        self.core.set_warning(WAITING, None);
+        self.core.set_warning(&NOT_IN_CLUSTER, None);
         self.log.start(self.identity.id, self.options.raft.clone(), Arc::clone(&self.mesh), initial_voters);
         Ok(())
     }
@@ -151,7 +144,7 @@ impl Node {
     pub(super) fn set_connection_warning(&mut self, seed: SeedId, cause: Option<String>) {
         if let Some(entry) = self.handshakes.entry(seed) {
             let is_current = self.handshakes.redials.contains_key(&seed);
-            self.core.set_warning(&not_connected(&entry.to_string()), cause.filter(|_| is_current));
+            self.core.set_warning(SEED_NOT_CONNECTED.about(entry), cause.filter(|_| is_current));
         }
     }
 
@@ -240,7 +233,7 @@ impl Node {
     /// conclude that it was removed.
     fn disconnect_address(&mut self, seed: SeedId, address: &str, reason: &CloseReason) {
         self.handshakes.redials.remove(&seed);
-        self.core.set_warning(&not_connected(address), None);
+        self.core.set_warning(SEED_NOT_CONNECTED.about(address), None);
         let directory = self.core.registry().directory_id_of(seed);
         for id in self.connections.ids_where(|kind| kind.leads_to(seed)) {
             let is_recorded = self.connections.directory_at(id) == directory;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::base::clock::wall;
+use coterie_common::health::warnings::SCOPES_NOT_ISOLATED;
 use coterie_common::{Rejection, Token};
 
 use super::Node;
@@ -56,7 +57,7 @@ impl Node {
             self.poll_reader(id);
         }
         let lacks_isolation = self.admits_without_token() && self.core.registry().has_scoped_members();
-        self.core.set_warning("scopes give no isolation", lacks_isolation.then(|| OPEN_ADMISSION.to_owned()));
+        self.core.set_warning(&SCOPES_NOT_ISOLATED, lacks_isolation.then(|| OPEN_ADMISSION.to_owned()));
     }
 
     /// Records that the token of session `id` is still in use, or closes the session if the token is restricted and has

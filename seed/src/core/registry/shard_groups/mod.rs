@@ -8,6 +8,7 @@ use coterie_common::base::limits::{
     ALL_CANDIDACIES_MAX, ALL_GROUP_SHARDS_MAX, EMPTY_GROUP_KEPT_FOR, SHARD_GROUPS_MAX,
 };
 use coterie_common::history::{ShardsChange, UpdateKind};
+use coterie_common::state::pinned::STORED_COUNT_ADVICE;
 use coterie_common::state::record::{Record, Refusals, TopicChanges};
 use coterie_common::state::rendezvous::member_hash;
 use coterie_common::state::shard_group::{Candidacy, CandidateId, GroupSummary, ShardChanges, ShardTable};
@@ -22,10 +23,8 @@ use group::{Declines, FailedNames, Group};
 
 pub(super) use group::ShardMove;
 
-/// The end of a stored refusal of a shard count. It is replicated state, so every release must store the same text.
-const STORED_COUNT_ADVICE: &str = "use another name or stop all its candidates first";
-
-/// The advice that members receive instead. A second group for the same data would give each key two owners.
+/// The advice that members receive in place of `STORED_COUNT_ADVICE`. A second group for the same data would give each key
+/// two owners.
 const COUNT_ADVICE: &str = "stop all its candidates first";
 
 /// The replicated state of all shard groups.

@@ -1,0 +1,86 @@
+//! Maps the text of another node's warning to its declared kind. The messages carry only texts.
+
+use super::kind::{Detail, Kind};
+use super::kinds::{ALL, HOOK_FAILING};
+use crate::state::pinned::failing_hook_option;
+
+/// A health warning of another node, without anything that a reader may not see.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Received {
+    /// The kind, or `None` if only a later release declares it.
+    pub kind: Option<&'static Kind>,
+    /// The key, with the name in it.
+    pub key: String,
+    /// The thing that the warning is about, if its key names one.
+    pub name: Option<String>,
+    /// The whole text.
+    pub text: String,
+}
+
+impl Received {
+    /// Reads the `text` of a warning.
+    pub fn new(text: &str) -> Self {
+        if let Some(option) = failing_hook_option(text) {
+            let key = HOOK_FAILING.key_with(option);
+            return Received {
+                kind: Some(&HOOK_FAILING),
+                text: key.clone(),
+                key,
+                name: Some(option.to_owned()),
+            };
+        }
+        let key = text.split_once(": ").map_or(text, |(key, _)| key);
+        let declared = ALL.iter().filter(|kind| ***kind != HOOK_FAILING);
+        let (kind, name) = declared.copied().find_map(|kind| Some((kind, name_in(key, kind)?))).unzip();
+        let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
+        Received { kind, key: key.to_owned(), name, text: text.to_owned() }
+    }
+
+    /// Returns whether this is the warning of `kind` about `name`.
+    pub fn is_about(&self, kind: &Kind, name: &str) -> bool {
+        self.kind == Some(kind) && self.name.as_deref() == Some(name)
+    }
+}
+
+/// If `key` is of `kind`, returns the name in it. That is empty for a kind without a name.
+fn name_in<'a>(key: &'a str, kind: &Kind) -> Option<&'a str> {
+    let key = match kind.detail {
+        Detail::Replaced(clause) => key.strip_suffix(clause)?.strip_suffix(", ")?,
+        Detail::Public | Detail::PublicOnSeeds | Detail::Private => key,
+    };
+    match kind.around_name() {
+        Some((before, after)) => key.strip_prefix(before)?.strip_suffix(after),
+        None => (key == kind.key).then_some(""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Role;
+    use crate::health::warnings::Warning;
+
+    #[test]
+    fn public_text_of_each_kind_maps_back_to_it() {
+        for &kind in ALL {
+            let name =
+                kind.around_name().map(|_| if *kind == HOOK_FAILING { "--on-event" } else { "[::1]:5" });
+            let warning = name.map_or_else(|| Warning::from(kind), |name| kind.about(name));
+            for role in [Role::Seed, Role::Peer] {
+                let text = warning.public_text(role, "the disk is slow: so");
+                let received = Received::new(&text);
+                assert_eq!((received.kind, received.name.as_deref()), (Some(kind), name), "{text}");
+                assert_eq!(received.text, text);
+            }
+        }
+    }
+
+    #[test]
+    fn warning_of_a_later_release_keeps_its_text() {
+        let Received { kind, key, name, text } = Received::new("disk is on fire: since noon");
+        assert_eq!(
+            (kind, &*key, name, &*text),
+            (None, "disk is on fire", None, "disk is on fire: since noon")
+        );
+    }
+}
