@@ -31,16 +31,21 @@ IP = "127.0.77.1"
 SEED_PORTS = [15011, 15012, 15013]
 ADDED_SEED_PORT = 15014
 PEER_PORTS = [16001, 16002, 16003, 16004, 16005]
+OPERATED_PEER_PORT = 16006
 HTTP_PORT_OFFSET = 2000
 # The rejoin period after a restore can last 60 s.
 DEADLINE_SECONDS = 120
+# This exceeds the lease, and the 3 s in which a seed notices a silent one.
+OUTAGE_SECONDS = 8
 # A seed takes a snapshot every 5,000 entries and keeps the last 1,000 of those in its log.
 ENTRIES_FOR_SNAPSHOT = 5300
-# The first cluster versions with elections, with services, with shard groups, instances and scopes, and with a history.
+# The first cluster versions with elections, with services, with shard groups, instances and scopes, with a history,
+# and with operators' tokens.
 ELECTIONS_VERSION = 3
 SERVICES_VERSION = 4
 RECORDS_VERSION = 5
 HISTORY_VERSION = 6
+OPERATORS_VERSION = 7
 OWNERS = "/v1/shard-groups/jobs/owners"
 # This scope has every kind of rule.
 SCOPE = (
@@ -64,6 +69,10 @@ def get(url: str, *without: str) -> Any:
     """Returns a JSON answer without the named keys, at any depth."""
     with urllib.request.urlopen(url, timeout=DEADLINE_SECONDS) as response:
         return json.load(response, object_hook=lambda fields: {k: v for k, v in fields.items() if k not in without})
+
+
+def without_text(fields: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in fields.items() if key != "text"}
 
 
 def put(url: str, body: object = None) -> None:
@@ -245,6 +254,29 @@ def add_restricted_tokens(cluster: Cluster) -> None:
     cluster.answers["tokens"] = cluster.run_json("tokens", "scoped")
 
 
+def add_operators(cluster: Cluster) -> None:
+    """Creates three operators' tokens, and revokes one. Another tags and drains a member with a pause tolerance."""
+    sign = ["token", "--key-file", f"seed_{IP}_{SEED_PORTS[-1]}.key", "--for", "200years"]
+    tokens = {"alice": "--backup --drain", "bob": "--drain --team scoped", "revoked-operator": "--backup"}
+    for name, rights in tokens.items():
+        file = f"{name}.token"
+        cluster.run(*sign, *rights.split(), "--name", name, "--to", file)
+        cluster.answers["inspected"][file] = cluster.run_json("token", "--inspect", file)
+    cluster.run("revoke", "--token", "revoked-operator.token")
+    options = ["--messages", "0", "--token-file", "join.token", "--pause-tolerance", "6s", "--accept-tag-changes"]
+    cluster.start("peer", OPERATED_PEER_PORT, *options)
+    read = [str(cluster.program), "members", "--format", "json"]
+    wait_until("the tolerance", lambda: b"pause_tolerance_ms" in subprocess.check_output(read, cwd=cluster.directory))
+    peer = f"{IP}:{OPERATED_PEER_PORT}"
+    cluster.run("tag", peer, "role=db", "--token-file", "alice.token")
+    cluster.run("drain", peer, "--reason", "new disk", "--token-file", "alice.token")
+    cluster.run("backup", "save", "earlier.backup", "--token-file", "alice.token")
+    cluster.wait_for_event("backup_saved")
+    members = json.loads(subprocess.check_output(read, cwd=cluster.directory), object_hook=without_text)["members"]
+    keys = ("address", "pause_tolerance_ms", "drain")
+    cluster.answers["members"] = {"members": [{key: it[key] for key in keys if key in it} for it in members]}
+
+
 def record_registrations(cluster: Cluster, *peer_options: str) -> None:
     """A peer writes a registrations file with every field of format 1. Its checks probe the seed's HTTP port."""
     record_open(cluster)
@@ -271,7 +303,7 @@ def record_registrations(cluster: Cluster, *peer_options: str) -> None:
     cluster.answers |= {"registrations": get(url, "output"), "check_target": target}
 
 
-def record_second_format(cluster: Cluster) -> None:
+def record_second_format(cluster: Cluster, *last_paths: str) -> None:
     """The registrations file also has Consul's fields, a gRPC check, reports, and state of the node and of a file."""
     (cluster.directory / "services").mkdir()
     (cluster.directory / "services/mail.hcl").write_text('service {\n  name = "mail"\n  check { ttl = "1h" }\n}\n')
@@ -290,9 +322,16 @@ def record_second_format(cluster: Cluster) -> None:
         ("maintenance?enable=true&reason=new+kernel", None),
     ):
         put(f"http://{consul}/v1/agent/{path}", body)
+    for path in last_paths:
+        put(f"http://{http}{path}")
     cluster.answers["registrations"] = get(f"http://{http}/v1/registrations", "output")
     paths = ("/v1/agent/services", "/v1/agent/checks")
     cluster.answers["consul"] = {path: get(f"http://{consul}{path}", "Node", "Output") for path in paths}
+
+
+def record_third_format(cluster: Cluster) -> None:
+    """The node's drain also ends its leaderships."""
+    record_second_format(cluster, "/v1/drain?persist=true&resign=true&reason=reboot")
 
 
 def add_member_events(cluster: Cluster) -> None:
@@ -345,6 +384,7 @@ def record_history(cluster: Cluster) -> None:
         cluster.start_seed(port)
     cluster.wait_for_voters()
     cluster.run("upgrade")
+    cluster.wait_for_event("upgrade_requested")
     port = cluster.seeds[0]
     cluster.stop(port)
     shutil.rmtree(cluster.directory / f"data/seed_{IP}_{port}")
@@ -376,6 +416,41 @@ def record_history(cluster: Cluster) -> None:
     cluster.wait_for_members(1)
 
 
+def record_outages(cluster: Cluster) -> None:
+    """The history gets each kind of outage of the seeds, and a leader that loses its lease in one."""
+    lease = ("--lease", "2s")
+    for port in cluster.seeds:
+        cluster.start_seed(port, *lease)
+    cluster.start("peer", PEER_PORTS[0], "--messages", "0", "--campaign", "cron", "--shard-group", "jobs:1")
+
+    def wait_for_work() -> None:
+        cluster.wait_for_voters()
+        wait_until("a leader", lambda: cluster.get("/v1/elections/cron")["leader"])
+        wait_until("an owner", cluster.shards_are_settled)
+
+    def restart(ports: list[int], *options: str) -> None:
+        cluster.stop(*ports)
+        time.sleep(OUTAGE_SECONDS)
+        for port in ports:
+            cluster.start_seed(port, *options)
+
+    wait_for_work()
+    for ports, kind in ((cluster.seeds[:2], "quorum_lost"), (cluster.seeds, "seeds_restarted")):
+        restart(ports, *lease)
+        cluster.wait_for_event(kind)
+        wait_for_work()
+    for options, kind in (((), "leases_stopped"), (lease, "leases_resumed")):
+        for port in cluster.seeds[:2]:
+            restart([port], *options)
+            cluster.wait_for_voters()
+        cluster.wait_for_event(kind)
+        time.sleep(OUTAGE_SECONDS)
+    cluster.keep_one_seed()
+    wait_for_work()
+    # A seed that opens the archive records another outage, which would become the cause of a recent loss of the lease.
+    time.sleep(OUTAGE_SECONDS)
+
+
 def record_version(cluster: Cluster, version: int) -> None:
     """A secure cluster stays at a version. From version 4, a reusable token outlasts the revocation of a member."""
     record_secure(cluster, "--max-cluster-version", str(version))
@@ -389,6 +464,8 @@ def record_version(cluster: Cluster, version: int) -> None:
     if version >= RECORDS_VERSION:
         cluster.run("upgrade", "--large-views")
         add_restricted_tokens(cluster)
+    if version >= OPERATORS_VERSION:
+        add_operators(cluster)
 
 
 async def fill_log(cluster: Cluster) -> None:
@@ -431,10 +508,12 @@ def main() -> None:
     archives: list[tuple[str, int, Callable[[Cluster], None]]] = [
         ("open", 3, record_open),
         ("secure", 3, record_secure),
-        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in range(2, 7)),
+        *((f"version-{version}", 1, functools.partial(record_version, version=version)) for version in range(2, 8)),
         ("registrations", 1, record_registrations),
         ("registrations-2", 1, record_second_format),
+        ("registrations-3", 1, record_third_format),
         ("history", 3, record_history),
+        ("outages", 3, record_outages),
         ("snapshot", 3, record_snapshot),
     ]
     for name, seeds, record in archives:

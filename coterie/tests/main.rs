@@ -15,3 +15,6 @@ mod released_api_fcc609fa;
 #[rustfmt::skip]
 #[path = "../../released/f8074e71/api.rs"]
 mod released_api_f8074e71;
+#[rustfmt::skip]
+#[path = "../../released/e5bb60ff/api.rs"]
+mod released_api_e5bb60ff;

@@ -69,7 +69,7 @@ impl Stored {
 
     /// Unpacks the archive of each cluster version from 2 on, as each release wrote it.
     fn of_each_version() -> impl Iterator<Item = Self> {
-        let releases = [("5f91e979", 2..=4), ("fcc609fa", 2..=5), ("f8074e71", 2..=6)];
+        let releases = [("5f91e979", 2..=4), ("fcc609fa", 2..=5), ("f8074e71", 2..=6), ("e5bb60ff", 2..=7)];
         releases.into_iter().flat_map(|(release, versions)| {
             versions.map(move |version| {
                 let stored = Stored::unpack(release, &format!("version-{version}"));
@@ -211,6 +211,24 @@ impl Stored {
         if self.expected.get("inspected").is_some() {
             self.assert_restricted_tokens(seed);
         }
+        if is_stored(&"alice.token") {
+            self.assert_operator_tokens(seed);
+        }
+    }
+
+    /// Checks that only the valid token with `--backup` can save a backup.
+    fn assert_operator_tokens(&self, seed: &Seed) {
+        // Beside this copy of the seed list, the command finds no seed's key.
+        let laptop = tempfile::tempdir().unwrap();
+        let list = self.directory.path().join(self.write_seed_list(seed));
+        std::fs::copy(list, laptop.path().join("config.csv")).unwrap();
+        for (name, is_allowed) in [("alice", true), ("bob", false), ("revoked-operator", false)] {
+            let mut save = command();
+            save.args(["backup", "save", name]).current_dir(laptop.path());
+            let token = self.directory.path().join(format!("{name}.token"));
+            let output = save.arg("--token-file").arg(token).output().unwrap();
+            assert_eq!(output.status.success(), is_allowed, "{name}: {output:?}");
+        }
     }
 
     fn assert_revoked(&self, seed: &Seed, token: &str) {
@@ -324,17 +342,26 @@ fn released_stores_keep_their_version_services_and_leaders() {
             let list = stored.write_seed_list(&seed);
             stored.assert_prints(&["tokens", "--json", "--config", list, "--key-file", &key], &expected);
         }
+        if let Some(expected) = stored.expected.get("members") {
+            let list = stored.write_seed_list(&seed);
+            stored.assert_prints(
+                &["members", "--format=json", "--config", list, "--token-file", "alice.token"],
+                expected,
+            );
+        }
         stored.assert_tokens(&mut seed);
     }
 }
 
 #[test]
 fn released_store_keeps_each_kind_of_event() {
-    let stored = Stored::unpack("f8074e71", "history");
-    assert!(stored.expected["events"]["events"][0].is_object());
-    let mut seed = stored.start(stored.seeds()[0], &[]);
-    wait_until("the seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
-    stored.assert_events(&seed);
+    for (release, name) in [("f8074e71", "history"), ("e5bb60ff", "history"), ("e5bb60ff", "outages")] {
+        let stored = Stored::unpack(release, name);
+        assert!(stored.expected["events"]["events"][0].is_object());
+        let mut seed = stored.start(stored.seeds()[0], &[]);
+        wait_until("the seed to lead", || seed.log.events().iter().any(|event| event.event == "LEADER"));
+        stored.assert_events(&seed);
+    }
 }
 
 #[test]

@@ -174,6 +174,40 @@ fn cluster_with_files() -> TestCluster {
     cluster
 }
 
+/// Sends requests of operators, refused requests, and requests that only Consul can serve. The peer then leaves.
+fn cluster_with_operators() -> TestCluster {
+    let mut cluster = team::start_for_operators();
+    let (key, peer) = (team::key_file(&cluster), cluster.address(PEER));
+    for line in [
+        &format!("token --key-file {key} --name alice --drain --to alice.token"),
+        &format!("tag {peer} name=two --token-file alice.token"),
+        &format!("drain {peer} --token-file alice.token"),
+        "backup save cluster.backup",
+        "upgrade --large-views",
+    ] {
+        let output = team::run(&cluster, line);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    // Beside this copy of the seed list, the command finds no seed's key.
+    std::fs::create_dir(cluster.path().join("laptop")).unwrap();
+    std::fs::copy(list(&cluster), cluster.path().join("laptop/config.csv")).unwrap();
+    let save = ["backup", "save", "refused.backup", "--token-file", "../alice.token"];
+    assert!(
+        !command().args(save).current_dir(cluster.path().join("laptop")).output().unwrap().status.success()
+    );
+    for node in [team::SEED, PEER] {
+        team::request(cluster.server_address(node, "consul"), "PUT /v1/session/create", "");
+        // A node logs only the first 10 denials of one host in a period of 10 s.
+        for _ in 0..25 {
+            assert_eq!(http_request(http_address(&cluster, node), "POST /v1/leave HTTP/1.1", "").0, 403);
+        }
+    }
+    cluster.wait_for_all("DENIALS_OMITTED", &[team::SEED, PEER]);
+    team::request(http_address(&cluster, PEER), "POST /v1/leave", "");
+    cluster.wait_for_all("OPERATOR_REQUEST", &[PEER]);
+    cluster
+}
+
 /// Revokes members and a token, and rotates the seed's key.
 fn secure_cluster() -> TestCluster {
     let mut cluster = TestCluster::form_secure(1, 2);
@@ -236,6 +270,7 @@ fn released_log_events_are_produced() {
     add_logs(&mut observed, cluster_with_service("--service=web:80,id=web-1"));
     add_logs(&mut observed, cluster_with_scope());
     add_logs(&mut observed, cluster_with_files());
+    add_logs(&mut observed, cluster_with_operators());
     add_json_log(&mut observed);
     observed.assert_covers("log.txt", "");
 }

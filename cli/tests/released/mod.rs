@@ -12,6 +12,7 @@ mod http;
 mod log;
 mod metrics;
 mod paths;
+mod problems;
 mod team;
 mod tools;
 mod transcript;

@@ -19,6 +19,8 @@ const SCOPE: &str = "--reusable --name team-a --service web --service db --elect
     --shard-group jobs --shard-group mail --tag team=a --allow-tag name --allow-address *.invalid --quota members=7";
 const PEER_OPTIONS: &str =
     "--messages=0 --tag=name=one --service=web:80 --campaign=scheduler --shard-group=jobs:2";
+const FILE_OPTIONS: &str =
+    "--services-dir=services --enable-script-checks --registrations-file=registrations.json";
 
 /// Starts a secure cluster of one seed and one peer with a scoped token. Waits until the peer leads and owns shards.
 pub(super) fn start() -> TestCluster {
@@ -27,8 +29,15 @@ pub(super) fn start() -> TestCluster {
 
 /// Like [`start`], with a registrations file and the empty directory `services`. The peer may also offer `my*`.
 pub(super) fn start_with_files() -> TestCluster {
-    let files = "--services-dir=services --enable-script-checks --registrations-file=registrations.json";
-    start_with(&wider_scope(), &format!("{PEER_OPTIONS} {files}"))
+    start_with(&wider_scope(), &format!("{PEER_OPTIONS} {FILE_OPTIONS}"))
+}
+
+/// Like [`start_with_files`]. The peer also has a pause tolerance, and accepts `coterie tag`.
+pub(super) fn start_for_operators() -> TestCluster {
+    start_with(
+        &wider_scope(),
+        &format!("{PEER_OPTIONS} {FILE_OPTIONS} --pause-tolerance=6s --accept-tag-changes"),
+    )
 }
 
 /// Returns the scope of [`start_with_files`].
@@ -61,10 +70,14 @@ fn start_with(scope: &str, peer_options: &str) -> TestCluster {
     cluster
 }
 
+/// Returns the name of the seed's key file.
+pub(super) fn key_file(cluster: &TestCluster) -> String {
+    key_file_of(SEED_KEY_FILE, &cluster.ip.to_string(), cluster.address(SEED).port()).display().to_string()
+}
+
 /// Signs a join token with the options `scope`, and puts it into the peer's token file.
 pub(super) fn replace_token(cluster: &TestCluster, scope: &str) {
-    let key = key_file_of(SEED_KEY_FILE, &cluster.ip.to_string(), cluster.address(SEED).port());
-    let signed = run(cluster, &format!("token --key-file {} --to new.token {scope}", key.display()));
+    let signed = run(cluster, &format!("token --key-file {} --to new.token {scope}", key_file(cluster)));
     assert!(signed.status.success(), "{signed:?}");
     std::fs::rename(cluster.path().join("new.token"), cluster.path().join("join.token")).unwrap();
 }

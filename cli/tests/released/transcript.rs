@@ -9,7 +9,8 @@
 //!
 //! The first line has the nodes, their server, the request and an optional body, or else `coterie` and its arguments.
 //! `!` marks a write, which is sent once. `?` marks a read, which waits until the earlier writes have taken effect.
-//! `$SEED`, `$PEER` and `$IP` stand for the nodes' addresses, and `$TARGET` for the seed's HTTP address.
+//! `$SEED`, `$PEER` and `$IP` stand for the nodes' addresses, `$TARGET` for the seed's HTTP address, and `$KEY`
+//! for its key file.
 //!
 //! The second line has the status, the content type and a pattern for the body, as [`matches_pattern`] reads it. If the
 //! body is not JSON, the pattern is a string with its first line.
@@ -73,6 +74,7 @@ fn replay(cluster: &TestCluster, file: &str) {
         .join("\n")
         .replace("$SEED", &cluster.address(SEED).to_string())
         .replace("$PEER", &cluster.address(PEER).to_string())
+        .replace("$KEY", &team::key_file(cluster))
         .replace("$IP", &cluster.ip.to_string())
         .replace("$TARGET", &http_address(cluster, SEED).to_string());
     assert!(!text.is_empty(), "{file} has no step");
@@ -104,12 +106,14 @@ fn replay(cluster: &TestCluster, file: &str) {
 fn released_requests_keep_their_answers() {
     replay(&team::start(), "fcc609fa/requests.txt");
     replay(&team::start_with_files(), "f8074e71/requests.txt");
+    replay(&team::start_for_operators(), "e5bb60ff/requests.txt");
 }
 
 #[test]
 fn released_consul_requests_keep_their_answers() {
     replay(&team::start(), "fcc609fa/consul.txt");
     replay(&team::start_with_files(), "f8074e71/consul.txt");
+    replay(&team::start_for_operators(), "e5bb60ff/consul.txt");
 }
 
 #[test]
@@ -145,6 +149,28 @@ fn released_seed_list_and_files_of_two_secrets_work() {
                 format!("{request} HTTP/1.1\r\nAuthorization: Bearer {secret}\r\nX-Forwarded-For: 192.0.2.1");
             wait_until(secret, || http_request(http_address(&cluster, PEER), &head, "").0 == status);
         }
+    }
+}
+
+#[test]
+fn released_named_tokens_allow_http_reads() {
+    let cluster = team::start();
+    for (name, rights, status) in [
+        ("carol", "--read-only", 200),
+        ("alice", "--drain", 200),
+        ("nightly", "--backup", 200),
+        ("joiner", "--service web", 403),
+    ] {
+        let key = team::key_file(&cluster);
+        let signed =
+            team::run(&cluster, &format!("token --key-file {key} --name {name} {rights} --to {name}"));
+        assert!(signed.status.success(), "{signed:?}");
+        let token = std::fs::read_to_string(cluster.path().join(name)).unwrap();
+        let head = format!(
+            "GET /v1/view HTTP/1.1\r\nAuthorization: Bearer {}\r\nX-Forwarded-For: 192.0.2.1",
+            token.trim()
+        );
+        wait_until(rights, || http_request(http_address(&cluster, SEED), &head, "").0 == status);
     }
 }
 

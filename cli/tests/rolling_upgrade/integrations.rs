@@ -109,13 +109,14 @@ impl Mixed {
         events.iter().map(|event| ["epoch", "kind"].map(|key| event[key].clone())).collect()
     }
 
-    /// Waits until each seed's history has the `earlier` events, and the upgrade after them.
-    pub(crate) fn check_history_continues(&self, earlier: &[[Value; 2]]) {
+    /// Waits until each seed's history has the `earlier` events, and the upgrade after them if it `is_upgraded`.
+    pub(crate) fn check_history_continues(&self, earlier: &[[Value; 2]], is_upgraded: bool) {
         assert!(!earlier.is_empty());
         for seed in self.cluster.seeds() {
             wait_until("the earlier events and the upgrade", || {
                 let events = self.cluster_events(seed);
-                events.starts_with(earlier) && events.iter().any(|[_, kind]| kind == "cluster_upgraded")
+                let has_upgrade = events.iter().any(|[_, kind]| kind == "cluster_upgraded");
+                events.starts_with(earlier) && has_upgrade == is_upgraded
             });
         }
     }

@@ -6,7 +6,7 @@
 //! If the release has a history and service files, the seeds keep that history, and that peer also goes back to the release.
 //! Two Python members then stay through the upgrade too. They need `python3` with `cryptography`.
 //!
-//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_F8074E71`.
+//! The tests need the releases' `coterie` programs in variables such as `COTERIE_PROGRAM_E5BB60FF`.
 //! `.ci/full upgrade` builds and tests the last release, and `.ci/search old_upgrades` the earlier ones.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
@@ -49,16 +49,17 @@ const WRITERS: usize = 12;
 /// A release from which a cluster is upgraded.
 #[derive(Clone, Copy)]
 struct Release {
-    /// The variable that names its program.
-    variable: &'static str,
+    /// The name of its directory in `released`.
+    commit: &'static str,
     /// The cluster version at which its clusters start.
     version: Version,
 }
 
-const CA2E877: Release = Release { variable: "COTERIE_PROGRAM_CA2E877", version: Version::FIRST };
-const R5F91E979: Release = Release { variable: "COTERIE_PROGRAM_5F91E979", version: Version::FOURTH };
-const FCC609FA: Release = Release { variable: "COTERIE_PROGRAM_FCC609FA", version: Version::FIFTH };
-const F8074E71: Release = Release { variable: "COTERIE_PROGRAM_F8074E71", version: Version::SIXTH };
+const CA2E877: Release = Release { commit: "ca2e877", version: Version::FIRST };
+const R5F91E979: Release = Release { commit: "5f91e979", version: Version::FOURTH };
+const FCC609FA: Release = Release { commit: "fcc609fa", version: Version::FIFTH };
+const F8074E71: Release = Release { commit: "f8074e71", version: Version::SIXTH };
+const E5BB60FF: Release = Release { commit: "e5bb60ff", version: Version::SEVENTH };
 
 /// The members of a view by address, each with its incarnation and tags.
 type Members = BTreeMap<String, (u64, Tags)>;
@@ -342,6 +343,8 @@ fn text(output: &Output) -> String {
 
 fn upgrade_from(release: Release, secure: bool) {
     let mut mixed = Mixed::start(release, secure);
+    // If the release has the latest version, `coterie upgrade` changes nothing, and the seeds can always go back.
+    let raises_version = release.version < Version::LATEST;
     // With leases, a loaded leader may lose its lease. Without them, nothing may end its leadership.
     let leader = (mixed.has_services && !secure).then(|| mixed.wait_for_services_and_leader());
     let ids: Vec<_> = mixed.writers.iter().map(LocalMember::id).collect();
@@ -350,7 +353,7 @@ fn upgrade_from(release: Release, secure: bool) {
         mixed.check_shards_and_instances();
     }
     if mixed.has_files {
-        mixed.add_python_members();
+        mixed.add_python_members(release);
     }
     let history = mixed.has_files.then(|| mixed.cluster_events(0));
 
@@ -358,9 +361,11 @@ fn upgrade_from(release: Release, secure: bool) {
     mixed.catch_up_by_snapshot(0, &new);
     mixed.add_peer(&new);
     mixed.restart_seed(1, &new);
-    let refused = mixed.upgrade();
-    assert!(!refused.status.success(), "{refused:?}");
-    assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
+    if raises_version {
+        let refused = mixed.upgrade();
+        assert!(!refused.status.success(), "{refused:?}");
+        assert!(text(&refused).contains(&mixed.cluster.address(2).to_string()), "{refused:?}");
+    }
 
     // Both other seeds are new, so a new seed sends the snapshot.
     mixed.catch_up_by_snapshot(2, &old);
@@ -387,12 +392,14 @@ fn upgrade_from(release: Release, secure: bool) {
     let old_peer = mixed.cluster.peers()[0];
     let mut upgraded = None;
     wait_until("the upgrade", || upgraded.insert(mixed.upgrade()).status.success());
-    let upgraded = text(&upgraded.unwrap());
-    assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
-    let versions = [release.version, Version::LATEST].map(|version| version.to_string());
-    mixed.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
-        event.event == "UPGRADED" && [event.get("from"), event.get("to")] == versions
-    });
+    if raises_version {
+        let upgraded = text(&upgraded.unwrap());
+        assert!(upgraded.contains(&mixed.cluster.address(old_peer).to_string()), "{upgraded}");
+        let versions = [release.version, Version::LATEST].map(|version| version.to_string());
+        mixed.cluster.wait_for("the new version", 0, &[0, 1, 2], |_, event| {
+            event.event == "UPGRADED" && [event.get("from"), event.get("to")] == versions
+        });
+    }
     // The new command changes an old peer, or says why it cannot.
     let address = mixed.cluster.address(old_peer).to_string();
     let if_supported = |outcome| if mixed.has_services { outcome } else { "does not support version 4" };
@@ -413,16 +420,20 @@ fn upgrade_from(release: Release, secure: bool) {
 
     mixed.check_version_5_works();
     if let Some(history) = history {
-        mixed.check_history_continues(&history);
+        mixed.check_history_continues(&history, raises_version);
     }
 
-    // The old program now refuses the store, and leaves it usable.
-    assert_eq!(mixed.cluster.stop(1), Some(0));
-    mixed.cluster.cluster.layout.program = old;
-    mixed.cluster.start(1);
-    wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
-    assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
-    start_seed(&mut mixed.cluster, 1, &new);
+    if raises_version {
+        // The old program now refuses the store, and leaves it usable.
+        assert_eq!(mixed.cluster.stop(1), Some(0));
+        mixed.cluster.cluster.layout.program = old;
+        mixed.cluster.start(1);
+        wait_until("the old program to exit", || !mixed.cluster.cluster.is_alive(1));
+        assert!(mixed.cluster.stderr().contains("format"), "{}", mixed.cluster.stderr());
+        start_seed(&mut mixed.cluster, 1, &new);
+    } else {
+        mixed.restart_seed(1, &old);
+    }
     mixed.wait_for_agreement();
 
     let mark = mixed.cluster.mark();
@@ -499,4 +510,14 @@ fn insecure_cluster_of_f8074e71_upgrades_without_removals() {
 #[test]
 fn secure_cluster_with_leases_of_f8074e71_upgrades_without_removals() {
     upgrade_from(F8074E71, true);
+}
+
+#[test]
+fn insecure_cluster_of_e5bb60ff_upgrades_without_removals() {
+    upgrade_from(E5BB60FF, false);
+}
+
+#[test]
+fn secure_cluster_with_leases_of_e5bb60ff_upgrades_without_removals() {
+    upgrade_from(E5BB60FF, true);
 }

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use coterie_local_cluster::NodeProcess;
 use serde_json::Value;
 
-use crate::Mixed;
 use crate::common::http::{get, http_address};
 use crate::common::wait_until;
+use crate::{Mixed, Release};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -26,7 +26,7 @@ pub(crate) struct PythonMember {
 }
 
 impl Mixed {
-    pub(crate) fn add_python_members(&mut self) {
+    pub(crate) fn add_python_members(&mut self, release: Release) {
         if self.cluster.cluster.layout.secure {
             let scope =
                 "--tag team=a --service a-* --allow-tag name=a-* --allow-tag port=* --allow-tag other_team=*";
@@ -39,7 +39,7 @@ impl Mixed {
         }
         let released = self.cluster.path().join("python");
         std::fs::create_dir(&released).unwrap();
-        let archive = format!("{ROOT}/released/f8074e71/python-client.tar.gz");
+        let archive = format!("{ROOT}/released/{}/python-client.tar.gz", release.commit);
         assert!(
             Command::new("tar").args(["-xzf", &archive]).current_dir(&released).status().unwrap().success()
         );

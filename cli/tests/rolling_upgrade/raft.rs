@@ -10,14 +10,15 @@ use coterie_local_cluster::Layout;
 use coterie_local_cluster::directory::stderr_path;
 
 use crate::common::{ClusterLogs, TestCluster, program, unique_ip, wait_until};
-use crate::{F8074E71, FCC609FA, Release, node_args, start_seed};
+use crate::{E5BB60FF, F8074E71, FCC609FA, Release, node_args, start_seed};
 
 /// The modules of openraft that log votes, transfers and installed snapshots.
 const LOG_FILTER: &str = "warn,openraft=off,openraft::engine::engine_impl=info,openraft::core=info";
 
 /// Writes scripts into `directory` that run the program of `release` and the new one with `LOG_FILTER`.
 pub(crate) fn old_and_new_programs(release: Release, directory: &Path) -> [PathBuf; 2] {
-    let old = std::env::var_os(release.variable).unwrap_or_else(|| panic!("{} is not set", release.variable));
+    let variable = format!("COTERIE_PROGRAM_{}", release.commit.to_uppercase());
+    let old = std::env::var_os(&variable).unwrap_or_else(|| panic!("{variable} is not set"));
     [("old", PathBuf::from(old)), ("new", program())].map(|(name, program)| {
         let script = directory.join(name);
         let text = format!("#!/bin/sh\nexport RUST_LOG={LOG_FILTER}\nexec '{}' \"$@\"\n", program.display());
@@ -152,4 +153,14 @@ fn seeds_of_f8074e71_and_new_seeds_elect_each_other() {
 #[test]
 fn seeds_of_f8074e71_and_new_seeds_transfer_leadership_to_each_other() {
     transfer_leadership_to_each_other(F8074E71);
+}
+
+#[test]
+fn seeds_of_e5bb60ff_and_new_seeds_elect_each_other() {
+    elect_each_other(E5BB60FF);
+}
+
+#[test]
+fn seeds_of_e5bb60ff_and_new_seeds_transfer_leadership_to_each_other() {
+    transfer_leadership_to_each_other(E5BB60FF);
 }

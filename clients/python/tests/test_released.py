@@ -15,7 +15,13 @@ from test_member import ROOT, Nodes, first
 import coterie
 
 # The options that the program of each release needs at the seeds.
-SEED_OPTIONS = {"ca2e877": (), "5f91e979": ("--lease", "10s"), "fcc609fa": ("--lease", "10s"), "f8074e71": ()}
+SEED_OPTIONS = {
+    "ca2e877": (),
+    "5f91e979": ("--lease", "10s"),
+    "fcc609fa": ("--lease", "10s"),
+    "f8074e71": (),
+    "e5bb60ff": (),
+}
 RUNNER = Path(__file__).with_name("run_released.py")
 DEADLINE_SECONDS = 120
 
