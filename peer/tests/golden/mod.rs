@@ -357,6 +357,10 @@ impl Player {
                 self.unready_seeds.insert(seed.0);
                 None
             }
+            "ready" => {
+                self.unready_seeds.remove(&seed.0);
+                None
+            }
             "progress" => Some(Input::SessionProgress { seed, progress: progress(words) }),
             "up" => Some(Input::SessionUp { seed }),
             "down" => Some(Input::SessionDown { seed, reason: "is gone".to_owned() }),

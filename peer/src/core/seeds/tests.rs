@@ -231,3 +231,11 @@ fn reused_slot_keeps_nothing_of_its_former_seed() {
     assert_eq!(sessions.reasons.describe(&sessions.slots, |_| None), "");
     assert_eq!(sessions.registration.record_final_rejection(SeedSlot(0)), 1);
 }
+
+#[test]
+#[should_panic(expected = "whose session is not open")]
+fn registration_without_session_breaks_an_invariant() {
+    let (mut sessions, cx) = five_seeds();
+    sessions.registration.begin(cx.now, SeedSlot(0));
+    sessions.verify();
+}
