@@ -155,15 +155,12 @@ impl Peer {
 
     /// Does all due work. Runs after every input. Membership and a hand-over go first, because they may stop the peer.
     pub(super) fn poll(&mut self) {
-        self.poll_membership();
-        if self.membership.is_stopped() {
-            return;
-        }
-        self.poll_tolerance();
-        self.poll_topics();
-        self.poll_shard_groups();
-        if self.membership.is_stopped() {
-            return;
+        for poll in [Self::poll_membership, Self::poll_tolerance, Self::poll_topics, Self::poll_shard_groups]
+        {
+            poll(self);
+            if self.membership.is_stopped() {
+                return;
+            }
         }
         self.poll_elections();
         self.poll_services();

@@ -184,31 +184,26 @@ impl Clusters {
         clusters.next().is_some_and(|first| clusters.any(|other| other != first))
     }
 
-    /// Returns whether every claim names `own`, which is the usual case.
-    pub(super) fn are_all(&self, own: ClusterId) -> bool {
-        self.claims.values().all(|claim| claim.cluster == own)
-    }
-
     /// Returns the cluster that a member of `own` should follow: a successor of `own`, or one that a majority of
     /// `seeds` recently named. One seed is enough for a successor, because that claim cannot come from a wrong list.
     pub(super) fn to_follow(
         &self,
         now: Instant,
         own: ClusterId,
-        seeds: &[SeedSlot],
+        seeds: impl Iterator<Item = SeedSlot> + Clone,
     ) -> Option<ClusterSwitch> {
         // The peer redials such seeds every two seconds, so an old claim is no longer true.
-        let recent_claim = |seed: &SeedSlot| {
-            let claim = self.claims.get(seed)?;
-            (claim.cluster != own && now.since(claim.at) < 3 * self.quorum_timeout).then_some((*seed, *claim))
+        let recent_claim = |seed: SeedSlot| {
+            let claim = self.claims.get(&seed)?;
+            (claim.cluster != own && now.since(claim.at) < 3 * self.quorum_timeout).then_some((seed, *claim))
         };
-        let others: BTreeMap<SeedSlot, ClusterClaim> = seeds.iter().filter_map(recent_claim).collect();
+        let others: BTreeMap<SeedSlot, ClusterClaim> = seeds.clone().filter_map(recent_claim).collect();
         let from = self.last_own_quorum + self.quorum_timeout;
         if let Some(successor) = others.values().find(|claim| claim.successor_of == Some(own)) {
             return Some(ClusterSwitch { cluster: successor.cluster, is_successor: true, from });
         }
         let counts = self.count(others.into_keys());
-        let (cluster, _) = counts.into_iter().find(|(_, count)| *count >= majority(seeds.len()))?;
+        let (cluster, _) = counts.into_iter().find(|(_, count)| *count >= majority(seeds.clone().count()))?;
         Some(ClusterSwitch { cluster, is_successor: false, from })
     }
 }
@@ -273,7 +268,7 @@ mod tests {
         let mut clusters = clusters();
         clusters.record_own_quorum(at(1_000));
         clusters.record_claim(at(900), SeedSlot(0), OTHERS, None);
-        let to_follow = |clusters: &Clusters, ms| clusters.to_follow(at(ms), OURS, &slots(&[0, 1, 2]));
+        let to_follow = |clusters: &Clusters, ms| clusters.to_follow(at(ms), OURS, (0..3).map(SeedSlot));
         assert_eq!(to_follow(&clusters, 1_000), None, "one wrong entry in the list");
         clusters.record_claim(at(900), SeedSlot(1), ClusterId([3; 16]), None);
         assert_eq!(to_follow(&clusters, 1_000), None, "two seeds that disagree");
@@ -289,7 +284,7 @@ mod tests {
     fn member_follows_single_successor_seed() {
         let mut clusters = clusters();
         clusters.record_own_quorum(at(1_000));
-        let to_follow = |clusters: &Clusters| clusters.to_follow(at(1_000), OURS, &slots(&[0, 1, 2]));
+        let to_follow = |clusters: &Clusters| clusters.to_follow(at(1_000), OURS, (0..3).map(SeedSlot));
         clusters.record_claim(at(900), SeedSlot(0), OTHERS, Some(ClusterId([3; 16])));
         assert_eq!(to_follow(&clusters), None, "the successor of a different cluster");
         clusters.record_claim(at(900), SeedSlot(0), OTHERS, Some(OURS));

@@ -569,14 +569,13 @@ impl SeedSessions {
     /// Returns the cluster that the current seeds, or else those of the initial list, lead to. A new cluster may have
     /// none of the current seeds.
     fn other_cluster(&self, now: Instant, own: ClusterId) -> Option<ClusterSwitch> {
-        if self.clusters.are_all(own) {
-            return None;
-        }
-        let current: Vec<SeedSlot> = self.slots.in_use().collect();
-        let by = |seeds: &[SeedSlot]| self.clusters.to_follow(now, own, seeds);
         // A former seed may survive without the entry that removed it.
-        let recovered = || by(&self.slots.all()).filter(|other| other.is_successor);
-        by(&current).or_else(|| by(&self.slots.listed())).or_else(recovered)
+        let recovered =
+            || self.clusters.to_follow(now, own, self.slots.all()).filter(|other| other.is_successor);
+        self.clusters
+            .to_follow(now, own, self.slots.in_use())
+            .or_else(|| self.clusters.to_follow(now, own, self.slots.listed()))
+            .or_else(recovered)
     }
 
     /// Closes all sessions, drops the lease grants and returns to the initial seed list after a change of cluster. New

@@ -150,18 +150,18 @@ impl SeedSlots {
     }
 
     /// Returns the current seeds.
-    pub(super) fn in_use(&self) -> impl Iterator<Item = SeedSlot> + '_ {
+    pub(super) fn in_use(&self) -> impl Iterator<Item = SeedSlot> + Clone {
         (0..self.slots.len()).map(SeedSlot).filter(|seed| self.get(*seed).is_in_use)
     }
 
     /// Returns the current and the former seeds.
-    pub(super) fn all(&self) -> Vec<SeedSlot> {
-        (0..self.slots.len()).map(SeedSlot).collect()
+    pub(super) fn all(&self) -> impl Iterator<Item = SeedSlot> + Clone {
+        (0..self.slots.len()).map(SeedSlot)
     }
 
     /// Returns the seeds of the initial list.
-    pub(super) fn listed(&self) -> Vec<SeedSlot> {
-        (0..self.listed).map(SeedSlot).collect()
+    pub(super) fn listed(&self) -> impl Iterator<Item = SeedSlot> + Clone {
+        (0..self.listed).map(SeedSlot)
     }
 
     /// Returns whether no seed of this peer's cluster has sent its list yet.
@@ -300,18 +300,16 @@ impl SeedSlots {
     /// towards `wanted`, so one slow seed does not make the peer dial all others.
     pub(super) fn open_missing(&mut self, now: Instant, wanted: usize) -> Vec<SeedSlot> {
         let mut opened = Vec::new();
-        // Usually none is missing, so avoid the sort.
-        if !self.slots.iter().any(|slot| self.may_open(now, slot) && self.needs_session(now, slot, wanted)) {
-            return opened;
-        }
-        // Current seeds go first. The sort is stable, so it keeps the order of preference.
-        let mut order = self.order.clone();
-        order.sort_by_key(|seed| !self.get(*seed).is_in_use);
-        for seed in order {
-            let slot = self.get(seed);
-            if self.needs_session(now, slot, wanted) && self.may_open(now, slot) && now >= slot.not_before {
-                self.get_mut(seed).state = SessionState::Opening;
-                opened.push(seed);
+        // Current seeds go first.
+        for is_in_use in [true, false] {
+            for index in 0..self.order.len() {
+                let seed = self.order[index];
+                let slot = self.get(seed);
+                let is_due = slot.is_in_use == is_in_use && now >= slot.not_before;
+                if is_due && self.may_open(now, slot) && self.needs_session(now, slot, wanted) {
+                    self.get_mut(seed).state = SessionState::Opening;
+                    opened.push(seed);
+                }
             }
         }
         opened
