@@ -28,7 +28,7 @@ pub(super) struct GapRequests {
 impl SeedSessions {
     /// Records that this peer has discarded the push of `seed` up to `epoch`.
     pub(crate) fn record_gap(&mut self, seed: SeedSlot, epoch: Epoch) {
-        self.slots.get_mut(seed).gaps.discarded = Some(epoch);
+        self.slots.get_mut(seed).session.gaps.discarded = Some(epoch);
         // The view now lags, so a digest would be of another epoch.
         self.history.skip_digests();
     }
@@ -39,7 +39,7 @@ impl SeedSessions {
             return;
         }
         for seed in self.open().collect::<Vec<_>>() {
-            let gaps = &mut self.slots.get_mut(seed).gaps;
+            let gaps = &mut self.slots.get_mut(seed).session.gaps;
             if cx.now >= gaps.not_before && gaps.discarded.take().is_some_and(|epoch| epoch > known) {
                 gaps.not_before = cx.now + REQUEST_INTERVAL;
                 self.send(cx, seed, Message::Session(SessionMessage::ChangesSince(known)));
@@ -49,7 +49,8 @@ impl SeedSessions {
 
     /// Returns when the next request is due.
     pub(super) fn gap_deadline(&self) -> Instant {
-        let waiting = self.open().map(|seed| self.slots.get(seed).gaps).filter(|it| it.discarded.is_some());
+        let waiting =
+            self.open().map(|seed| self.slots.get(seed).session.gaps).filter(|it| it.discarded.is_some());
         waiting.map(|it| it.not_before).min().unwrap_or(Instant::NEVER)
     }
 }

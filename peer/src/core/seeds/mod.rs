@@ -173,7 +173,7 @@ impl SeedSessions {
     pub(crate) fn handle_versions(&mut self, cx: &mut Context, seed: SeedSlot, theirs: VersionRange) {
         match VersionRange::up_to(cx.config.max_version).negotiate(theirs) {
             Ok(version) => {
-                self.slots.get_mut(seed).version = version;
+                self.slots.get_mut(seed).session.version = version;
                 if !self.reads_services {
                     self.send_reads_services(cx, seed);
                 }
@@ -198,7 +198,7 @@ impl SeedSessions {
 
     /// Records the cluster version that a seed announced.
     pub(crate) fn set_cluster_version(&mut self, seed: SeedSlot, version: Version) {
-        self.slots.get_mut(seed).cluster_version = version;
+        self.slots.get_mut(seed).session.cluster_version = version;
         let accepts = self.open().any(|seed| self.has_reached(seed, Feature::FailedWork));
         self.accepts_failures = accepts;
     }
@@ -309,16 +309,16 @@ impl SeedSessions {
     pub(crate) fn set_leader(&mut self, seed: SeedSlot, is_leader: bool) {
         if is_leader {
             // The previous leader may have failed without notice.
-            self.slots.iter_mut().for_each(|slot| slot.is_leader = false);
+            self.slots.iter_mut().for_each(|slot| slot.session.is_leader = false);
         }
-        self.slots.get_mut(seed).is_leader = is_leader;
+        self.slots.get_mut(seed).session.is_leader = is_leader;
     }
 
     /// Sends a message to one seed that knows this member; there must be one. Attempt 0 goes to the leader if possible,
     /// which saves a hop. Later attempts rotate through the seeds.
     pub(crate) fn send_round_robin(&mut self, cx: &mut Context, attempt: usize, message: SessionMessage) {
         let mut seeds: Vec<SeedSlot> = self.introduced().collect();
-        seeds.sort_by_key(|seed| !self.slots.get(*seed).is_leader);
+        seeds.sort_by_key(|seed| !self.slots.get(*seed).session.is_leader);
         assert!(!seeds.is_empty(), "cannot send {message:?}: no seed knows this member");
         self.send(cx, seeds[attempt % seeds.len()], Message::Session(message));
     }
@@ -356,7 +356,7 @@ impl SeedSessions {
     pub(crate) fn forget_introductions(&mut self, cx: &mut Context) {
         for slot in self.slots.iter_mut() {
             if let SessionState::Up { introduced, .. } = &mut slot.state {
-                slot.names_unverified_incarnation |= *introduced && !slot.is_verified;
+                slot.session.names_unverified_incarnation |= *introduced && !slot.session.is_verified;
                 *introduced = false;
             }
         }
@@ -390,9 +390,9 @@ impl SeedSessions {
         lease: Lease,
         own: Option<Incarnation>,
     ) {
-        self.slots.get_mut(seed).lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
+        self.slots.get_mut(seed).session.lease = lease.time.clamp(*LEASE_RANGE.start(), *LEASE_RANGE.end());
         if let Some(own) = own {
-            self.leases.record(now, seed, lease, own, self.slots.get(seed).cluster_version);
+            self.leases.record(now, seed, lease, own, self.slots.get(seed).session.cluster_version);
         }
     }
 
@@ -611,8 +611,10 @@ impl SeedSessions {
                 Overdue::Timeout if self.slots.get(seed).has_answered() => self.close(cx, seed, "timed out"),
                 Overdue::Timeout => self.close(cx, seed, &format!("timed out: it {NO_ANSWER}")),
                 Overdue::Ping => {
-                    if std::mem::replace(&mut self.slots.get_mut(seed).sent_health_score, health_score)
-                        != health_score
+                    if std::mem::replace(
+                        &mut self.slots.get_mut(seed).session.sent_health_score,
+                        health_score,
+                    ) != health_score
                     {
                         self.send(cx, seed, Message::Session(SessionMessage::HealthScore(health_score)));
                     }

@@ -201,19 +201,19 @@ impl SeedSessions {
     /// Returns whether the seed is known to have the history of this peer's view.
     pub(crate) fn is_verified(&self, seed: SeedSlot) -> bool {
         let slot = self.slots.get(seed);
-        slot.is_verified && slot.is_up()
+        slot.session.is_verified && slot.is_up()
     }
 
     /// Records an admission, and marks its session as verified if `is_verified`.
     pub(super) fn verify_by_admission(&mut self, now: Instant, seed: SeedSlot, is_verified: bool) {
-        self.slots.get_mut(seed).is_verified |= is_verified;
+        self.slots.get_mut(seed).session.is_verified |= is_verified;
         self.history.admitted = now;
     }
 
     /// Returns whether an `Ended` on this session may be about a former incarnation from a discarded history. Restored
     /// seeds report their present epoch for such an incarnation, so the epoch does not show which one has ended.
     pub(crate) fn may_end_former_incarnation(&self, seed: SeedSlot) -> bool {
-        self.slots.get(seed).names_unverified_incarnation
+        self.slots.get(seed).session.names_unverified_incarnation
     }
 
     /// Returns whether the session was opened after the last admission, so that the seed knows no earlier incarnation
@@ -225,18 +225,18 @@ impl SeedSessions {
     /// Handles the answer to a ping sent at `pinged`. If a verified seed was ready after another ready seed's session
     /// was opened, then both belong to one quorum and have one history.
     pub(crate) fn handle_pong(&mut self, seed: SeedSlot, pinged: Instant, is_ready: bool) {
-        self.slots.get_mut(seed).is_ready = is_ready;
+        self.slots.get_mut(seed).session.is_ready = is_ready;
         if is_ready && self.is_verified(seed) {
             for slot in self.slots.iter_mut() {
                 let was_open = matches!(slot.state, SessionState::Up { since, .. } if since <= pinged);
-                slot.is_verified |= was_open && slot.is_ready;
+                slot.session.is_verified |= was_open && slot.session.is_ready;
             }
         }
     }
 
     /// Forgets what was learned from the former history: the verified sessions, the lease grants and the seed list.
     pub(crate) fn forget_history(&mut self) {
-        self.slots.iter_mut().for_each(|slot| slot.is_verified = false);
+        self.slots.iter_mut().for_each(|slot| slot.session.is_verified = false);
         self.history.step = Step::Idle;
         self.leases.clear();
         self.slots.reset_to_initial_list();
@@ -255,7 +255,7 @@ impl SeedSessions {
             self.history.needs_list = false;
             return;
         };
-        let ready = self.introduced().find(|seed| self.slots.get(*seed).is_ready);
+        let ready = self.introduced().find(|seed| self.slots.get(*seed).session.is_ready);
         if self.history.step == Step::Idle && ready.is_some() {
             let at = cx.now.max(self.history.not_before) + read_delay(cx, view.len());
             self.history.step = Step::ReadDue { at };
@@ -332,7 +332,7 @@ impl SeedSessions {
         let Step::Comparing { seed: reader, view, .. } = self.history.step else { return Ok(()) };
         let epoch_at = |seed: SeedSlot, part: &Part| match part {
             Part::View => Some(view),
-            Part::Leaders => Some(self.slots.get(seed).leaders.epoch),
+            Part::Leaders => Some(self.slots.get(seed).session.leaders.epoch),
             // The cluster of such a seed has never had the topic.
             Part::Topic(topic) if self.version_of(seed) < topic.kind.version() => Some(Epoch(0)),
             Part::Topic(topic) => topic_at(seed, topic),
@@ -372,7 +372,7 @@ impl SeedSessions {
             return;
         }
         if digest.matches(view, catalog) {
-            self.slots.get_mut(from).is_verified = true;
+            self.slots.get_mut(from).session.is_verified = true;
         } else if digest.epoch == view.epoch {
             self.history.skip_digests();
             self.history.step = Step::ListDue { seed: from, at: cx.now };
@@ -399,7 +399,7 @@ impl SeedSessions {
             return Comparison::Diverged;
         }
         if list.epoch == view.epoch {
-            self.slots.get_mut(from).is_verified = true;
+            self.slots.get_mut(from).session.is_verified = true;
         } else {
             let at = cx.now + RETRY_AFTER + list_delay(cx, view.len());
             self.history.step = Step::ListDue { seed: from, at };
@@ -435,7 +435,7 @@ mod tests {
             sessions.poll(&mut cx, None, LocalHealth::HEALTHY);
             for seed in [READER, SeedSlot(1)] {
                 sessions.handle_opened(&mut cx, seed);
-                sessions.slots.get_mut(seed).version = Version::LATEST;
+                sessions.slots.get_mut(seed).session.version = Version::LATEST;
                 sessions.mark_introduced(seed);
             }
             sessions.handle_pong(READER, cx.now, true);

@@ -45,22 +45,14 @@ pub(super) enum SessionState {
     },
 }
 
-/// One entry of the seed table, with its session.
+/// One entry of the seed table. Its other fields outlast the sessions.
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
     pub(super) state: SessionState,
-    /// The highest version that both ends of this session support.
-    pub(super) version: Version,
-    /// The cluster version that the seed announced on this session.
-    pub(super) cluster_version: Version,
+    /// The open session, or the last one while none is open.
+    pub(super) session: Session,
     /// Whether the seed last announced that the leaders of elections must hold a lease.
     pub(super) needs_lease: bool,
-    /// The leaders that the seed last announced on this session.
-    pub(super) leaders: Arc<Leaders>,
-    /// Until when the last progress of a transfer postpones the timeout. The next frame resets it.
-    pub(super) transfer_until: Instant,
-    /// Until when a long message counts as being on its way to the seed.
-    pub(super) upload_until: Instant,
     /// The earliest time of the next dial.
     pub(super) not_before: Instant,
     /// Grows with each failed session, and resets on a frame from the seed.
@@ -69,52 +61,58 @@ pub(super) struct Slot {
     pub(super) is_in_use: bool,
     /// Whether the last session failed and no frame has arrived since.
     pub(super) is_unanswered: bool,
-    /// Whether a frame has arrived on the current or last session.
-    has_answered: bool,
     /// The session timeout that the seed announced.
     pub(super) session_timeout: Duration,
     /// Whether the operator was warned that this timeout differs from the peer's own.
     pub(super) warned_of_mismatch: bool,
+}
+
+/// All that this peer knows about one session. A new session replaces it whole, because the seed may have restarted.
+#[derive(Clone, Debug)]
+pub(super) struct Session {
+    /// The highest version that both ends of this session support.
+    pub(super) version: Version,
+    /// The cluster version that the seed announced.
+    pub(super) cluster_version: Version,
+    /// The leaders that the seed last announced.
+    pub(super) leaders: Arc<Leaders>,
+    /// Until when the last progress of a transfer postpones the timeout. The next frame resets it.
+    pub(super) transfer_until: Instant,
+    /// Until when a long message counts as being on its way to the seed.
+    pub(super) upload_until: Instant,
+    /// Whether a frame has arrived.
+    has_answered: bool,
     /// The minimum ping interval that the seed requested because it has many sessions.
     pub(super) min_ping_interval: Duration,
-    /// The lease length that the seed announced on this session. Zero if it grants no leases.
+    /// The lease length that the seed announced. Zero if it grants no leases.
     pub(super) lease: Duration,
-    /// Whether the seed last announced on this session that it is the leader.
+    /// Whether the seed last announced that it is the leader.
     pub(super) is_leader: bool,
-    /// The last health score sent on this session. It starts as healthy.
+    /// The last health score sent. It starts as healthy.
     pub(super) sent_health_score: u32,
-    /// The last health warnings sent on this session.
+    /// The last health warnings sent.
     pub(super) sent_warnings: Vec<String>,
-    /// The progress of digest reports on this session.
+    /// The progress of digest reports.
     pub(super) digests: DigestProgress,
-    /// The requests for pushes that this peer has discarded on this session.
+    /// The requests for pushes that this peer has discarded.
     pub(super) gaps: GapRequests,
-    /// Whether the seed's last `PONG` on this session was ready.
+    /// Whether the seed's last `PONG` was ready.
     pub(super) is_ready: bool,
-    /// Whether the seed is known, on this session, to have the history of this peer's view.
+    /// Whether the seed is known,, to have the history of this peer's view.
     pub(super) is_verified: bool,
-    /// Whether this peer sent the ID of a former incarnation on this session while `is_verified` was false.
+    /// Whether this peer sent the ID of a former incarnation while `is_verified` was false.
     pub(super) names_unverified_incarnation: bool,
 }
 
-impl Slot {
-    /// Creates the slot of a seed that has not been dialled.
-    pub(super) fn new() -> Self {
-        Slot {
-            state: SessionState::Down,
+impl Session {
+    fn new() -> Self {
+        Session {
             version: Version::FIRST,
             cluster_version: Version::FIRST,
-            needs_lease: false,
             leaders: Arc::default(),
             transfer_until: Instant::START,
             upload_until: Instant::START,
-            not_before: Instant::START,
-            backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
-            is_in_use: true,
-            is_unanswered: false,
             has_answered: false,
-            session_timeout: Duration::MAX,
-            warned_of_mismatch: false,
             min_ping_interval: Duration::ZERO,
             lease: Duration::ZERO,
             is_leader: false,
@@ -127,6 +125,23 @@ impl Slot {
             names_unverified_incarnation: false,
         }
     }
+}
+
+impl Slot {
+    /// Creates the slot of a seed that has not been dialled.
+    pub(super) fn new() -> Self {
+        Slot {
+            state: SessionState::Down,
+            session: Session::new(),
+            needs_lease: false,
+            not_before: Instant::START,
+            backoff: Backoff::new(REDIAL.get().0, REDIAL.get().1),
+            is_in_use: true,
+            is_unanswered: false,
+            session_timeout: Duration::MAX,
+            warned_of_mismatch: false,
+        }
+    }
 
     /// Returns whether the session is open.
     pub(super) fn is_up(&self) -> bool {
@@ -135,12 +150,12 @@ impl Slot {
 
     /// Returns whether a frame has arrived on the current or last session.
     pub(super) fn has_answered(&self) -> bool {
-        self.has_answered
+        self.session.has_answered
     }
 
     /// Returns whether a transfer has made progress since the last frame.
     pub(super) fn has_unfinished_transfer(&self) -> bool {
-        self.transfer_until > Instant::START
+        self.session.transfer_until > Instant::START
     }
 
     /// Returns whether no session is open or opening.
@@ -163,7 +178,7 @@ impl Slot {
         }
     }
 
-    /// Marks the session as open and resets its per-session state.
+    /// Starts a new session.
     pub(super) fn handle_opened(&mut self, now: Instant) {
         self.state = SessionState::Up {
             since: now,
@@ -173,31 +188,15 @@ impl Slot {
             identified: false,
             introduced: false,
         };
-        // The seed may have restarted, and would then have few sessions and the usual timeout.
-        self.min_ping_interval = Duration::ZERO;
-        self.version = Version::FIRST;
-        self.cluster_version = Version::FIRST;
-        self.lease = Duration::ZERO;
-        self.leaders = Arc::default();
-        self.is_leader = false;
-        self.has_answered = false;
-        self.transfer_until = Instant::START;
-        self.upload_until = Instant::START;
-        self.sent_health_score = LocalHealth::HEALTHY;
-        self.sent_warnings.clear();
-        self.digests = DigestProgress::default();
-        self.gaps = GapRequests::default();
-        self.is_ready = false;
-        self.is_verified = false;
-        self.names_unverified_incarnation = false;
+        self.session = Session::new();
     }
 
     /// Makes a ping due if the last one was answered before the cluster had a version. A seed announces the version only
     /// after a ping, and this peer needs it to report failed work.
     pub(super) fn request_cluster_version(&mut self) {
         if let SessionState::Up { pinged, .. } = &mut self.state
-            && self.version.supports(Feature::FailedWork)
-            && self.cluster_version == Version::FIRST
+            && self.session.version.supports(Feature::FailedWork)
+            && self.session.cluster_version == Version::FIRST
         {
             *pinged = None;
         }
@@ -236,8 +235,8 @@ impl Slot {
             *last_frame_at = now;
             self.backoff.reset();
             self.is_unanswered = false;
-            self.has_answered = true;
-            self.transfer_until = Instant::START;
+            self.session.has_answered = true;
+            self.session.transfer_until = Instant::START;
         }
     }
 }

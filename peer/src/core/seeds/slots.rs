@@ -98,12 +98,12 @@ impl SeedSlots {
 
     /// Records the minimum ping interval that a seed requested.
     pub(super) fn set_ping_interval(&mut self, seed: SeedSlot, every: Duration) {
-        self.get_mut(seed).min_ping_interval = every.min(PING_INTERVAL_MAX.get());
+        self.get_mut(seed).session.min_ping_interval = every.min(PING_INTERVAL_MAX.get());
     }
 
     /// Returns a seed's session timeout. It covers three ping intervals, because an idle seed only answers pings.
     fn session_timeout(&self, slot: &Slot) -> Duration {
-        self.session_timeout.max(3 * slot.min_ping_interval)
+        self.session_timeout.max(3 * slot.session.min_ping_interval)
     }
 
     /// Returns the longest timeout of the open sessions, or this peer's own if none is open.
@@ -115,23 +115,27 @@ impl SeedSlots {
     /// Returns the time between pings to a seed. Lease renewal overrides the interval that a busy seed requested.
     fn effective_ping_interval(&self, slot: &Slot) -> Duration {
         let usual = self.ping_interval(slot);
-        if slot.lease.is_zero() { usual } else { usual.min(slot.lease / PINGS_PER_LEASE) }
+        if slot.session.lease.is_zero() { usual } else { usual.min(slot.session.lease / PINGS_PER_LEASE) }
     }
 
     /// Returns the number of connected seeds that grant leases.
     pub(super) fn leasing_count(&self) -> usize {
-        self.slots.iter().filter(|slot| slot.is_up() && !slot.lease.is_zero()).count()
+        self.slots.iter().filter(|slot| slot.is_up() && !slot.session.lease.is_zero()).count()
     }
 
     /// Returns the shortest lease that a current seed announced on its latest session, even if that session has ended.
     pub(super) fn lease(&self) -> Option<Duration> {
-        self.slots.iter().filter(|slot| slot.is_in_use && !slot.lease.is_zero()).map(|slot| slot.lease).min()
+        self.slots
+            .iter()
+            .filter(|slot| slot.is_in_use && !slot.session.lease.is_zero())
+            .map(|slot| slot.session.lease)
+            .min()
     }
 
     /// Returns the keep-alive interval for a seed. Three pings fit into the shorter of the two ends' timeouts.
     fn ping_interval(&self, slot: &Slot) -> Duration {
         let interval = self.session_timeout.min(slot.session_timeout) / 3;
-        interval.max(PING_INTERVAL_MIN.get()).max(slot.min_ping_interval)
+        interval.max(PING_INTERVAL_MIN.get()).max(slot.session.min_ping_interval)
     }
 
     /// Returns a seed's slot.
@@ -370,7 +374,7 @@ impl SeedSlots {
         let mut overdue = Vec::new();
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
-            let (timeout, transfer_until) = (self.session_timeout(slot), slot.transfer_until);
+            let (timeout, transfer_until) = (self.session_timeout(slot), slot.session.transfer_until);
             let ping_interval = self.effective_ping_interval(slot);
             if let SessionState::Up { last_frame_at, pinged, .. } = &mut self.slots[index].state {
                 if now >= transfer_until.max(*last_frame_at + timeout) {
@@ -393,7 +397,8 @@ impl SeedSlots {
             SessionState::Down | SessionState::Opening => Instant::NEVER,
             SessionState::Up { last_frame_at, pinged, .. } => {
                 let ping = pinged.map_or(Instant::START, |at| at + self.effective_ping_interval(slot));
-                slot.transfer_until
+                slot.session
+                    .transfer_until
                     .max(last_frame_at + self.session_timeout(slot))
                     .min(ping)
                     .min(slot.cluster_id_deadline(now))

@@ -18,9 +18,9 @@ impl SeedSessions {
     pub(crate) fn handle_progress(&mut self, now: Instant, seed: SeedSlot, is_inbound: bool) {
         let until = now + TRANSFER_PAUSE_MAX;
         let slot = self.slots.get_mut(seed);
-        slot.transfer_until = until;
+        slot.session.transfer_until = until;
         if !is_inbound {
-            slot.upload_until = now + UPLOAD_PAUSE_MAX;
+            slot.session.upload_until = now + UPLOAD_PAUSE_MAX;
         }
         self.registration.postpone(seed, until);
         self.history.postpone(seed, until);
@@ -28,12 +28,13 @@ impl SeedSessions {
 
     /// Returns whether a long message is arriving from any seed.
     pub(crate) fn is_downloading(&self, now: Instant) -> bool {
-        self.open().any(|seed| now < self.slots.get(seed).transfer_until && !self.is_uploading(now, seed))
+        self.open()
+            .any(|seed| now < self.slots.get(seed).session.transfer_until && !self.is_uploading(now, seed))
     }
 
     /// Returns whether a long message is on its way to `seed`.
     pub(crate) fn is_uploading(&self, now: Instant, seed: SeedSlot) -> bool {
-        now < self.slots.get(seed).upload_until
+        now < self.slots.get(seed).session.upload_until
     }
 
     /// Returns whether a seed has timed out on a registration and may still answer it.

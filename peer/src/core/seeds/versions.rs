@@ -10,29 +10,31 @@ use crate::core::effect::SeedSlot;
 impl SeedSessions {
     /// Returns the seeds that know this member and accept the messages of `feature`. The leader is first.
     pub(crate) fn supporting(&self, feature: Feature) -> Vec<SeedSlot> {
-        let mut seeds: Vec<SeedSlot> =
-            self.introduced().filter(|seed| self.slots.get(*seed).version.supports(feature)).collect();
-        seeds.sort_by_key(|seed| !self.slots.get(*seed).is_leader);
+        let mut seeds: Vec<SeedSlot> = self
+            .introduced()
+            .filter(|seed| self.slots.get(*seed).session.version.supports(feature))
+            .collect();
+        seeds.sort_by_key(|seed| !self.slots.get(*seed).session.is_leader);
         seeds
     }
 
     /// Returns the version of the session with `seed`. It is the first one until the seed has stated its own.
     pub(crate) fn version_of(&self, seed: SeedSlot) -> Version {
-        self.slots.get(seed).version
+        self.slots.get(seed).session.version
     }
 
     /// Returns whether both the session with `seed` and its cluster have reached `feature`.
     pub(crate) fn has_reached(&self, seed: SeedSlot, feature: Feature) -> bool {
         let slot = self.slots.get(seed);
-        slot.version.min(slot.cluster_version).supports(feature)
+        slot.session.version.min(slot.session.cluster_version).supports(feature)
     }
 
     /// Returns the highest cluster version that a seed with a quorum has announced on its current session.
     pub(crate) fn cluster_version(&self) -> Option<Version> {
         self.open()
             .map(|seed| self.slots.get(seed))
-            .filter(|slot| slot.is_ready)
-            .map(|slot| slot.cluster_version)
+            .filter(|slot| slot.session.is_ready)
+            .map(|slot| slot.session.cluster_version)
             .max()
     }
 
@@ -64,14 +66,14 @@ impl SeedSessions {
     /// Returns whether some seed has completed the handshake, and none of those supports `feature`.
     pub(crate) fn are_all_older_than(&self, feature: Feature) -> bool {
         self.identified()
-            .map(|seed| self.slots.get(seed).version)
+            .map(|seed| self.slots.get(seed).session.version)
             .max()
             .is_some_and(|newest| !newest.supports(feature))
     }
 
     /// Records the leaders that `seed` has announced, for the history check.
     pub(crate) fn record_leaders(&mut self, seed: SeedSlot, leaders: Arc<Leaders>) {
-        self.slots.get_mut(seed).leaders = leaders;
+        self.slots.get_mut(seed).session.leaders = leaders;
     }
 
     /// Records whether `seed` requires leaders to hold a lease. Returns whether any connected seed does.
@@ -83,7 +85,7 @@ impl SeedSessions {
     /// Returns whether no connected seed requires a lease, and a majority has announced that on its current session.
     pub(crate) fn have_disabled_leases(&self) -> bool {
         let open = || self.open().map(|seed| self.slots.get(seed));
-        let announced = open().filter(|slot| slot.leaders.epoch > Epoch(0)).count();
+        let announced = open().filter(|slot| slot.session.leaders.epoch > Epoch(0)).count();
         announced >= majority(self.slots.in_use().count()) && !open().any(|slot| slot.needs_lease)
     }
 }

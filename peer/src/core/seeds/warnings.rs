@@ -11,7 +11,7 @@ use crate::core::context::Context;
 impl SeedSessions {
     /// Sends the warnings on the first suitable session, and withdraws them from the others.
     pub(crate) fn poll_warnings(&mut self, cx: &mut Context) {
-        let has_sent = |seed: SeedSlot| !self.slots.get(seed).sent_warnings.is_empty();
+        let has_sent = |seed: SeedSlot| !self.slots.get(seed).session.sent_warnings.is_empty();
         if cx.warnings.reported().next().is_none() && !self.introduced().any(has_sent) {
             return;
         }
@@ -20,8 +20,8 @@ impl SeedSessions {
             reported.map(|text| short_line(&text, REPORTED_WARNING_BYTES_MAX)).collect();
         for seed in self.supporting(Feature::Problems) {
             let texts = std::mem::take(&mut current);
-            if self.slots.get(seed).sent_warnings != texts {
-                self.slots.get_mut(seed).sent_warnings.clone_from(&texts);
+            if self.slots.get(seed).session.sent_warnings != texts {
+                self.slots.get_mut(seed).session.sent_warnings.clone_from(&texts);
                 self.send(
                     cx,
                     seed,
