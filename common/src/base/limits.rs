@@ -369,6 +369,10 @@ pub const HINTS_PER_SECOND: Knob<u32> = Knob::new("HINTS_PER_SECOND", 10);
 /// `SUSPICIONS_MAX` members at once.
 pub const REQUESTS_PER_SECOND: Knob<u32> = Knob::new("REQUESTS_PER_SECOND", 256);
 
+/// The limit on lists and whole views per session and second. Each costs time for every member, and a client that wants
+/// every change gets pushes.
+pub const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10);
+
 /// How long a peer keeps a `Hello` from an address that is not in its view yet.
 pub const HELLO_WAIT_MAX: Knob<Duration> = Knob::new("HELLO_WAIT_MAX", Duration::from_secs(2));
 

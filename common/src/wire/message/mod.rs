@@ -17,6 +17,7 @@
 
 mod ballot;
 mod capacity;
+mod class;
 mod compact_change;
 mod evidence;
 mod failures;
@@ -54,6 +55,7 @@ pub use ballot::{
     Subject, Vote, VoteReply,
 };
 pub use capacity::{Capacity, ResourceUse};
+pub use class::{Class, RateLimit};
 pub use compact_change::CompactChange;
 pub use evidence::{Evidence, JurorVote, SeedFinding, Stages};
 pub use failures::{Failures, GroupFailures};

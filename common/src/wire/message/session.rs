@@ -42,7 +42,8 @@ use crate::{
 
 /// A message of a session. The documentation of each variant begins with its sender.
 ///
-/// A new feature appends one variant that wraps its own enum, because several matches must name every variant here.
+/// A new feature appends one variant that wraps its own enum. [`class`](Self::class) gives each message its direction
+/// and its rate limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SessionMessage {
     /// Peer: requests admission.

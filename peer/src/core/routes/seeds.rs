@@ -4,7 +4,7 @@
 //! arrive late, so each is compared with the view's epoch.
 
 use coterie_common::wire::message::{
-    CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
+    Class, CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
 };
 use coterie_common::wire::transfer::PROGRESS_NONCE;
 use coterie_common::{Change, Epoch, Event, Feature, Incarnation, Instant, MemberId, Message};
@@ -86,7 +86,7 @@ impl Peer {
         }
     }
 
-    /// Dispatches a session message. The match has no wildcard, so a new message cannot be overlooked.
+    /// Dispatches a session message.
     fn handle_session_message(&mut self, seed: SeedSlot, message: SessionMessage) {
         match message {
             SessionMessage::Cluster(Some(id)) => {
@@ -197,63 +197,11 @@ impl Peer {
                     self.rejoin.handle_notice();
                 }
             }
-            SessionMessage::Cluster(None)
-            | SessionMessage::Register(_)
-            | SessionMessage::Open { .. }
-            | SessionMessage::Observe { .. }
-            | SessionMessage::ListRequest { .. }
-            | SessionMessage::ChangesSince(_)
-            | SessionMessage::Hint { .. }
-            | SessionMessage::Report(_)
-            | SessionMessage::Own(_)
-            | SessionMessage::Neighbours(_)
-            | SessionMessage::BroadcastResult(_)
-            | SessionMessage::Relay(Relay::Answer { .. })
-            | SessionMessage::ChangeSeeds(_)
-            | SessionMessage::SeedsChanged(_)
-            | SessionMessage::Confirm(_)
-            | SessionMessage::EvidenceRequest(_)
-            | SessionMessage::Evidence(_)
-            | SessionMessage::StatusRequest
-            | SessionMessage::OverlayRequest
-            | SessionMessage::Overlay(_)
-            | SessionMessage::ProgressRequest
-            | SessionMessage::Progress(_)
-            | SessionMessage::HealthScore(_)
-            | SessionMessage::ReadsServices(_)
-            | SessionMessage::PastRequest
-            | SessionMessage::Past(_)
-            | SessionMessage::Authorize(_)
-            | SessionMessage::Revoke(_)
-            | SessionMessage::Revocation(_)
-            | SessionMessage::Upgrade(_)
-            | SessionMessage::Upgraded(_)
-            | SessionMessage::ViewDigest(_)
-            | SessionMessage::ReportsRequest
-            | SessionMessage::Reports(_)
-            | SessionMessage::Outages(_)
-            | SessionMessage::Failures(_)
-            | SessionMessage::Subscribe(_)
-            | SessionMessage::Unsubscribe(_)
-            | SessionMessage::ShardGroupsRequest
-            | SessionMessage::ShardGroups(_)
-            | SessionMessage::History(_)
-            | SessionMessage::State(_)
-            | SessionMessage::Operator(_)
-            | SessionMessage::Problems(_)
-            | SessionMessage::Silence(SilenceMessage::TolerancesRequest(_) | SilenceMessage::Tolerances(_))
-            | SessionMessage::SeedsRequest
-            | SessionMessage::Transfer(
-                TransferMessage::Hold | TransferMessage::Fetch(_) | TransferMessage::DigestRequest,
-            )
-            | SessionMessage::TokensRequest
-            | SessionMessage::Tokens(_)
-            | SessionMessage::EnableLargeViews
-            | SessionMessage::CapacityRequest
-            | SessionMessage::Capacity(_)
-            | SessionMessage::BackupRequest { .. }
-            | SessionMessage::Backup(_)
-            | SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),
+            SessionMessage::Status(_) => self.cx.count(Counter::SessionFramesOutOfPlace),
+            other => {
+                debug_assert!(other.class() != Class::ToPeer, "{other:?} is for peers, but has no handler");
+                self.cx.count(Counter::SessionFramesOutOfPlace);
+            }
         }
     }
 

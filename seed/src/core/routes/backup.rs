@@ -14,7 +14,7 @@ impl Seed {
             let rejection = Rejection::new(RejectReason::NoQuorum, "this seed has no cluster data yet");
             self.sessions.send(&mut self.cx, id, SessionMessage::Backup(Err(rejection)));
         } else if linearizable {
-            self.begin_read(id, Query::Backup);
+            self.sessions.begin_read(&mut self.cx, id, Query::Backup);
         } else {
             self.send_backup(id);
         }

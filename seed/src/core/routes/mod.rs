@@ -2,7 +2,7 @@
 //!
 //! | Subject | Files |
 //! |---|---|
-//! | Clients | `session`, `queries`, `records`, `elections`, `versions` |
+//! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
 //! | Other seeds and probes | `ballot`, `reachability`, `round_trips` |
 //! | Raft | `log`, `seed_set` |
 //! | Leases | `lease`, `lease_lapse` |
@@ -26,6 +26,7 @@ mod log;
 mod monitor;
 mod operators;
 mod queries;
+mod rate_limits;
 mod reachability;
 mod records;
 mod rejoin_period;

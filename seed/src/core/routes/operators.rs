@@ -11,7 +11,9 @@ impl Seed {
     pub(super) fn handle_operator_message(&mut self, id: SessionId, message: OperatorMessage) {
         match message {
             // A seed that lags may not know of the token's revocation.
-            OperatorMessage::PermitRequest(request) => self.begin_read(id, Query::Permit(request)),
+            OperatorMessage::PermitRequest(request) => {
+                self.sessions.begin_read(&mut self.cx, id, Query::Permit(request))
+            }
             OperatorMessage::DrainsRequest => {
                 let answer = OperatorMessage::Drains(self.registry.drains().clone());
                 self.sessions.send(&mut self.cx, id, SessionMessage::Operator(answer));

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use coterie_common::base::limits::{CONTENT_BYTES_MAX, REQUESTS_PER_SECOND, VIA_BYTES_MAX};
+use coterie_common::base::limits::{CONTENT_BYTES_MAX, VIA_BYTES_MAX};
 use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
@@ -69,24 +69,15 @@ impl Seed {
         if !linearizable {
             return self.sessions.send_whole(&mut self.cx, &self.registry, &self.presence, id);
         }
-        self.begin_read(id, Query::View);
+        self.sessions.begin_read(&mut self.cx, id, Query::View);
     }
 
     /// Starts a linearizable read of whether `member` is still a member.
     pub(super) fn handle_confirm(&mut self, id: SessionId, member: MemberId) {
         match self.unavailable_reason() {
             Some(reason) => self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned())),
-            None => self.begin_read(id, Query::Member(member)),
+            None => self.sessions.begin_read(&mut self.cx, id, Query::Member(member)),
         }
-    }
-
-    pub(super) fn begin_read(&mut self, id: SessionId, query: Query) {
-        if !self.try_acquire_request(id) {
-            let detail =
-                format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} linearizable reads per second");
-            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(detail));
-        }
-        self.sessions.begin_read(&mut self.cx, id, query);
     }
 
     /// Answers the linearizable reads whose index is applied.
@@ -123,10 +114,6 @@ impl Seed {
         // Check the size here, because the message might not fit in a gossip frame.
         if content.len() > CONTENT_BYTES_MAX || via.len() > VIA_BYTES_MAX {
             let detail = format!("the message is too large: at most {CONTENT_BYTES_MAX} bytes");
-            return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
-        }
-        if !self.try_acquire_request(id) {
-            let detail = format!("rate limit exceeded: at most {REQUESTS_PER_SECOND} messages per second");
             return self.sessions.send(&mut self.cx, id, SessionMessage::BroadcastResult(Err(detail)));
         }
         if !self.sessions.relay(&mut self.cx, &self.registry, id, content, via) {

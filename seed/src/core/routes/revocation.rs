@@ -18,7 +18,7 @@ impl Seed {
         if self.cx.config.keys.own.is_none() {
             return self.reject_revocation(id, needs_secure_cluster());
         }
-        self.begin_read(id, Query::Revocation(revoked));
+        self.sessions.begin_read(&mut self.cx, id, Query::Revocation(revoked));
     }
 
     /// Signs a revocation in this seed's name and forwards it to the leader, unless the member may hold a grant.

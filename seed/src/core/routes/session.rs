@@ -1,16 +1,15 @@
 //! Routes for messages on sessions, and for the answers to them.
 //!
 //! This seed checks the sender's identity, the rate limits and the message size. The leader and the registry validate
-//! the content. A request over a rate limit is rejected if the client waits for an answer, and is counted and dropped
-//! if the client retries by itself.
+//! the content.
 
 use std::collections::BTreeMap;
 
 use coterie_common::base::limits::{HEALTH_CHECK_NONCE, JURY_MAX, LINKS_MAX};
 use coterie_common::history::HistoryMessage;
 use coterie_common::wire::message::{
-    Answer, Cause, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, OperatorMessage,
-    ProblemMessage, Registration, Relay, SessionMessage, SilenceMessage, StateMessage, TransferMessage,
+    Answer, Cause, Class, CloseReason, DeathReport, ForwardedRequest, Joiner, Links, Registration, Relay,
+    SessionMessage, StateMessage, TransferMessage,
 };
 use coterie_common::{
     Address, Epoch, EventLine, Incarnation, MemberId, Message, RejectReason, Rejection, RunId, Timestamp,
@@ -22,7 +21,6 @@ use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 use crate::core::forwarding::{Caller, PendingRequest};
 use crate::core::leader::too_many_votes;
-use crate::core::sessions::{MEMBERS_LISTED_PER_SECOND, REGISTRATIONS_PER_SECOND, VIEWS_PER_SECOND};
 use crate::core::voter::check_tags;
 
 impl Seed {
@@ -70,59 +68,6 @@ impl Seed {
         Message::Pong { nonce, address, run_id: None, incarnation: None, ready }
     }
 
-    /// Applies the rate limits to a request for a list or a view, which is expensive. Returns the reason if a limit is
-    /// exceeded.
-    fn check_view_rate_limit(&mut self, id: SessionId, message: &SessionMessage) -> Option<String> {
-        let is_full_request = matches!(
-            message,
-            SessionMessage::ListRequest { .. }
-                | SessionMessage::Observe { .. }
-                | SessionMessage::OverlayRequest
-                | SessionMessage::PastRequest
-                | SessionMessage::ProgressRequest
-                | SessionMessage::ReportsRequest
-                | SessionMessage::ShardGroupsRequest
-                | SessionMessage::TokensRequest
-                | SessionMessage::Operator(OperatorMessage::DrainsRequest | OperatorMessage::QueuesRequest)
-                | SessionMessage::Problems(ProblemMessage::Request)
-                | SessionMessage::Silence(SilenceMessage::TolerancesRequest(None))
-                | SessionMessage::History(HistoryMessage::Request(_))
-                | SessionMessage::BackupRequest { .. }
-        );
-        let is_delta_request = matches!(
-            message,
-            SessionMessage::Open { .. }
-                | SessionMessage::ChangesSince(_)
-                | SessionMessage::Transfer(TransferMessage::DigestRequest)
-        );
-        let is_allowed = match message {
-            SessionMessage::Transfer(TransferMessage::Fetch(_)) => self.sessions.allow_fetch(self.cx.now, id),
-            _ if is_full_request || is_delta_request => self.sessions.allow_view(self.cx.now, id),
-            _ => true,
-        };
-        if !is_allowed {
-            return Some(format!(
-                "rate limit exceeded: at most {VIEWS_PER_SECOND} lists or views per second on one session"
-            ));
-        }
-        let members = match message {
-            SessionMessage::History(HistoryMessage::Request(query)) => {
-                self.registry.history_cost(&query.subject)
-            }
-            SessionMessage::Operator(_) => self.registry.drains().len() + self.registry.campaigns().len(),
-            // The seed scans the members, but encodes none.
-            SessionMessage::Problems(_) => self.registry.whole_view_cost() / 10,
-            _ => self.registry.whole_view_cost(),
-        };
-        let is_too_much = is_full_request && !self.sessions.allow_full_list(self.cx.now, id, members);
-        is_too_much.then(|| {
-            format!(
-                "rate limit exceeded: this seed lists at most {MEMBERS_LISTED_PER_SECOND} members per second \
-                 to all clients; retry later"
-            )
-        })
-    }
-
     fn handle_session_message(&mut self, id: SessionId, message: SessionMessage) {
         let has_basic_form = matches!(
             message,
@@ -136,6 +81,8 @@ impl Seed {
             let reason = format!("sent a message of version {}, which was not negotiated", message.version());
             return self.sessions.close(&mut self.cx, id, CloseReason::Protocol(reason));
         }
+        let Class::ToSeed(limit) = message.class() else { return self.cx.count(Counter::FramesOutOfPlace) };
+        // Only these requests of older clients lead to a view, which may be too large for them.
         let leads_to_view = matches!(
             message,
             SessionMessage::Open { .. }
@@ -146,9 +93,7 @@ impl Seed {
         if leads_to_view && let Err(rejection) = self.check_receives_views(id) {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(rejection.detail));
         }
-        if let Some(reason) = self.check_view_rate_limit(id, &message) {
-            return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
-        }
+        let Some(message) = self.apply_rate_limit(id, limit, message) else { return };
         match message {
             SessionMessage::Cluster(theirs) => {
                 let own = self.leadership.cluster();
@@ -163,10 +108,6 @@ impl Seed {
             SessionMessage::Confirm(member) => self.handle_confirm(id, member),
             SessionMessage::ChangesSince(epoch) => self.handle_changes_since(id, epoch),
             SessionMessage::Hint { suspect, cause } => self.handle_hint(id, suspect, cause),
-            // The peer retries these by itself.
-            SessionMessage::Report(_) | SessionMessage::Own(_) if !self.try_acquire_request(id) => {
-                self.cx.count(Counter::RequestsDropped);
-            }
             SessionMessage::Report(report) => self.handle_report(id, report),
             SessionMessage::Own(request) => self.handle_own_request(id, request),
             SessionMessage::Neighbours(links) => self.handle_links(id, links),
@@ -181,6 +122,7 @@ impl Seed {
             SessionMessage::ProgressRequest => self.handle_progress_request(id),
             SessionMessage::PastRequest => self.handle_past_request(id),
             SessionMessage::SilenceMax(_) if self.sessions.shorten_timeouts(id) => {}
+            SessionMessage::SilenceMax(_) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::ReadsServices(reads) => {
                 self.sessions.set_reads_services(&mut self.cx, &self.registry, &self.presence, id, reads);
             }
@@ -201,7 +143,6 @@ impl Seed {
             SessionMessage::State(StateMessage::Request { index, .. }) => {
                 self.handle_state_request(id, index);
             }
-            SessionMessage::State(StateMessage::Digest { .. }) => self.cx.count(Counter::FramesOutOfPlace),
             SessionMessage::Silence(message) => self.handle_silence_message(id, &message),
             SessionMessage::Operator(message) => self.handle_operator_message(id, message),
             SessionMessage::Problems(message) => self.handle_problem_message(id, &message),
@@ -214,71 +155,28 @@ impl Seed {
             }
             // The shell checks the pass, because it knows the connection's origin.
             SessionMessage::Authorize(_) => {}
-            SessionMessage::Registered(_)
-            | SessionMessage::List(_)
-            | SessionMessage::Changes { .. }
-            | SessionMessage::CompactChanges { .. }
-            | SessionMessage::Whole { .. }
-            | SessionMessage::Rejected { .. }
-            | SessionMessage::Dial(_)
-            | SessionMessage::BroadcastResult(_)
-            | SessionMessage::Relay(Relay::Request { .. })
-            | SessionMessage::Evidence(_)
-            | SessionMessage::Overlay(_)
-            | SessionMessage::Progress(_)
-            | SessionMessage::Past(_)
-            | SessionMessage::Seeds { .. }
-            | SessionMessage::SeedsChanged(_)
-            | SessionMessage::Revocation(_)
-            | SessionMessage::Leaders { .. }
-            | SessionMessage::CampaignsUpdated { .. }
-            | SessionMessage::Catalog(_)
-            | SessionMessage::Instances(_)
-            | SessionMessage::InstanceChanges(_)
-            | SessionMessage::ServicesRejected { .. }
-            | SessionMessage::ClusterVersion(_)
-            | SessionMessage::Upgraded(_)
-            | SessionMessage::Reports(_)
-            | SessionMessage::Outages(_)
-            | SessionMessage::Failures(_)
-            | SessionMessage::History(HistoryMessage::Answer(_))
-            | SessionMessage::RecordUpdated(_)
-            | SessionMessage::Topic(_)
-            | SessionMessage::ShardGroups(_)
-            | SessionMessage::Scope(_)
-            | SessionMessage::CampaignsRefused { .. }
-            | SessionMessage::ServicesRefused { .. }
-            | SessionMessage::Tokens(_)
-            | SessionMessage::Capacity(_)
-            | SessionMessage::Backup(_)
-            | SessionMessage::SilenceMax(_)
-            | SessionMessage::PingEvery(_)
-            | SessionMessage::Leads(_)
-            | SessionMessage::TagsRejected { .. }
-            | SessionMessage::Confirmed { .. }
-            | SessionMessage::Lease(_)
-            | SessionMessage::Status(_) => self.cx.count(Counter::FramesOutOfPlace),
+            other => debug_assert!(false, "{other:?} is a request, but has no handler"),
         }
-    }
-
-    pub(super) fn try_acquire_request(&mut self, id: SessionId) -> bool {
-        self.sessions.allow_request(self.cx.now, &self.registry, id)
     }
 
     // ---- members ----
 
     fn handle_register(&mut self, id: SessionId, joiner: Joiner) {
+        let checked = self
+            .check_receives_views(id)
+            .and_then(|()| self.check_restriction(&joiner))
+            .and_then(|()| check_tags(&joiner));
+        self.submit_registration(id, joiner, checked);
+    }
+
+    /// Logs a registration. Forwards it if this seed's checks have passed, and otherwise rejects it.
+    pub(super) fn submit_registration(
+        &mut self,
+        id: SessionId,
+        joiner: Joiner,
+        checked: Result<(), Rejection>,
+    ) {
         self.cx.log(EventLine::new("REGISTER_REQUEST").with("peer", joiner.address));
-        let checked = if self.sessions.allow_registration(self.cx.now, id) {
-            self.check_receives_views(id)
-                .and_then(|()| self.check_restriction(&joiner))
-                .and_then(|()| check_tags(&joiner))
-        } else {
-            let max = REGISTRATIONS_PER_SECOND.get();
-            let detail =
-                format!("rate limit exceeded: at most {max} registrations per second on one session");
-            Err(Rejection::new(RejectReason::TooOften, detail))
-        };
         let forwarded = ForwardedRequest::Register(joiner);
         let caller = Caller::Session(id);
         match checked {
@@ -331,9 +229,8 @@ impl Seed {
     /// Handles a hint, which is a peer's early notice of a suspicion. Only members may send one, because it costs a
     /// probe. Dropping a hint is harmless, because the death report follows.
     fn handle_hint(&mut self, id: SessionId, suspect: MemberId, cause: Cause) {
-        let is_allowed = self.sessions.allow_hint(self.cx.now, id);
         let member = self.sessions.member_on(id);
-        if !is_allowed || member.is_none_or(|m| self.registry.member(m).is_none()) {
+        if member.is_none_or(|m| self.registry.member(m).is_none()) {
             return self.cx.count(Counter::HintsDropped);
         }
         self.voter.handle_hint(&mut self.cx, &self.registry, suspect, cause);

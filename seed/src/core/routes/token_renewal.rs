@@ -26,7 +26,7 @@ impl Seed {
         };
         // The limit on a restriction bounds the size of the request.
         let is_valid = renewal.token.restriction.as_ref().is_none_or(|it| it.check().is_ok());
-        if !self.try_acquire_request(id) || !is_valid {
+        if !is_valid {
             return self.cx.count(Counter::RequestsDropped);
         }
         let version = self.registry.version();

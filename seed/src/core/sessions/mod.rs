@@ -33,8 +33,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coterie_common::base::knob::Knob;
-use coterie_common::base::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND};
-use coterie_common::wire::message::{CloseReason, ClusterId, ContentDigest, SessionMessage};
+use coterie_common::base::limits::{HINTS_PER_SECOND, REQUESTS_PER_SECOND, VIEWS_PER_SECOND};
+use coterie_common::wire::message::{CloseReason, ClusterId, ContentDigest, RateLimit, SessionMessage};
 use coterie_common::{
     Address, Instant, Leaders, LocalHealth, MemberId, Message, RejectReason, Rejection, Wire,
 };
@@ -63,10 +63,6 @@ pub(crate) const REGISTRATIONS_PER_SECOND: Knob<u32> = Knob::new("REGISTRATIONS_
 /// lower than a known member's, because any client can claim that another seed admitted it. The value is an estimate of
 /// what one peer needs.
 const EARLY_REQUESTS_PER_SECOND: Knob<u32> = Knob::new("EARLY_REQUESTS_PER_SECOND", 10);
-
-/// The limit on lists and whole views per session and second. Each costs time for every member, and a client that wants
-/// every change gets pushes.
-pub(crate) const VIEWS_PER_SECOND: Knob<u32> = Knob::new("VIEWS_PER_SECOND", 10);
 
 /// The limit on members listed to non-members per second. It covers all their sessions, because each request may use a
 /// new one. It costs about a tenth of a core, and allows 10,000 requests in a cluster of 100 members.
@@ -322,25 +318,26 @@ impl Sessions {
 
     // ---- rate limits ----
 
-    /// Counts a registration and returns whether it is within the session's limit.
-    pub(crate) fn allow_registration(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.registrations.try_acquire(now, REGISTRATIONS_PER_SECOND.get())
-    }
-
-    /// Counts a hint and returns whether it is within the session's limit.
-    pub(crate) fn allow_hint(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.hints.try_acquire(now, HINTS_PER_SECOND.get())
-    }
-
-    /// Counts a request for a list or a whole view and returns whether it is within the session's limit.
-    pub(crate) fn allow_view(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.views.try_acquire(now, VIEWS_PER_SECOND.get())
-    }
-
-    /// Counts a fetch and returns whether it is within the session's limit. Other views do not count, so a member that
-    /// has requested many can still rejoin.
-    pub(crate) fn allow_fetch(&mut self, now: Instant, id: SessionId) -> bool {
-        self.session(id).rates.fetches.try_acquire(now, VIEWS_PER_SECOND.get())
+    /// Counts a request and returns whether it is within the session's `limit`.
+    pub(crate) fn allow(
+        &mut self,
+        now: Instant,
+        registry: &Registry,
+        id: SessionId,
+        limit: RateLimit,
+    ) -> bool {
+        let Session { rates, member, .. } = self.session(id);
+        match limit {
+            RateLimit::Requests if member.is_some_and(|member| registry.member(member).is_none()) => {
+                rates.requests.try_acquire(now, EARLY_REQUESTS_PER_SECOND.get())
+            }
+            RateLimit::Requests => rates.requests.try_acquire(now, REQUESTS_PER_SECOND.get()),
+            RateLimit::Listings | RateLimit::Views => rates.views.try_acquire(now, VIEWS_PER_SECOND.get()),
+            RateLimit::Fetches => rates.fetches.try_acquire(now, VIEWS_PER_SECOND.get()),
+            RateLimit::Registrations => rates.registrations.try_acquire(now, REGISTRATIONS_PER_SECOND.get()),
+            RateLimit::Hints => rates.hints.try_acquire(now, HINTS_PER_SECOND.get()),
+            RateLimit::Notices | RateLimit::Released => true,
+        }
     }
 
     /// Returns whether the session may receive all members now. A member always may, and non-members share one rate
@@ -349,14 +346,6 @@ impl Sessions {
         let each = u32::try_from(members).unwrap_or(u32::MAX).max(1);
         self.session(id).member.is_some()
             || self.non_member_views.try_acquire(now, (MEMBERS_LISTED_PER_SECOND.get() / each).max(1))
-    }
-
-    /// Counts a report, leave request or linearizable read and returns whether it is within the session's limit.
-    pub(crate) fn allow_request(&mut self, now: Instant, registry: &Registry, id: SessionId) -> bool {
-        let session = self.session(id);
-        let is_early = session.member.is_some_and(|member| registry.member(member).is_none());
-        let limit = if is_early { EARLY_REQUESTS_PER_SECOND.get() } else { REQUESTS_PER_SECOND.get() };
-        session.rates.requests.try_acquire(now, limit)
     }
 
     // ---- sending and closing ----

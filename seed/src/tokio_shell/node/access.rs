@@ -9,7 +9,9 @@
 
 use coterie_common::base::clock::wall;
 use coterie_common::history::Actor;
-use coterie_common::wire::message::{Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage};
+use coterie_common::wire::message::{
+    Class, Credentials, Joiner, OperatorMessage, ProblemMessage, SessionMessage,
+};
 use coterie_common::{Message, PublicKey, RejectReason, Rejection, Token};
 
 use super::connections::OpenConnection;
@@ -217,49 +219,12 @@ impl Access<'_> {
             | SessionMessage::HealthScore(_)
             | SessionMessage::ViewDigest(_)
             | SessionMessage::Unsubscribe(_)
-            | SessionMessage::ReadsServices(_)
-            // Only a seed sends these. The core counts and drops them.
-            | SessionMessage::Registered(_)
-            | SessionMessage::List(_)
-            | SessionMessage::Changes { .. }
-            | SessionMessage::CompactChanges { .. }
-            | SessionMessage::Whole { .. }
-            | SessionMessage::Rejected { .. }
-            | SessionMessage::TagsRejected { .. }
-            | SessionMessage::Dial(_)
-            | SessionMessage::BroadcastResult(_)
-            | SessionMessage::Confirmed { .. }
-            | SessionMessage::Evidence(_)
-            | SessionMessage::Seeds { .. }
-            | SessionMessage::SeedsChanged(_)
-            | SessionMessage::Status(_)
-            | SessionMessage::PingEvery(_)
-            | SessionMessage::Leads(_)
-            | SessionMessage::Overlay(_)
-            | SessionMessage::Progress(_)
-            | SessionMessage::Past(_)
-            | SessionMessage::Revocation(_)
-            | SessionMessage::Lease(_)
-            | SessionMessage::ClusterVersion(_)
-            | SessionMessage::Upgraded(_)
-            | SessionMessage::Reports(_)
-            | SessionMessage::Backup(_)
-            | SessionMessage::Leaders { .. }
-            | SessionMessage::CampaignsUpdated { .. }
-            | SessionMessage::Catalog(_)
-            | SessionMessage::ServicesRejected { .. }
-            | SessionMessage::Outages(_)
-            | SessionMessage::Failures(_)
-            | SessionMessage::Capacity(_)
-            | SessionMessage::RecordUpdated(_)
-            | SessionMessage::Topic(_)
-            | SessionMessage::ShardGroups(_)
-            | SessionMessage::Instances(_)
-            | SessionMessage::InstanceChanges(_)
-            | SessionMessage::Scope(_)
-            | SessionMessage::CampaignsRefused { .. }
-            | SessionMessage::ServicesRefused { .. }
-            | SessionMessage::Tokens(_) => Verdict::Allow,
+            | SessionMessage::ReadsServices(_) => Verdict::Allow,
+            other => match other.class() {
+                // The core counts and drops these.
+                Class::ToPeer | Class::ToObserver => Verdict::Allow,
+                Class::ToSeed(_) => Verdict::Close("this seed has no access rule for the request".to_owned()),
+            },
         }
     }
 
