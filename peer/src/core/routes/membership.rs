@@ -168,7 +168,6 @@ impl Peer {
             self.follow_cluster(other);
         }
         self.seeds.send_cluster_id(&mut self.cx, self.membership.cluster());
-        self.seeds.poll_gaps(&mut self.cx, self.membership.view().epoch);
         if self.membership.is_joining() {
             self.poll_joining();
         } else {

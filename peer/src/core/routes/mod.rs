@@ -173,6 +173,7 @@ impl Peer {
         self.poll_suspicions();
         self.poll_links();
         self.poll_suspicions();
+        self.seeds.poll_view_requests(&mut self.cx, self.membership.view().epoch);
         if self.membership.is_member()
             && let Some(content) = self.demo.poll_message(&self.cx)
         {

@@ -158,11 +158,11 @@ impl Peer {
 
     /// Requests missed changes from one seed. If no seed knows this member, the next session delivers them.
     fn request_changes(&mut self) {
-        let request = SessionMessage::ChangesSince(self.membership.view().epoch);
         // Choose at random, because the previous seed may be down or lagging.
         let seeds: Vec<SeedSlot> = self.seeds.introduced().collect();
         if let Some(&seed) = seeds.choose(&mut self.cx.rng) {
-            self.seeds.send(&mut self.cx, seed, Message::Session(request));
+            // This peer does not know which epoch it lacks.
+            self.seeds.request_changes(seed, Epoch(u64::MAX));
         }
     }
 

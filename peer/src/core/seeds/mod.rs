@@ -10,7 +10,6 @@
 mod clusters;
 mod digest_progress;
 mod digests;
-mod gaps;
 mod lease;
 mod reasons;
 mod registration;
@@ -19,6 +18,7 @@ mod session;
 mod slots;
 mod transfers;
 mod versions;
+mod view_requests;
 mod warnings;
 
 use std::time::Duration;
@@ -637,7 +637,8 @@ impl SeedSessions {
 
     /// Returns the next deadline for a peer of cluster `own`.
     pub(crate) fn deadline(&self, now: Instant, own: Option<ClusterId>, has_to_register: bool) -> Instant {
-        let requests = self.history.deadline().min(self.gap_deadline());
+        let requests =
+            self.history.deadline().min(self.next_view_request().map_or(Instant::NEVER, |(_, at)| at));
         let sessions = self.slots.deadline(now, self.quorum()).min(requests);
         let other = own.and_then(|own| self.other_cluster(now, own));
         let follows = other.map_or(Instant::NEVER, |other| other.from);

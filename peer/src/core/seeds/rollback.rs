@@ -35,6 +35,7 @@ use rand::RngExt;
 
 use super::SeedSessions;
 use super::session::SessionState;
+use super::view_requests::ViewRequest;
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::SeedSlot;
@@ -119,6 +120,10 @@ enum Step {
         seed: SeedSlot,
         at: Instant,
     },
+    /// The request for the digest or the list waits in the queue of the session.
+    ListQueued {
+        seed: SeedSlot,
+    },
     Listing {
         seed: SeedSlot,
         until: Instant,
@@ -142,6 +147,7 @@ impl HistoryCheck {
         if let Step::Reading { seed, .. }
         | Step::Comparing { seed, .. }
         | Step::ListDue { seed, .. }
+        | Step::ListQueued { seed }
         | Step::Listing { seed, .. } = self.step
             && seed == ended
         {
@@ -176,13 +182,18 @@ impl HistoryCheck {
 
     pub(super) fn deadline(&self) -> Instant {
         match self.step {
-            Step::Idle => Instant::NEVER,
+            Step::Idle | Step::ListQueued { .. } => Instant::NEVER,
             Step::ReadDue { at } | Step::ListDue { at, .. } => at,
             Step::Reading { until, .. } | Step::Comparing { until, .. } | Step::Listing { until, .. } => {
                 until
             }
         }
     }
+}
+
+/// Returns until when the answer to a request of `now` may take. The seed gives up a read after `REGISTRATION_TIME_MAX`.
+fn answer_deadline(now: Instant) -> Instant {
+    now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER
 }
 
 /// Returns a random delay before a read, for a cluster of `members`.
@@ -263,41 +274,40 @@ impl SeedSessions {
         if cx.now < self.history.deadline() {
             return;
         }
-        // The seed gives up a read after `REGISTRATION_TIME_MAX`.
-        let until = cx.now + REGISTRATION_TIME_MAX.get() + RETRY_AFTER;
         match (self.history.step, ready) {
             (Step::ReadDue { .. }, Some(seed)) => {
                 cx.count(Counter::HistoryChecks);
                 self.send(cx, seed, Message::Session(SessionMessage::Confirm(own)));
-                self.history.step = Step::Reading { seed, until };
+                self.history.step = Step::Reading { seed, until: answer_deadline(cx.now) };
                 self.history.before_read = known();
                 self.history.digests_left = DIGESTS_MAX;
             }
-            (Step::ListDue { seed, .. }, _)
-                if self.history.may_request_digest()
-                    && self.version_of(seed).supports(Feature::RollbackDigests) =>
-            {
-                self.history.digests_left -= 1;
-                self.send(
-                    cx,
-                    seed,
-                    Message::Session(SessionMessage::Transfer(TransferMessage::DigestRequest)),
-                );
-                self.history.step = Step::Listing { seed, until };
-            }
             (Step::ListDue { seed, .. }, _) => {
-                // The seed omits the requester from the list. No member has this address, so the list is complete.
-                let requester = Some(Address::new([0, 0, 0, 0].into(), 1));
-                self.send(cx, seed, Message::Session(SessionMessage::ListRequest { requester }));
-                self.history.step = Step::Listing { seed, until };
+                self.view_requests(seed).push(ViewRequest::Comparison);
+                self.history.step = Step::ListQueued { seed };
             }
             // A late answer on this session could be taken for the answer to the next request.
             (Step::Reading { seed, .. } | Step::Listing { seed, .. }, _) => {
                 self.close(cx, seed, "did not answer a read");
             }
             (Step::Comparing { .. }, _) => self.history.retry(cx.now),
-            (Step::ReadDue { .. } | Step::Idle, _) => self.history.step = Step::Idle,
+            (Step::ReadDue { .. }, None) => self.history.step = Step::Idle,
+            (Step::Idle | Step::ListQueued { .. }, _) => {}
         }
+    }
+
+    /// Returns the request for the digest or the list, whose turn has come. Returns `None` if the check has ended since.
+    pub(super) fn begin_comparison(&mut self, now: Instant, seed: SeedSlot) -> Option<SessionMessage> {
+        if self.history.step != (Step::ListQueued { seed }) {
+            return None;
+        }
+        self.history.step = Step::Listing { seed, until: answer_deadline(now) };
+        if self.history.may_request_digest() && self.version_of(seed).supports(Feature::RollbackDigests) {
+            self.history.digests_left -= 1;
+            return Some(SessionMessage::Transfer(TransferMessage::DigestRequest));
+        }
+        // The seed omits the requester from the list. No member has this address, so the list is complete.
+        Some(SessionMessage::ListRequest { requester: Some(Address::new([0, 0, 0, 0].into(), 1)) })
     }
 
     /// Handles a seed's answer to the linearizable read. Returns `None` if no read is pending at `from`.

@@ -9,7 +9,7 @@ use coterie_common::wire::message::ClusterId;
 use coterie_common::{Backoff, Feature, Instant, Leaders, LocalHealth, Version};
 
 use super::digest_progress::DigestProgress;
-use super::gaps::GapRequests;
+use super::view_requests::ViewRequests;
 
 /// The initial and maximum redial backoff. It is short enough to hide a restart, and long enough that a dead seed costs
 /// little (a guess).
@@ -94,8 +94,8 @@ pub(super) struct Session {
     pub(super) sent_warnings: Vec<String>,
     /// The progress of digest reports.
     pub(super) digests: DigestProgress,
-    /// The requests for pushes that this peer has discarded.
-    pub(super) gaps: GapRequests,
+    /// The requests for changes, digests and lists that wait for their turn.
+    pub(super) view_requests: ViewRequests,
     /// Whether the seed's last `PONG` was ready.
     pub(super) is_ready: bool,
     /// Whether the seed is known,, to have the history of this peer's view.
@@ -119,7 +119,7 @@ impl Session {
             sent_health_score: LocalHealth::HEALTHY,
             sent_warnings: Vec::new(),
             digests: DigestProgress::default(),
-            gaps: GapRequests::default(),
+            view_requests: ViewRequests::default(),
             is_ready: false,
             is_verified: false,
             names_unverified_incarnation: false,
