@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sources::{CORES, before_tests, code_of, read, relative_path, root, sources, sources_of};
+use super::sources::{CORES, CRATES, before_tests, code_of, read, relative_path, root, sources, sources_of};
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
@@ -229,4 +229,45 @@ fn module_with_children_is_a_mod_file() {
     files.retain(|file| file.with_extension("").is_dir() && !sources(&file.with_extension("")).is_empty());
     let names: Vec<_> = files.iter().map(|file| relative_path(file)).collect();
     assert!(names.is_empty(), "move each into its directory as mod.rs: {names:?}");
+}
+
+/// `common/src/lib.rs` keeps the paths of earlier releases as hidden re-exports.
+#[test]
+fn workspace_uses_the_present_paths_of_common() {
+    let library = read(&root().join("common/src/lib.rs"));
+    let lists = library.split("#[doc(hidden)]\npub use ").skip(1);
+    let lists = lists.filter_map(|rest| Some(rest.split(';').next()?.split_once("::")?.1));
+    let former: BTreeSet<&str> = lists.flat_map(|list| list.split([' ', ',', '{', '}', '\n'])).collect();
+    assert!(former.contains("limits") && former.contains("network"), "{former:?}");
+    for path in sources_of(&CRATES) {
+        let prefix = if path.starts_with(root().join("common/src")) { "crate::" } else { "coterie_common::" };
+        // `majority` is also the name of a function.
+        let is_former =
+            |name: &String| !name.is_empty() && name != "majority" && former.contains(name.as_str());
+        let used = imported_names(&code_of(&path), prefix).into_iter().find(is_former);
+        assert_eq!(used, None, "{} uses a former path of common", relative_path(&path));
+    }
+}
+
+/// The files that define a version or an encoding, and a benchmark that compares two versions.
+const NAMES_VERSIONS: [&str; 5] = [
+    "common/src/base/version/",
+    "common/src/wire/message/",
+    "seed/src/core/entry.rs",
+    "seed/src/core/registry/encoding.rs",
+    "bench/src/instructions.rs",
+];
+
+#[test]
+fn version_checks_name_their_feature() {
+    let shipped = CRATES.iter().filter(|name| !name.starts_with("testing/"));
+    for path in shipped.flat_map(|name| sources(&root().join(name).join("src"))) {
+        let name = relative_path(&path);
+        if name.contains("/test") || NAMES_VERSIONS.iter().any(|allowed| name.starts_with(allowed)) {
+            continue;
+        }
+        let is_number = |it: &String| it.chars().all(char::is_uppercase) && it != "FIRST" && it != "LATEST";
+        let named = imported_names(&code_of(&path), "Version::").into_iter().find(is_number);
+        assert_eq!(named, None, "{name} names a version; use `Version::supports` with a `Feature`");
+    }
 }
