@@ -269,6 +269,9 @@ mod tests {
             cluster(1)
         );
         assert_eq!(outcome(&hello(0, Some(1)), hello(1, Some(2))), rejected(&text));
+        // The records of this cluster say nothing about the IDs of another.
+        let elsewhere = SeedHello { address: name(8), ..hello(1, Some(2)) };
+        assert_eq!(outcome(&hello(0, Some(1)), elsewhere), rejected(&text));
         let mut successor = hello(1, Some(2));
         successor.history.iter_mut().for_each(|history| history.predecessors.push(cluster(1)));
         let old = cluster(1);

@@ -1,8 +1,12 @@
 //! Parses script commands into input from sessions, other seeds and Raft.
 
-use coterie_common::wire::message::{Reachability, ReachabilityProposal, Relay, RenewalMessage};
-
-use coterie_common::wire::message::TransferMessage;
+use coterie_common::history::HistoryMessage;
+use coterie_common::state::record::{Record, RecordUpdate};
+use coterie_common::wire::message::{
+    MonitorMessage, Note, Reachability, ReachabilityProposal, Relay, RenewalMessage, SeedReport,
+    TransferMessage,
+};
+use coterie_common::{ServiceInstance, ServiceUpdate};
 
 use super::*;
 use coterie_seed::core::bootstrap::Bootstrap;
@@ -48,6 +52,7 @@ impl Player {
         let rest = words.from(1);
         let message = match words.at(0) {
             "transfer" => return Input::SessionProgress(id, progress(rest)),
+            "operator" => return Input::Operator { session: id, wire, actor: Box::default() },
             "drained" => return Input::SessionDrained(id),
             "closed" => {
                 self.live_sessions.remove(&id);
@@ -73,7 +78,9 @@ impl Player {
                 let wire_words: Vec<&str> =
                     if is_json { [rest.0, &["json"]].concat() } else { rest.0.to_vec() };
                 let token = rest.key("token").map(|_| Box::new(tokens::parse_token(rest)));
-                SessionMessage::Register(Joiner { token, ..joiner(Words(&wire_words)) })
+                let plain = joiner(Words(&wire_words));
+                let run_id = rest.key("as").map_or(plain.run_id, |text| member(text).life);
+                SessionMessage::Register(Joiner { token, run_id, ..plain })
             }
             "open" => {
                 let member = member(rest.at(0));
@@ -88,7 +95,9 @@ impl Player {
             "changes-since" => SessionMessage::ChangesSince(Epoch(number(rest.at(0)))),
             "hint" => SessionMessage::Hint { suspect: words::id(rest.at(0)), cause: cause(rest.at(1)) },
             "report" => SessionMessage::Report(report(rest)),
-            "leave" | "update" | "campaigns" | "services" => SessionMessage::Own(own_request(words)),
+            "leave" | "update" | "campaigns" | "services" | "instances" | "tolerance" => {
+                SessionMessage::Own(own_request(words))
+            }
             "neighbours" => {
                 let to = list(rest.0.first().copied().unwrap_or_default()).into_iter().map(address).collect();
                 SessionMessage::Neighbours(Links { number: self.next_number(), to })
@@ -106,6 +115,7 @@ impl Player {
             "short-timeouts" => SessionMessage::SilenceMax(Duration::ZERO),
             "status" => SessionMessage::StatusRequest,
             "history" => SessionMessage::PastRequest,
+            "events" => SessionMessage::History(HistoryMessage::Request(Box::default())),
             "progress" => SessionMessage::ProgressRequest,
             "health-score" => SessionMessage::HealthScore(rest.at(0).parse().unwrap()),
             "seed-add" | "seed-remove" | "seed-replace" => SessionMessage::ChangeSeeds(seed_change(words)),
@@ -197,13 +207,18 @@ impl Player {
                 held: rest.list("held").into_iter().map(id).collect(),
                 lost: rest.list("lost").into_iter().map(id).collect(),
                 links: rest.list("links").into_iter().map(|text| self.links(text)).collect(),
-                term: 0,
+                term: rest.number("term").unwrap_or(0),
                 at: Timestamp::default(),
                 capacity: rest.number("probes").map(|probes| ProbeCapacity {
                     probes: u32::try_from(probes).expect("the probe count fits a u32"),
                     is_cut_off: rest.has("cut-off"),
                 }),
             }),
+            "monitor" => {
+                let settings = rest.key("lease").map(|it| ("--lease".to_owned(), it.to_owned()));
+                let report = SeedReport { settings: settings.into_iter().collect(), ..SeedReport::default() };
+                MeshMessage::Monitor(MonitorMessage::Report(Box::new(report)))
+            }
             "repair" => MeshMessage::Repair { member: id(rest.at(0)), target: address(rest.at(1)) },
             other => panic!("unknown seed command {other:?}"),
         };
@@ -314,6 +329,7 @@ impl Player {
             }
             "upgrade" => Entry::new(Body::Upgrade(version(rest.at(0)))),
             "large-views" => Entry::new(Body::LargeViews),
+            "leases-stopped" => Entry::new(Body::Note(Box::new(Note::LeasesStopped(Vec::new())))),
             "lease" => Entry::new(Body::Lease(duration(rest.at(0)))),
             "lapse" => {
                 let lapse = lapse(rest);
@@ -330,7 +346,7 @@ impl Player {
                 Entry::new(Body::Reachability(vec![record]))
             }
             "join" => self.join(joiner(rest), Incarnation(rest.number("replaces").unwrap_or(0))),
-            "leave" | "update" | "campaigns" | "services" => {
+            "leave" | "update" | "campaigns" | "services" | "instances" | "tolerance" => {
                 Entry::new(Body::Own(own_request(words.from(1))))
             }
             "deaths" => {
@@ -391,21 +407,47 @@ fn death(dead: MemberId, finding: Finding) -> DeathRecord {
         cause: Cause::Absent,
         reporter: None,
         jurors: Vec::new(),
-        stages: Stages::default(),
+        stages: Stages { proposed: STARTED, ..Stages::default() },
     }
 }
 
-/// Parses `leave 6001#3`, `update 6001#3 ..`, `campaigns 6001#3 ..` or `services 6001#3 ..`. It signs the request with
-/// that member's key, or with that of `signer=6002#4`.
+/// Parses a member's own request, such as `leave 6001#3` or `services 6001#3 ..`. It signs the request with that
+/// member's key, or with that of `signer=6002#4`.
 pub(super) fn own_request(words: Words<'_>) -> OwnRequest {
     let rest = words.from(1);
+    let record = |record| {
+        let sequence = rest.number("sequence").expect("a record needs sequence=N");
+        OwnAction::Record(RecordUpdate { member: id(rest.at(0)), sequence, record })
+    };
     let request = match words.at(0) {
         "leave" => OwnAction::Leave(id(rest.at(0))),
         "campaigns" => OwnAction::Campaigns(campaigns(rest)),
-        "services" => OwnAction::Services(service_update(rest)),
+        "services" => OwnAction::Services(explained_services(rest)),
+        "instances" => record(Record::Instances(instances(&explained_services(rest)))),
+        "tolerance" => record(Record::PauseTolerance(duration(rest.at(2)).as_millis().try_into().unwrap())),
         _ => OwnAction::Update(update(rest)),
     };
     OwnRequest::new(&key(rest.key("signer").unwrap_or(rest.at(0))), request)
+}
+
+/// Parses an update of services. With `reasons`, each unhealthy service gets one.
+fn explained_services(words: Words<'_>) -> ServiceUpdate {
+    let mut update = service_update(words);
+    let failing =
+        update.advertisement.services.iter().filter(|(_, it)| !it.is_healthy && words.has("reasons"));
+    update.reasons = failing.map(|(name, _)| (name.clone(), "timeout".to_owned())).collect();
+    update
+}
+
+/// Returns one instance for each service of `update`.
+fn instances(update: &ServiceUpdate) -> Vec<ServiceInstance> {
+    let mut all = Vec::new();
+    for (name, service) in &update.advertisement.services {
+        let mut instance = ServiceInstance::new(name, service.port).with_health(service.is_healthy.into());
+        instance.reason = update.reasons.get(name).cloned();
+        all.push(instance);
+    }
+    all
 }
 
 /// Returns the position of a log that ends at `index` in term 1, written as `log=9`.

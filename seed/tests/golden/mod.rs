@@ -33,6 +33,9 @@
 //! 1 campaigns 6001#3 sequence=2 1:jobs 2:backup
 //!                                       a member's campaigns; also after `request` and `commit`
 //! 1 services 6001#3 sequence=2 web:80,api:81:unhealthy draining  a member's services, in the same places
+//! 1 instances 6001#3 sequence=2 web:80,api:81:unhealthy          a member's instances; `reasons` explains the
+//!                                       unhealthy ones, also after `services`
+//! 1 tolerance 6001#3 sequence=1 6s      a member's pause tolerance
 //! renew 2 until 6s                      advance to a time, while the member on that session renews its lease
 //! s1 proposes lapse 1.1 6001#3 sequence=1 commit=6 | s1 votes 1.1 yes | commit 7 lapse 6001#3 sequence=1 votes=s0,s1
 //!                                       a ballot and an entry that end a member's campaigns
@@ -40,6 +43,10 @@
 //!                                       a vote and an entry that mark a member, and a ballot that clears the mark
 //! 1 revoke 6001#3 | commit 5 lease 8s   an operator's revocation; the entry that records the lease
 //! 1 present ... | s1 renewal ...        join tokens and their renewal; see `tokens`
+//! 1 operator | 1 events                 the start of an operator's request; a query of the history
+//! start-monitor | s1 monitor lease=none | commit 9 leases-stopped | problems
+//!                                       the start of the reports, another seed's report, a note, and the list of problems
+//! counter votes_withheld | histogram wake_delay                  a counter; the number of samples in a histogram
 //! log-end 2 3                           the term and the index of the last entry on disk
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
@@ -48,6 +55,7 @@
 //! ```
 //! Native sessions and connected seeds send a keepalive every second, until `mute 1` or `mute s1`. The trace omits it.
 
+mod digests;
 mod input;
 mod show;
 mod tokens;
@@ -64,8 +72,8 @@ use coterie_common::wire::message::{
     VoteReply,
 };
 use coterie_common::{
-    CampaignUpdate, Epoch, Finding, Incarnation, Instant, Member, MemberId, Message, ProbeTarget, RunId,
-    SecretKey, SeedKey, Timeouts, Timestamp, Version, Wire,
+    CampaignUpdate, Epoch, Finding, Histogram, Incarnation, Instant, Member, MemberId, Message, ProbeTarget,
+    RunId, SecretKey, SeedKey, Timeouts, Timestamp, Version, Wire,
 };
 use coterie_seed::core::entry::{Body, DeathRecord};
 use coterie_seed::core::{Commit, Config, Effect, Entry, Input, Keys, Payload, Registry, Seed, SessionId};
@@ -412,6 +420,10 @@ fn forwarded(words: Words<'_>, registry: &Registry) -> ForwardedRequest {
             let (key, revoked) = (SecretKey::from_bytes([1; 32]), Revoked::MemberOnly(id(words.at(1))));
             ForwardedRequest::Revoke(Revocation::new(ClusterId([0xab; 16]), &key, SeedId(1), revoked))
         }
+        "revoke" => {
+            let revoked = Revoked::Member(id(words.at(1)));
+            ForwardedRequest::Revoke(Revocation::new(ClusterId([0xab; 16]), &seed_key(1), SeedId(1), revoked))
+        }
         "large-views" => ForwardedRequest::LargeViews,
         "upgrade" => ForwardedRequest::Upgrade(version(words.at(1))),
         "seeds" => ForwardedRequest::Seeds {
@@ -461,6 +473,22 @@ impl script::Player for Player {
             "log-end" => {
                 self.core.note_log_end(LogPosition { term: number(words.at(1)), index: number(words.at(2)) });
                 return Vec::new();
+            }
+            "start-monitor" => {
+                self.core.start_monitor(Duration::ZERO);
+                return Vec::new();
+            }
+            "token-read" => {
+                self.core.note_token_read(&tokens::parse_token(words), STARTED);
+                return Vec::new();
+            }
+            "problems" => {
+                return self.core.problems().problems.iter().map(|it| strip_host(&it.summary)).collect();
+            }
+            "counter" => return vec![self.core.counters().get(words.at(1)).unwrap_or(&0).to_string()],
+            "histogram" => {
+                let buckets = self.core.measured().get(words.at(1)).into_iter().flat_map(Histogram::buckets);
+                return vec![buckets.map(|(_, count)| count).sum::<u64>().to_string()];
             }
             "wake" => Input::Wake,
             "at" => return self.advance_to(Instant::START + duration(words.at(1))),

@@ -1,10 +1,13 @@
 //! Formats each effect of the seed as one line of a script.
 
+use std::sync::Arc;
+
+use coterie_common::history::HistoryMessage;
 use coterie_common::wire::message::{
-    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, ProbeCapacity, Reachability, Registration, Relay,
-    SeedChange, SeedRecord, SessionMessage, Subject, Vote, VoteReply,
+    Answer, ForwardedRequest, Joiner, Lease, MeshMessage, MonitorMessage, ProbeCapacity, Reachability,
+    Registration, Relay, SeedChange, SeedRecord, SessionMessage, Subject, Vote, VoteReply,
 };
-use coterie_common::{Address, MemberId, Message, Rejection, Version, Wire};
+use coterie_common::{Address, MemberId, Message, Rejection, ServiceInstance, Version, Wire};
 use coterie_seed::core::Entry;
 use coterie_seed::core::entry::{Body, DeathRecord, ReachabilityRecord};
 
@@ -103,13 +106,47 @@ fn show_session(message: &SessionMessage) -> String {
         SessionMessage::CampaignsUpdated { sequence, result: Err(rejection) } => {
             format!("campaigns-rejected {sequence} {}", show_rejection(rejection))
         }
-        SessionMessage::Catalog(update) => show_catalog_update(update),
+        SessionMessage::Catalog(update) => {
+            let reasons = update.members.iter().flat_map(|it| &it.reasons);
+            let reasons: String = reasons.map(|(name, reason)| format!(" ({name}: {reason})")).collect();
+            format!("{}{reasons}", show_catalog_update(update))
+        }
+        SessionMessage::Instances(records) => {
+            let records = records.iter().map(|it| {
+                format!(" & {} sequence={} {}", it.member, it.sequence, show_instances(&it.instances))
+            });
+            format!("instances{}", records.collect::<String>())
+        }
+        SessionMessage::InstanceChanges(records) => {
+            let records = records.iter().map(|it| {
+                let changed = show_instances(&it.changes.changed);
+                format!(" & {} sequence={}..{} {changed}", it.member, it.changes.base, it.sequence)
+            });
+            format!("instance-changes{}", records.collect::<String>())
+        }
+        SessionMessage::CampaignsRefused { sequence, refused } => {
+            format!("campaigns-refused {sequence} {:?}", refused.iter().map(|it| it.0).collect::<Vec<_>>())
+        }
+        SessionMessage::ServicesRefused { sequence, refused } => {
+            format!("services-refused {sequence} {:?}", refused.iter().map(|it| &it.0).collect::<Vec<_>>())
+        }
+        SessionMessage::History(HistoryMessage::Answer(part)) => {
+            let causes = part.events.iter().map(|(moment, event)| {
+                let cause = format!("{:?}", event.cause);
+                format!(" {}:{}", moment.epoch, cause.split('(').next().unwrap_or_default())
+            });
+            format!("events{}", causes.collect::<String>())
+        }
         SessionMessage::ServicesRejected { sequence, rejection } => {
             format!("services-rejected {sequence} {}", show_rejection(rejection))
         }
         SessionMessage::Revocation(Err(rejection)) => format!("not-revoked {}", show_rejection(rejection)),
         SessionMessage::Scope(_) => "scope".to_owned(),
-        SessionMessage::Tokens(part) => format!("tokens count={}", part.len()),
+        SessionMessage::Tokens(part) => {
+            let restricted = part.iter().filter(|it| it.restriction.is_some()).map(|_| " restricted");
+            let unknown = part.iter().filter(|it| it.signer.is_none()).map(|_| " id-only");
+            format!("tokens count={}{}", part.len(), restricted.chain(unknown).collect::<String>())
+        }
         SessionMessage::Renewal(message) => tokens::show_message(message),
         SessionMessage::SeedsChanged(Ok(())) => "seeds-changed".to_owned(),
         SessionMessage::SeedsChanged(Err(rejection)) => {
@@ -117,6 +154,15 @@ fn show_session(message: &SessionMessage) -> String {
         }
         other => panic!("a seed must not send {other:?}"),
     }
+}
+
+fn show_instances(instances: &[Arc<ServiceInstance>]) -> String {
+    let show = |it: &Arc<ServiceInstance>| {
+        let health = if it.is_available() { "" } else { ":unhealthy" };
+        let reason = it.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        format!("{}:{}{health}{reason}", it.id, it.port)
+    };
+    instances.iter().map(show).collect::<Vec<_>>().join(",")
 }
 
 pub(super) fn show_lease(lease: &Lease) -> String {
@@ -224,6 +270,7 @@ pub(super) fn show_mesh(message: &MeshMessage) -> String {
         MeshMessage::NoVotePendingAfter { member, number, term, index } => {
             format!("no-vote-pending {member} {number} term={term} after={index}")
         }
+        MeshMessage::Monitor(MonitorMessage::Report(_)) => "monitor-report".to_owned(),
         MeshMessage::Monitor(message) => format!("{message:?}"),
         MeshMessage::MemberReturned(member) => format!("member_returned {member}"),
         MeshMessage::Actor { number, actor } => format!("actor {number} {actor:?}"),

@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! token=2 | token=2 expired | token=2 scoped=NAME        a reusable token that s0 has signed, by its number
-//! 1 register 6001 run_id=7 TOKEN                         a join with that token
+//! token=2 operator                                       an operator's token
+//! 1 register 6001 run_id=7 TOKEN                         a join with that token; `as=6001#4s` gives it that member's key
+//! token-read TOKEN                                       a read by a client that is no member
 //! 1 present 6001#3 sequence=1 TOKEN                      a renewal; the member must be given as `6001#3s`
 //! s1 renewal request 6001#3 sequence=1 TOKEN             a renewal that s1 passes on
 //! s1 renewal yes 6001#3 ... | s1 renewal no 6001#3 ...   a vote on that renewal
@@ -11,7 +13,7 @@
 
 use coterie_common::base::limits::REQUESTS_PER_SECOND;
 use coterie_common::wire::message::{Renewal, RenewalBallotMessage, RenewalMessage};
-use coterie_common::{Rejection, Restriction, Rights, Token};
+use coterie_common::{OperatorRights, Rejection, Restriction, Rights, Token};
 
 use super::*;
 
@@ -21,8 +23,13 @@ const VALID_FOR: Duration = Duration::from_secs(3_600);
 pub(super) fn parse_token(words: Words<'_>) -> Token {
     let until = if words.has("expired") { STARTED } else { STARTED.after(VALID_FOR) };
     let token = Token::signed(&seed_key(0), words.number("token").unwrap(), until, Token::REUSABLE);
-    let Some(name) = words.key("scoped") else { return token };
-    let restriction = Restriction { name: Some(name.to_owned()), rights: Rights::Scoped(Arc::default()) };
+    let restriction = match words.key("scoped") {
+        Some(name) => Restriction { name: Some(name.to_owned()), rights: Rights::Scoped(Arc::default()) },
+        None if words.has("operator") => {
+            Restriction { name: None, rights: Rights::Operator(OperatorRights::default()) }
+        }
+        None => return token,
+    };
     token.restricted(&seed_key(0), restriction)
 }
 

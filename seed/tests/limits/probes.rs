@@ -7,9 +7,9 @@ use coterie_common::wire::message::{
     BallotId, Cause, DeathProposal, MeshMessage, RegisterProposal, SeedId, Subject, Vote, VoteReply,
 };
 use coterie_common::{
-    Finding, HostEvidence, Incarnation, Instant, ProbeTarget, RejectReason, Rejection, RunId,
+    Effort, Finding, HostEvidence, Incarnation, Instant, ProbeTarget, RejectReason, Rejection, RunId,
 };
-use coterie_seed::core::{Effect, Input, Seed};
+use coterie_seed::core::{Counter, Effect, Input, Seed};
 
 use super::{address, bootstrapped, joiner, leader, member, registry};
 
@@ -146,4 +146,34 @@ fn lagging_voter_drops_proposals_over_limit() {
     seed.verify();
     assert_eq!(seed.counters()["proposals_waited"], BALLOTS_MAX.get() as u64);
     assert_eq!(seed.counters()["proposals_over_limit"], 1);
+}
+
+/// Silence on a single connection is no evidence. The seed probes again as soon as its budget allows, and votes only then.
+#[test]
+fn probe_over_budget_is_repeated_in_full() {
+    let mut seed = leader(registry(100, 0));
+    let efforts = |effects: Vec<Effect>| -> Vec<Effort> {
+        let effort = |effect| match effect {
+            Effect::Probe(order) => Some(order.effort),
+            _ => None,
+        };
+        effects.into_iter().filter_map(effort).collect()
+    };
+    let mut propose = |number: usize| {
+        let ballot = BallotId { term: 1, number: number as u64 };
+        let proposal = DeathProposal { ballot, dead: member(number), commit: 0, cause: Cause::PingsMissed };
+        let message = MeshMessage::DeathProposal(proposal);
+        efforts(seed.step(Instant::START, Input::Mesh { from: SeedId(1), message }))
+    };
+    let limited = (0..100).find(|number| propose(*number) == [Effort::FirstOnly]).unwrap();
+    assert_eq!(seed.counters().get(Counter::ProbesOfOneConnection.name()), Some(&1));
+    let mut finish = |number, finding| {
+        let target = ProbeTarget { address: address(number), run_id: RunId(1) };
+        let input = Input::Probed { target, finding, host: HostEvidence::Unknown, connect_time: None };
+        seed.step(Instant::START + Duration::from_millis(90), input)
+    };
+    finish(0, Finding::Refused);
+    let effects = finish(limited, Finding::Silent);
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::ToSeed { .. })), "{effects:?}");
+    assert_eq!(efforts(effects), [Effort::Whole]);
 }

@@ -12,9 +12,8 @@ fn record() -> SeedRecord {
     SeedRecord { address: "10.255.0.1:5011".to_owned(), directory_id: Some(9), key: None }
 }
 
-/// Starts the only seed of `registry` at second `started` of the wall clock. Returns for how many seconds it rejects
-/// observers.
-fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u64 {
+/// Starts the only seed of `registry` at second `started` of the wall clock.
+fn start(registry: Registry, started: u64, lease: Duration) -> Seed {
     let id = registry.voters()[0];
     let config = Config {
         id,
@@ -32,6 +31,12 @@ fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u6
     };
     let mut seed = Seed::new(config, registry, [7; 32]);
     seed.step(Instant::START, Input::Leader { leader: Some(id), term: 1 });
+    seed
+}
+
+/// Returns for how many seconds the seed that `start` returns rejects observers.
+fn seconds_without_view(registry: Registry, started: u64, lease: Duration) -> u64 {
+    let mut seed = start(registry, started, lease);
     let is_served = |tenth: &u64| {
         let message = Message::Session(SessionMessage::Observe { linearizable: false });
         let input = Input::Session { session: SessionId(*tenth), wire: Wire::Native, message };
@@ -68,4 +73,17 @@ fn recovered_seed_does_not_wait() {
         let recovered = successor_of(registry(members, 0), record(), 1 << 50, Timestamp::default());
         assert_eq!(seconds_without_view(recovered, 0, Duration::ZERO), 0);
     }
+}
+
+#[test]
+fn restored_seed_admits_no_member_until_former_leases_have_ended() {
+    let lease = Duration::from_secs(10);
+    let mut seed = start(restored_from(registry(2, 0), record(), 100, time(0)), 5_000, lease);
+    let answer = register(&mut seed, 1, joiner(7, 0));
+    assert!(
+        matches!(&answer, Some(Answer::Rejected(it)) if it.reason == RejectReason::LeaseGranted),
+        "{answer:?}"
+    );
+    let effects = seed.step(Instant::START + lease, Input::Register { request: 2, joiner: joiner(7, 0) });
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Probe(_))), "{effects:?}");
 }

@@ -38,3 +38,29 @@ impl Registry {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::{Advertisement, ServiceUpdate, Version};
+
+    use super::*;
+    use crate::core::entry::Body;
+    use crate::core::registry::test_cluster::Cluster;
+
+    #[test]
+    fn cause_lasts_until_the_drain_ends() {
+        let mut cluster = Cluster::at(Version::SEVENTH);
+        let member = cluster.join(1, &cluster.token(1, 1)).unwrap();
+        let mut cause_after = |sequence, is_draining, claims| {
+            let advertisement = Advertisement { is_draining, ..Advertisement::default() };
+            let action = OwnAction::Services(ServiceUpdate::new(member, sequence, advertisement));
+            let key = Cluster::member_key(member.incarnation.0);
+            cluster.apply(Body::Own(OwnRequest::with_claims(&key, action, claims)));
+            cluster.registry.drains().get(&member).map(|cause| cause.claim.clone())
+        };
+        let cause = Some("new kernel".to_owned());
+        assert_eq!(cause_after(1, true, Claims::single(Claims::MEMBER, "new kernel")), cause);
+        assert_eq!(cause_after(2, true, Claims::default()), cause);
+        assert_eq!(cause_after(3, false, Claims::default()), None);
+    }
+}

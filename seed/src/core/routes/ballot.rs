@@ -361,6 +361,7 @@ impl Seed {
 
     /// Closes the rejected death ballots, starts those that are due, and proposes those that have passed.
     pub(in crate::core) fn poll_deaths(&mut self) {
+        // This only saves the computation of the ballot limit in each step.
         if self.leader.deaths.len() == 0 {
             return;
         }

@@ -75,6 +75,7 @@ impl Seed {
     ///
     /// Call it after the leaders are pushed. A member whose campaigns have ended must learn that before it is active.
     pub(super) fn grant_after_apply(&mut self) {
+        // This only saves a scan of all sessions after each commit.
         if self.lease().is_zero() {
             return;
         }

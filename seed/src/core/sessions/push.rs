@@ -370,6 +370,7 @@ impl Sessions {
     /// seed that is catching up would direct peers to voters that were replaced long ago.
     pub(crate) fn send_voters_to_all(&mut self, cx: &mut Context, registry: &Registry) {
         let since = registry.voters_changed_at();
+        // This only saves a scan of all sessions after each commit.
         if std::mem::replace(&mut self.voters_sent_at, since) == since {
             return;
         }

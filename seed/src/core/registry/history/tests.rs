@@ -101,6 +101,15 @@ fn history_starts_with_version_6() {
 }
 
 #[test]
+fn replacement_removes_the_instances_of_the_previous_member() {
+    let (mut cluster, [member]) = with_members();
+    register(&mut cluster, member, &[&ServiceInstance::new("web", 80)]);
+    cluster.join(1, &cluster.token(1, 100)).unwrap();
+    let removed = (InstanceChange::Removed, None, EventCause::Member(member, MemberEvent::Replaced));
+    assert_eq!(instance_changes(&cluster, "web")[1..], [removed]);
+}
+
+#[test]
 fn each_change_of_a_leader_has_its_cause() {
     let (mut cluster, [a, b, c]) = with_members();
     [a, b, c].into_iter().for_each(|member| campaign(&mut cluster, member, true, Claims::default()));
