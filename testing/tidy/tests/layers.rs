@@ -180,6 +180,9 @@ const SUB_CORES: [(&str, &str); 11] = [
     ("seed/src/core/presence", "Presence"),
 ];
 
+/// The fields of `Voter` that the routes call directly. Each guards its own state.
+const VOTER_PARTS: [&str; 3] = ["leases", "revocations", "silent_members"];
+
 #[test]
 fn sub_cores_have_no_public_fields() {
     // `Leader` only groups parts that an election resets together. The routes call those parts directly, and each part
@@ -192,7 +195,10 @@ fn sub_cores_have_no_public_fields() {
             .collect();
         assert_eq!(structs.len(), 1, "{module} has one {sub_core}");
         for line in &structs[0].body {
-            assert!(!line.trim_start().starts_with("pub"), "{sub_core} exposes {line:?}");
+            let field = line.trim_start();
+            let is_part = sub_core == "Voter"
+                && VOTER_PARTS.iter().any(|part| field.starts_with(&format!("pub(crate) {part}:")));
+            assert!(is_part || !field.starts_with("pub"), "{sub_core} exposes {line:?}");
         }
     }
 }

@@ -79,9 +79,9 @@ impl Seed {
         if self.lease().is_zero() {
             return;
         }
-        self.voter.allow_deferred_grants(self.cx.now, self.registry.applied());
+        self.voter.leases.allow_deferred(self.cx.now, self.registry.applied());
         for (session, member) in self.sessions.with_ungranted_ping().collect::<Vec<_>>() {
-            if !self.voter.has_lease_query(member) {
+            if !self.voter.leases.has_query(member) {
                 self.grant_for_last_ping(session);
             }
         }
@@ -104,7 +104,7 @@ impl Seed {
     pub(super) fn has_granted_to_all(&self) -> bool {
         let is_served = |member: &Member| {
             !self.can_grant_to(member)
-                || self.voter.has_ever_granted(member.id)
+                || self.voter.leases.has_ever_granted(member.id)
                 || self.sessions.declines_lease(member.id)
         };
         self.lease().is_zero() || self.registry.members().all(|member| is_served(member))
@@ -139,19 +139,21 @@ impl Seed {
 
     /// Returns whether `member` may still hold a grant from this seed.
     pub(super) fn has_granted(&self, member: MemberId) -> bool {
-        self.can_hold_lease(member) && self.voter.has_granted(self.cx.now, member, self.longest_lease())
+        self.can_hold_lease(member)
+            && self.voter.leases.has_granted(self.cx.now, member, self.longest_lease())
     }
 
     /// Grants `member` a lease if possible, and returns whether it did. Queries the leader first if necessary.
     fn try_grant(&mut self, member: MemberId, time: Duration) -> bool {
-        if self.voter.is_revoking(member) {
+        if self.voter.revocations.contains(member) {
             return false;
         }
-        let Err(number) = self.voter.grant_lease(&self.cx, time, member) else { return true };
+        let (now, first) = (self.cx.now, self.cx.config.requests_from);
+        let Err(number) = self.voter.leases.grant(now, time, member, first) else { return true };
         match self.leadership.leader() {
             Some(leader) if leader == self.leadership.me() => {
                 self.handle_vote_pending(leader, member, number);
-                self.voter.grant_lease(&self.cx, time, member).is_ok()
+                self.voter.leases.grant(now, time, member, first).is_ok()
             }
             Some(leader) => {
                 self.cx.send_to_seed(leader, MeshMessage::VotePending { member, number });
@@ -174,7 +176,7 @@ impl Seed {
         self.leader.lapses.cancel(member);
         let term = self.leadership.term();
         if from == self.leadership.me() {
-            return self.voter.allow_grant(self.cx.now, member, number, term);
+            return self.voter.leases.allow_grant(self.cx.now, member, number, term);
         }
         let may_have_lapsed = self.registry.version().supports(Feature::Lapses)
             && self.registry.campaign_sequence(member).is_some();
@@ -203,16 +205,16 @@ impl Seed {
             return;
         }
         if index > self.registry.applied() {
-            return self.voter.defer_grant(member, index, permission);
+            return self.voter.leases.defer(member, index, permission);
         }
-        self.voter.allow_grant(self.cx.now, member, number, term);
+        self.voter.leases.allow_grant(self.cx.now, member, number, term);
         self.grant_after_answer(member);
     }
 
     /// Grants the lease that the leader has just allowed. Does nothing if the answer was out of date, because the
     /// member's next ping repeats the query.
     fn grant_after_answer(&mut self, member: MemberId) {
-        if self.voter.may_renew_lease(member) {
+        if self.voter.leases.may_renew(member) {
             for session in self.sessions.of(member) {
                 self.grant_for_last_ping(session);
             }
@@ -237,7 +239,7 @@ impl Seed {
             self.cx.count(Counter::VotesWithheld);
             reply.rejection = Some(RejectReason::LeaseGranted.into());
         }
-        self.voter.record_removal_vote(removed, reply.vote.ballot);
+        self.voter.leases.record_removal_vote(removed, reply.vote.ballot);
         reply
     }
 
@@ -261,7 +263,7 @@ impl Seed {
             return;
         }
         let lapse_time = lease * SUSPECT_AFTER_PINGS.get() / PINGS_PER_LEASE;
-        for member in self.voter.poll_lapsing(self.cx.now, lapse_time) {
+        for member in self.voter.leases.poll_lapsing(self.cx.now, lapse_time) {
             if !self.leader.deaths.is_open(member) && self.leader.deaths.len() < BALLOTS_MAX.get() {
                 self.cx.count(Counter::SuspicionsByLease);
                 self.open_death(Suspicion { dead: member, cause: Cause::Lapsing, report: None });

@@ -21,7 +21,7 @@ impl Seed {
     fn has_lapsed(&self, member: MemberId) -> bool {
         self.registry.version().supports(Feature::Lapses)
             && self.is_ready()
-            && self.voter.has_lapsed(self.cx.now, member, self.lease())
+            && self.voter.leases.has_lapsed(self.cx.now, member, self.lease())
             && !self.has_granted(member)
     }
 

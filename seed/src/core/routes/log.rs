@@ -214,7 +214,9 @@ impl Seed {
     fn handle_member_joined(&mut self, id: MemberId) {
         self.presence.admit(id);
         self.monitor.joins.handle_joined(id.address);
-        self.voter.handle_member_joined(&self.cx, id);
+        if !self.cx.config.lease.is_zero() {
+            self.voter.leases.record_join(self.cx.now, id);
+        }
     }
 
     /// Drops the state of a removed member, and answers the reports that wait for its death ballot.
@@ -233,7 +235,7 @@ impl Seed {
         let changes = before.difference(&registry.view(), &ended);
         let was_insecure = self.registry.cluster().is_some() && !self.registry.is_secure();
         if self.registry.voter_sets() != registry.voter_sets() {
-            self.voter.handle_voters_changed(self.cx.now);
+            self.voter.leases.handle_voters_changed(self.cx.now);
         }
         let had_large_views = self.registry.has_large_views();
         self.registry = registry;

@@ -127,7 +127,7 @@ impl Seed {
     /// Handles a session that the remote host has closed without a `Close` message.
     pub(super) fn handle_hang_up(&mut self, id: SessionId) {
         if let Some(member) = self.sessions.member_on(id).filter(|member| self.has_pause_tolerance(*member)) {
-            self.voter.silent_members().record_hang_up(self.cx.now, member);
+            self.voter.silent_members.record_hang_up(self.cx.now, member);
         }
         self.sessions.forget(id);
     }
@@ -135,8 +135,7 @@ impl Seed {
     /// Notifies the leader if the last message on a session came from a marked member.
     pub(super) fn notice_return(&mut self, id: SessionId) {
         let Some(member) = self.sessions.member_on(id) else { return };
-        if !self.voter.silent_members().record_message(self.cx.now, member)
-            || !self.has_pause_tolerance(member)
+        if !self.voter.silent_members.record_message(self.cx.now, member) || !self.has_pause_tolerance(member)
         {
             return;
         }
@@ -164,7 +163,7 @@ impl Seed {
 
     /// Starts and ends the tolerances of the members whose marks have changed. Call it before the changes are pushed.
     pub(super) fn handle_marks_changed(&mut self, changes: &[Reachability]) {
-        self.voter.silent_members().follow_marks(self.cx.now, self.registry.marks());
+        self.voter.silent_members.follow_marks(self.cx.now, self.registry.marks());
         for &Reachability { member, is_reachable, .. } in changes {
             if is_reachable
                 && self.has_pause_tolerance(member)

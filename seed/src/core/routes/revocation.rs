@@ -45,12 +45,14 @@ impl Seed {
     /// the grant to end. In that case the operator gets `LeaseGranted` now and the result later, on the same session.
     fn withhold_revocation(&mut self, session: SessionId, revoked: Revoked) -> bool {
         let Some(member) = revoked.member() else { return false };
-        self.voter.stop_granting(member);
+        self.voter.revocations.insert(member);
         if !self.has_granted(member) {
             return false;
         }
         self.cx.count(Counter::VotesWithheld);
-        self.voter.withhold_revocation(member, (session, revoked), |session| self.sessions.contains(session));
+        self.voter
+            .revocations
+            .withhold(member, (session, revoked), |session| self.sessions.contains(session));
         let lease = self.longest_lease();
         let detail = format!(
             "{} may hold a lease; this seed records the revocation when the lease ends, within {lease:?}",
@@ -62,9 +64,9 @@ impl Seed {
 
     /// Sends the withheld revocations whose grants have ended to the leader.
     pub(super) fn release_revocations(&mut self) {
-        for member in self.voter.withheld_revocations() {
+        for member in self.voter.revocations.withheld() {
             if !self.has_granted(member) {
-                for (session, revoked) in self.voter.release_revocation(member) {
+                for (session, revoked) in self.voter.revocations.release(member) {
                     self.submit_revocation(session, revoked);
                 }
             }

@@ -88,7 +88,7 @@ impl Seed {
     /// Applies Raft's membership entry at `index`.
     pub(super) fn handle_voters_changed(&mut self, index: u64, sets: Vec<BTreeSet<SeedId>>) {
         if self.registry.voter_sets() != sets {
-            self.voter.handle_voters_changed(self.cx.now);
+            self.voter.leases.handle_voters_changed(self.cx.now);
         }
         self.registry.set_voter_sets(index, sets);
         self.leader.seed_changes.handle_voters_changed(self.registry.voter_sets());

@@ -35,7 +35,7 @@ impl Seed {
         self.leadership.poll_readiness(self.cx.now, &self.registry);
         self.poll_startup();
         if !self.is_ready() {
-            self.voter.record_outage(self.cx.now);
+            self.voter.leases.record_outage(self.cx.now);
         }
         self.poll_rejoin();
         let _ = self.lost_services.poll(self.cx.now, &self.registry);
@@ -53,7 +53,7 @@ impl Seed {
         self.poll_round_trip_warning();
         self.cx.emit_warnings();
         self.voter.expire(&self.cx);
-        self.voter.silent_members().follow_marks(self.cx.now, self.registry.marks());
+        self.voter.silent_members.follow_marks(self.cx.now, self.registry.marks());
         self.forwarding.expire_early(self.cx.now);
         self.sessions.poll_reads(&mut self.cx);
         self.sessions.poll_relays(&mut self.cx);
@@ -181,7 +181,7 @@ impl Seed {
         let absent = self.presence.poll_absent(&self.cx, &self.registry, is_available);
         self.leader.deaths.withdraw(&mut self.cx, |member, cause| match cause {
             Cause::Absent => self.presence.is_absent(member),
-            Cause::Lapsing => self.voter.is_lapsing(member),
+            Cause::Lapsing => self.voter.leases.is_lapsing(member),
             // A peer reported this one.
             _ => true,
         });

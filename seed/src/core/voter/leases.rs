@@ -26,7 +26,7 @@ const FORGOTTEN_FOR: Knob<u32> = Knob::new("FORGOTTEN_FOR", 100).at_least(100);
 
 /// This seed's lease grants, and its open queries to the leader.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases {
+pub(crate) struct Leases {
     /// The latest grant to each member.
     grants: BTreeMap<MemberId, Grant>,
     /// The number of the open query to the leader about each member.
@@ -69,7 +69,7 @@ struct Grant {
 impl Leases {
     /// Grants `member` a lease, or returns the number of the query that the leader must answer first. Numbers start
     /// after `first`, which is random for each run, so that an answer to an earlier run does not match.
-    pub(super) fn grant(
+    pub(crate) fn grant(
         &mut self,
         now: Instant,
         lease: Duration,
@@ -95,7 +95,7 @@ impl Leases {
 
     /// Records the answer of the leader of `term` that no vote of this seed can still remove `member`. Ignores the
     /// answer if the query predates the last such vote, or if that vote went to a later leader.
-    pub(super) fn allow_grant(&mut self, now: Instant, member: MemberId, number: u64, term: u64) {
+    pub(crate) fn allow_grant(&mut self, now: Instant, member: MemberId, number: u64, term: u64) {
         if term >= self.voted_in && self.queries.get(&member) == Some(&number) {
             self.queries.remove(&member);
             let until = self.grants.get(&member).map_or(Instant::START, |grant| grant.until);
@@ -106,7 +106,7 @@ impl Leases {
 
     /// Keeps the leader's answer to the open query about `member` until the entry at `index` is applied. A repeated
     /// answer does not extend the wait.
-    pub(super) fn defer(&mut self, member: MemberId, index: u64, permission: Permission) {
+    pub(crate) fn defer(&mut self, member: MemberId, index: u64, permission: Permission) {
         let is_repeat = self.deferred.get(&member).is_some_and(|(_, it)| it.number == permission.number);
         if self.queries.get(&member) == Some(&permission.number) && !is_repeat {
             self.deferred.insert(member, (index, permission));
@@ -114,7 +114,7 @@ impl Leases {
     }
 
     /// Uses the deferred answers whose entries are applied.
-    pub(super) fn allow_deferred(&mut self, now: Instant, applied: u64) {
+    pub(crate) fn allow_deferred(&mut self, now: Instant, applied: u64) {
         let due: Vec<_> = self.deferred.extract_if(.., |_, (index, _)| *index <= applied).collect();
         for (member, (_, Permission { number, term })) in due {
             self.allow_grant(now, member, number, term);
@@ -122,19 +122,19 @@ impl Leases {
     }
 
     /// Starts the time in which a new member must get its first lease.
-    pub(super) fn record_join(&mut self, now: Instant, member: MemberId) {
+    pub(crate) fn record_join(&mut self, now: Instant, member: MemberId) {
         let none = Grant { until: Instant::START, may_renew: false, renewed: now, is_lapsing: true };
         self.grants.entry(member).or_insert(none);
     }
 
     /// Records that this seed is not ready, so that members may be unable to get a lease.
-    pub(super) fn record_outage(&mut self, now: Instant) {
+    pub(crate) fn record_outage(&mut self, now: Instant) {
         self.serves_since = now;
     }
 
     /// Returns whether `member` has had no grant from this seed for `LEASES_UNTIL_LAPSE` leases, while other members
     /// had one. After an outage, members get at least `STARTUP_WAIT_MAX` to reconnect.
-    pub(super) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
+    pub(crate) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
         let time = lease * LEASES_UNTIL_LAPSE;
         let renewed = self.grants.get(&member).map_or(Instant::START, |grant| grant.renewed);
         now < self.last_grant_ends
@@ -143,22 +143,22 @@ impl Leases {
     }
 
     /// Returns whether this seed may grant `member` a lease without asking the leader.
-    pub(super) fn may_renew(&self, member: MemberId) -> bool {
+    pub(crate) fn may_renew(&self, member: MemberId) -> bool {
         self.grants.get(&member).is_some_and(|grant| grant.may_renew)
     }
 
     /// Returns whether a query about `member` waits for the leader's answer.
-    pub(super) fn has_query(&self, member: MemberId) -> bool {
+    pub(crate) fn has_query(&self, member: MemberId) -> bool {
         self.queries.contains_key(&member)
     }
 
     /// Returns whether this process has granted `member` a lease at any time.
-    pub(super) fn has_ever_granted(&self, member: MemberId) -> bool {
+    pub(crate) fn has_ever_granted(&self, member: MemberId) -> bool {
         self.grants.get(&member).is_some_and(|grant| grant.until > Instant::START)
     }
 
     /// Returns the members that have not renewed their grant for `time`, each once per grant.
-    pub(super) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
+    pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
         assert!(!time.is_zero(), "a zero lapse time makes every grant lapse");
         let is_due = |grant: &Grant| !grant.is_lapsing && now.since(grant.renewed) >= time;
         let due = self.grants.iter_mut().filter(|(_, grant)| is_due(grant));
@@ -170,7 +170,7 @@ impl Leases {
     }
 
     /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
-    pub(super) fn is_lapsing(&self, member: MemberId) -> bool {
+    pub(crate) fn is_lapsing(&self, member: MemberId) -> bool {
         self.grants.get(&member).is_some_and(|grant| grant.is_lapsing)
     }
 
@@ -184,7 +184,7 @@ impl Leases {
 
     /// Returns whether this seed must not vote for the removal of `member` yet. `longest` is the longest lease that
     /// this seed or a former voter may have granted.
-    pub(super) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
+    pub(crate) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
         let forgotten_for = longest * FORGOTTEN_FOR.get() / 100;
         let is_granted = self.grants.get(&member).is_some_and(|grant| now < grant.until);
         now < self.counts_since + forgotten_for || is_granted
@@ -193,7 +193,7 @@ impl Leases {
     /// Records that this seed votes for the removal of `member`, or withholds that vote because of its grant. The
     /// grant is not renewed until the leader confirms that no removal is pending. Otherwise a member that can ping but
     /// cannot be reached would never be removed.
-    pub(super) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
+    pub(crate) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
         if let Some(grant) = self.grants.get_mut(&member) {
             grant.may_renew = false;
         }
@@ -202,7 +202,7 @@ impl Leases {
     }
 
     /// Restarts the wait of one lease, because members may still count the grants of the former voters.
-    pub(super) fn handle_voters_changed(&mut self, now: Instant) {
+    pub(crate) fn handle_voters_changed(&mut self, now: Instant) {
         self.counts_since = now;
         self.serves_since = now;
     }

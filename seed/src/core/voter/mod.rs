@@ -31,8 +31,8 @@ use std::time::Duration;
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{BALLOT_TIME_MAX, BALLOTS_MAX};
 use coterie_common::wire::message::{
-    BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, ReachabilityProposal, RegisterProposal, Revoked,
-    SeedId, Subject, VoteReply,
+    BallotId, Cause, DeathProposal, Joiner, ProbeCapacity, ReachabilityProposal, RegisterProposal, SeedId,
+    Subject, VoteReply,
 };
 use coterie_common::{
     Address, Allowance, Effort, Finding, HostEvidence, Instant, LocalHealth, Member, MemberId,
@@ -52,7 +52,7 @@ use vote::{vote, vote_on_death, vote_on_joiner};
 use crate::core::Counter;
 use crate::core::ballot::Proposal;
 use crate::core::context::Context;
-use crate::core::effect::{Effect, SessionId};
+use crate::core::effect::Effect;
 use crate::core::registry::Registry;
 
 /// How long a seed reports being cut off after most of its sessions went silent. During that time the sessions close
@@ -70,7 +70,8 @@ const MEASURED_WITHIN: Duration = Duration::from_secs(10);
 /// A connect timeout that covers the longest supported round trip, 400 ms, with a margin.
 const UNMEASURED_CONNECT_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// The state with which this seed votes and grants leases.
+/// The state with which this seed votes and grants leases. `routes` calls the public parts directly, and each of them
+/// guards its own state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voter {
     probes: SeedProbes,
@@ -82,9 +83,9 @@ pub(crate) struct Voter {
     ahead: BTreeMap<(BallotId, SeedId), Proposal>,
     cast_votes: CastVotes,
     health: LocalHealth,
-    leases: Leases,
-    revocations: Revocations,
-    silent_members: SilentMembers,
+    pub(crate) leases: Leases,
+    pub(crate) revocations: Revocations,
+    pub(crate) silent_members: SilentMembers,
 }
 
 /// The state outside the voter on which a vote depends.
@@ -251,11 +252,6 @@ impl Voter {
         reply
     }
 
-    /// Returns the observations of the members with a pause tolerance, to add to them.
-    pub(crate) fn silent_members(&mut self) -> &mut SilentMembers {
-        &mut self.silent_members
-    }
-
     /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member need not ask for them.
     pub(crate) fn pause_tolerance(
         &self,
@@ -265,7 +261,7 @@ impl Voter {
     ) -> Option<Duration> {
         let tolerance = *registry.records().tolerances().current().get(&member)?;
         let takes_leases = !cx.config.lease.is_zero()
-            && (registry.member(member)?.wire == Wire::Native || self.has_ever_granted(member));
+            && (registry.member(member)?.wire == Wire::Native || self.leases.has_ever_granted(member));
         (!takes_leases).then_some(tolerance)
     }
 
@@ -495,114 +491,7 @@ impl Voter {
         others
     }
 
-    // ---- leases ----
-
-    /// Grants `member` a lease, or returns the number of the query that the leader must answer first.
-    pub(crate) fn grant_lease(&mut self, cx: &Context, lease: Duration, member: MemberId) -> Result<(), u64> {
-        self.leases.grant(cx.now, lease, member, cx.config.requests_from)
-    }
-
-    /// Records the answer of the leader of `term` that no vote of this seed can still remove the member.
-    pub(crate) fn allow_grant(&mut self, now: Instant, member: MemberId, query: u64, term: u64) {
-        self.leases.allow_grant(now, member, query, term);
-    }
-
-    /// Keeps the leader's answer about `member` until the entry at `index` is applied.
-    pub(crate) fn defer_grant(&mut self, member: MemberId, index: u64, permission: Permission) {
-        self.leases.defer(member, index, permission);
-    }
-
-    /// Uses the deferred answers whose entries are applied.
-    pub(crate) fn allow_deferred_grants(&mut self, now: Instant, applied: u64) {
-        self.leases.allow_deferred(now, applied);
-    }
-
-    /// Starts the time in which a new member must get its first lease.
-    pub(crate) fn handle_member_joined(&mut self, cx: &Context, member: MemberId) {
-        if !cx.config.lease.is_zero() {
-            self.leases.record_join(cx.now, member);
-        }
-    }
-
-    /// Records that this seed is not ready, so that members may be unable to get a lease.
-    pub(crate) fn record_outage(&mut self, now: Instant) {
-        self.leases.record_outage(now);
-    }
-
-    /// Returns whether `member` has had no grant from this seed for several leases, while other members had one.
-    pub(crate) fn has_lapsed(&self, now: Instant, member: MemberId, lease: Duration) -> bool {
-        self.leases.has_lapsed(now, member, lease)
-    }
-
-    /// Returns whether `member` may still hold a grant from this seed.
-    pub(crate) fn has_granted(&self, now: Instant, member: MemberId, longest: Duration) -> bool {
-        self.leases.has_granted(now, member, longest)
-    }
-
-    /// Returns whether this process has granted `member` a lease at any time.
-    pub(crate) fn has_ever_granted(&self, member: MemberId) -> bool {
-        self.leases.has_ever_granted(member)
-    }
-
-    /// Returns whether this seed may grant `member` a lease without asking the leader.
-    pub(crate) fn may_renew_lease(&self, member: MemberId) -> bool {
-        self.leases.may_renew(member)
-    }
-
-    /// Returns whether a grant to `member` waits for the leader's answer.
-    pub(crate) fn has_lease_query(&self, member: MemberId) -> bool {
-        self.leases.has_query(member)
-    }
-
-    /// Returns the members that have not renewed their grant for `time`, each once per grant.
-    pub(crate) fn poll_lapsing(&mut self, now: Instant, time: Duration) -> Vec<MemberId> {
-        self.leases.poll_lapsing(now, time)
-    }
-
-    /// Returns whether `member` was reported as lapsing and has not renewed its grant since.
-    pub(crate) fn is_lapsing(&self, member: MemberId) -> bool {
-        self.leases.is_lapsing(member)
-    }
-
-    /// Stops granting leases to `member` for good, because an operator revokes it.
-    pub(crate) fn stop_granting(&mut self, member: MemberId) {
-        self.revocations.insert(member);
-    }
-
-    /// Returns whether an operator has asked this seed to revoke `member`.
-    pub(crate) fn is_revoking(&self, member: MemberId) -> bool {
-        self.revocations.contains(member)
-    }
-
-    /// Keeps the revocation that a session asked for until the grant to `member` has ended.
-    pub(crate) fn withhold_revocation(
-        &mut self,
-        member: MemberId,
-        request: (SessionId, Revoked),
-        is_open: impl Fn(SessionId) -> bool,
-    ) {
-        self.revocations.withhold(member, request, is_open);
-    }
-
-    /// Returns the members whose revocation is withheld.
-    pub(crate) fn withheld_revocations(&self) -> Vec<MemberId> {
-        self.revocations.withheld()
-    }
-
-    /// Stops withholding the revocation of `member`, and returns the sessions with their requests.
-    pub(crate) fn release_revocation(&mut self, member: MemberId) -> BTreeSet<(SessionId, Revoked)> {
-        self.revocations.release(member)
-    }
-
-    /// Records that this seed votes for the removal of `member`, or withholds that vote because of a lease grant.
-    pub(crate) fn record_removal_vote(&mut self, member: MemberId, ballot: BallotId) {
-        self.leases.record_removal_vote(member, ballot);
-    }
-
-    /// Records that the voter sets have changed.
-    pub(crate) fn handle_voters_changed(&mut self, now: Instant) {
-        self.leases.handle_voters_changed(now);
-    }
+    // ---- members ----
 
     /// Drops the grant and the revocation of a removed member.
     pub(crate) fn handle_member_removed(&mut self, member: MemberId) {

@@ -12,7 +12,7 @@ use crate::core::effect::SessionId;
 
 /// The revocations of this run of the seed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Revocations {
+pub(crate) struct Revocations {
     /// The members that get no more grants.
     members: BTreeSet<MemberId>,
     /// The revocations that wait for a grant to end, with the sessions that wait for the result.
@@ -21,18 +21,18 @@ pub(super) struct Revocations {
 
 impl Revocations {
     /// Stops granting leases to `member` for good, because an operator revokes it.
-    pub(super) fn insert(&mut self, member: MemberId) {
+    pub(crate) fn insert(&mut self, member: MemberId) {
         self.members.insert(member);
     }
 
     /// Returns whether an operator has asked this seed to revoke `member`.
-    pub(super) fn contains(&self, member: MemberId) -> bool {
+    pub(crate) fn contains(&self, member: MemberId) -> bool {
         self.members.contains(&member)
     }
 
     /// Keeps the revocation that a session asked for until the grant to `member` has ended. Drops closed sessions
     /// first, so that repeated requests do not pile up.
-    pub(super) fn withhold(
+    pub(crate) fn withhold(
         &mut self,
         member: MemberId,
         request: (SessionId, Revoked),
@@ -44,12 +44,12 @@ impl Revocations {
     }
 
     /// Returns the members whose revocation is withheld.
-    pub(super) fn withheld(&self) -> Vec<MemberId> {
+    pub(crate) fn withheld(&self) -> Vec<MemberId> {
         self.withheld.keys().copied().collect()
     }
 
     /// Stops withholding the revocation of `member`, and returns the sessions with their requests.
-    pub(super) fn release(&mut self, member: MemberId) -> BTreeSet<(SessionId, Revoked)> {
+    pub(crate) fn release(&mut self, member: MemberId) -> BTreeSet<(SessionId, Revoked)> {
         self.withheld.remove(&member).unwrap_or_default()
     }
 
