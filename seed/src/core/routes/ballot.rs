@@ -17,7 +17,7 @@ use crate::core::leader::{
     SeedChangeStart, Suspicion,
 };
 use crate::core::request::RequestId;
-use crate::core::voter::{Permission, ProbeOutcome, VoteInputs};
+use crate::core::voter::{DraftVote, Permission, ProbeOutcome, VoteInputs};
 
 impl Seed {
     pub(super) fn handle_mesh_message(&mut self, from: SeedId, message: MeshMessage) {
@@ -155,8 +155,8 @@ impl Seed {
         let me = self.leadership.me();
         let last_received = |member| self.sessions.last_frame_at(member);
         let inputs = VoteInputs { me, registry: &self.registry, last_received: &last_received };
-        if let Some(reply) = self.voter.handle_proposal(&mut self.cx, inputs, leader, proposal) {
-            self.cast_vote(leader, reply);
+        if let Some(draft) = self.voter.handle_proposal(&mut self.cx, inputs, leader, proposal) {
+            self.cast_vote(leader, draft);
         }
     }
 
@@ -175,7 +175,7 @@ impl Seed {
             self.voter.handle_probe_result(&mut self.cx, inputs, target, finding, host, connect_time)
         {
             match outcome {
-                ProbeOutcome::Vote { leader, reply } => self.cast_vote(leader, reply),
+                ProbeOutcome::Vote { leader, draft } => self.cast_vote(leader, draft),
                 ProbeOutcome::Checked { target, is_gone } => self.handle_liveness_result(target, is_gone),
             }
         }
@@ -192,16 +192,16 @@ impl Seed {
     }
 
     /// Casts a vote, and the vote for a mark that follows from it.
-    pub(super) fn cast_vote(&mut self, leader: SeedId, reply: VoteReply) {
-        assert_eq!(reply.vote.seed, self.leadership.me(), "casting another seed's vote");
-        let mark = self.vote_for_mark(&reply);
+    pub(super) fn cast_vote(&mut self, leader: SeedId, draft: DraftVote) {
+        assert_eq!(draft.reply.vote.seed, self.leadership.me(), "casting another seed's vote");
+        let mark = self.vote_for_mark(&draft.reply).map(DraftVote::from);
         // The death goes first, so that the leader proposes no mark for a member that it can remove at once.
-        [reply].into_iter().chain(mark).for_each(|reply| self.send_vote(leader, reply));
+        [draft].into_iter().chain(mark).for_each(|draft| self.send_vote(leader, draft));
     }
 
     /// Signs a vote and sends it to the leader, or counts it directly if this seed leads.
-    fn send_vote(&mut self, leader: SeedId, reply: VoteReply) {
-        let mut reply = self.withhold_if_granted(reply);
+    fn send_vote(&mut self, leader: SeedId, draft: DraftVote) {
+        let mut reply = self.withhold_if_early(draft);
         // A no vote never enters the log, so it needs no signature.
         if let (None, Some(cluster), Some(key)) =
             (&reply.rejection, self.registry.cluster(), &self.cx.config.keys.own)

@@ -12,13 +12,14 @@
 //! Three things remove a member that did not ask to leave: its death, a join at its address, and a revocation. Each
 //! needs a majority of the seeds, and so does a lease. A seed that wants to support a removal first stops renewing its
 //! grant and then waits until the grant has ended. No probe result shortens the wait, because a firewall or a proxy can
-//! forge a refused connection and a closed session. A vote to end a member's campaigns (`lapse`) follows the same rules.
+//! forge a refused connection and a closed session. A vote to end a member's campaigns (`lease_lapse`) follows the same
+//! rules. `withholding` applies them to the votes.
 
 use std::time::Duration;
 
 use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::{BALLOTS_MAX, PINGS_PER_LEASE};
-use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId, Subject, VoteReply};
+use coterie_common::wire::message::{Cause, Lease, MeshMessage, SeedId};
 use coterie_common::{Address, Feature, Incarnation, Member, MemberId, RejectReason, Rejection, RunId, Wire};
 
 use crate::core::Counter;
@@ -219,28 +220,6 @@ impl Seed {
                 self.grant_for_last_ping(session);
             }
         }
-    }
-
-    /// Turns a yes vote that would remove a member into a `LeaseGranted` abstention while this seed's grant to that
-    /// member lasts. Stops renewing the grant in either case.
-    pub(super) fn withhold_if_granted(&mut self, mut reply: VoteReply) -> VoteReply {
-        let removed = match reply.vote.subject {
-            Subject::Death(dead) => dead,
-            Subject::Lapse(lapse) => lapse.member,
-            // A mark takes nothing from the member that its lease protects.
-            Subject::Reachability(_) => return reply,
-            Subject::Admission { address, replaces, .. } => MemberId { address, incarnation: replaces },
-        };
-        // A vote counts even if this seed runs without leases: it may grant them once the log records one.
-        if reply.rejection.is_some() || self.registry.member(removed).is_none() {
-            return reply;
-        }
-        if self.has_granted(removed) {
-            self.cx.count(Counter::VotesWithheld);
-            reply.rejection = Some(RejectReason::LeaseGranted.into());
-        }
-        self.voter.leases.record_removal_vote(removed, reply.vote.ballot);
-        reply
     }
 
     /// Returns the rejection for an undecided join at `address`, if the likely cause is the previous member's lease.

@@ -55,7 +55,7 @@ impl Seed {
             && self.registry.lapse_sequence(lapse.member) == Some(lapse.sequence);
         if is_current && self.has_lapsed(lapse.member) {
             let vote = Vote::new(self.leadership.me(), ballot, Subject::Lapse(lapse), Finding::CannotProbe);
-            self.cast_vote(leader, VoteReply { vote, rejection: None, age_ms: 0 });
+            self.cast_vote(leader, VoteReply { vote, rejection: None, age_ms: 0 }.into());
         }
     }
 

@@ -3,7 +3,7 @@
 //! | Subject | Files |
 //! |---|---|
 //! | Clients | `session`, `rate_limits`, `queries`, `records`, `elections`, `versions` |
-//! | Other seeds and probes | `ballot`, `reachability`, `round_trips` |
+//! | Other seeds and probes | `ballot`, `withholding`, `reachability`, `round_trips` |
 //! | Raft | `log`, `seed_set` |
 //! | Leases | `lease`, `lease_lapse` |
 //! | Credentials | `tokens`, `token_renewal`, `revocation`, `operators` |
@@ -41,6 +41,7 @@ mod tokens;
 mod unserved_work;
 mod upkeep;
 mod versions;
+mod withholding;
 
 use coterie_common::wire::message::{Answer, ForwardedRequest, MeshMessage};
 use coterie_common::{RejectReason, Rejection};

@@ -10,7 +10,8 @@
 //!
 //! This module owns the seed's probes, the hints being probed, the proposals that wait for the registry, its recent
 //! votes, its lease grants and its local health. A seed abstains if it is cut off from most members or has no probe
-//! capacity left. The module does not count votes or track the leader: it answers the seed that sent the proposal.
+//! capacity left. The module does not count votes or track the leader: it answers the seed that sent the proposal. Its
+//! votes are drafts, which `routes::withholding` holds back during a lease or a pause tolerance.
 //!
 //! A seed votes only on its own observations, because the ballot exists to get a majority of independent ones. If the
 //! member is suspected only of silence, a message from it just before or during the probe counts as finding it alive.
@@ -41,6 +42,8 @@ use coterie_common::{
 
 pub(crate) use joiner::check_tags;
 pub(crate) use leases::Permission;
+pub(crate) use tolerance::is_tolerated;
+pub(crate) use vote::DraftVote;
 
 use cast::CastVotes;
 use leases::Leases;
@@ -101,7 +104,7 @@ pub(crate) struct VoteInputs<'a> {
 #[derive(Debug)]
 pub(crate) enum ProbeOutcome {
     /// A vote to send to `leader`.
-    Vote { leader: SeedId, reply: VoteReply },
+    Vote { leader: SeedId, draft: DraftVote },
     /// The result of a liveness check or a hint. It matters only for quiet JSON members; a hint's finding is cached for
     /// the ballot.
     Checked { target: ProbeTarget, is_gone: bool },
@@ -137,10 +140,10 @@ impl Voter {
         inputs: VoteInputs<'_>,
         leader: SeedId,
         proposal: Proposal,
-    ) -> Option<VoteReply> {
+    ) -> Option<DraftVote> {
         // The leader repeats a proposal if it may have missed the vote.
         if let Some(cast) = self.cast_votes.get(cx.now, leader, proposal.ballot()) {
-            return Some(cast);
+            return Some(cast.into());
         }
         if proposal.commit() <= inputs.registry.applied() {
             match proposal {
@@ -171,12 +174,12 @@ impl Voter {
         inputs: VoteInputs<'_>,
         leader: SeedId,
         proposal: RegisterProposal,
-    ) -> Option<VoteReply> {
+    ) -> Option<DraftVote> {
         let VoteInputs { me, registry, .. } = inputs;
         // Reject without a probe, which saves the joiner a connection and the leader the wait.
         if let Err(rejection) = joiner::check(cx, registry, &proposal) {
             let nothing = ProbeResult::unprobed(cx.now);
-            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)));
+            return Some(vote_on_joiner(cx.now, me, &proposal, nothing, Some(rejection)).into());
         }
         let Joiner { address, run_id, wire, .. } = proposal.joiner;
         // A joiner gets more time, because it may be one of many that start together.
@@ -191,7 +194,7 @@ impl Voter {
         inputs: VoteInputs<'_>,
         leader: SeedId,
         proposal: DeathProposal,
-    ) -> Option<VoteReply> {
+    ) -> Option<DraftVote> {
         let VoteInputs { me, registry, .. } = inputs;
         let last_received = self.last_traffic(cx.now, inputs, &proposal);
         // The member is already removed. The leader closes the ballot when it applies that entry.
@@ -199,7 +202,7 @@ impl Voter {
             let subject = Subject::Death(proposal.dead);
             let rejection = Some(RejectReason::NotMember.into());
             let unprobed = ProbeResult::unprobed(cx.now);
-            return Some(vote(cx.now, me, proposal.ballot, subject, unprobed, rejection));
+            return Some(vote(cx.now, me, proposal.ballot, subject, unprobed, rejection).into());
         };
         let target = target_of(member);
         if last_received.is_some_and(|at| cx.now.since(at) <= RECENT_TRAFFIC_WINDOW.get()) {
@@ -226,30 +229,27 @@ impl Voter {
                 let order = self.probe_order(cx, target, member.wire, conditions_for(proposal.cause));
                 let abstention = vote_on_death(cx.now, me, &proposal, ProbeResult::unprobed(cx.now));
                 let is_probed = self.probe(cx, registry, order, ProbePurpose::Death(leader, proposal));
-                (!is_probed).then_some(abstention)
+                (!is_probed).then(|| abstention.into())
             }
         }
     }
 
-    /// Returns the vote on a death. It is withheld while the member's pause tolerance lasts.
+    /// Returns the vote on a death, with the length of the member's silence. Any sign of life restarts that time.
     fn vote_on_death(
         &mut self,
         cx: &Context,
         inputs: VoteInputs<'_>,
         proposal: &DeathProposal,
         found: ProbeResult,
-    ) -> VoteReply {
-        let mut reply = vote_on_death(cx.now, inputs.me, proposal, found);
-        if let Some(tolerance) = self.pause_tolerance(cx, inputs.registry, proposal.dead) {
-            let answered = (found.finding == Finding::Alive).then_some(found.ended);
-            if let Some(at) = answered.max(self.last_traffic(cx.now, inputs, proposal)) {
-                self.silent_members.record_alive(at, proposal.dead);
-            }
-            if self.silent_members.is_tolerated(proposal, found, tolerance) {
-                reply.rejection = Some(RejectReason::PauseTolerance.into());
-            }
+    ) -> DraftVote {
+        let answered = (found.finding == Finding::Alive).then_some(found.ended);
+        if self.pause_tolerance(cx, inputs.registry, proposal.dead).is_some()
+            && let Some(at) = answered.max(self.last_traffic(cx.now, inputs, proposal))
+        {
+            self.silent_members.record_alive(at, proposal.dead);
         }
-        reply
+        let reply = vote_on_death(cx.now, inputs.me, proposal, found);
+        DraftVote { reply, silent_for: self.silent_members.silent_for(proposal, found) }
     }
 
     /// Returns the pause tolerance of `member`, unless it takes leases. A JSON member need not ask for them.
@@ -448,16 +448,16 @@ impl Voter {
         }
         let outcome = |purpose| match purpose {
             ProbePurpose::Registration(leader, proposal) => {
-                let reply = vote_on_joiner(now, me, &proposal, found, None);
-                Some(ProbeOutcome::Vote { leader, reply })
+                let draft = vote_on_joiner(now, me, &proposal, found, None).into();
+                Some(ProbeOutcome::Vote { leader, draft })
             }
             ProbePurpose::Death(leader, proposal) => {
                 let found = found.unless_received(self.last_traffic(now, inputs, &proposal));
-                Some(ProbeOutcome::Vote { leader, reply: self.vote_on_death(cx, inputs, &proposal, found) })
+                Some(ProbeOutcome::Vote { leader, draft: self.vote_on_death(cx, inputs, &proposal, found) })
             }
             ProbePurpose::Reachability(leader, ReachabilityProposal { ballot, change }) => {
-                let reply = || vote(now, me, ballot, Subject::Reachability(change), found, None);
-                (found.finding == Finding::Alive).then(|| ProbeOutcome::Vote { leader, reply: reply() })
+                let draft = || vote(now, me, ballot, Subject::Reachability(change), found, None).into();
+                (found.finding == Finding::Alive).then(|| ProbeOutcome::Vote { leader, draft: draft() })
             }
             // An inconclusive probe changes nothing.
             ProbePurpose::Result => {

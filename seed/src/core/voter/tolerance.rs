@@ -75,13 +75,9 @@ impl SilentMembers {
         is_due
     }
 
-    /// Returns whether `tolerance` forbids a vote for the death, although a probe has `found` no answer.
-    pub(super) fn is_tolerated(
-        &self,
-        proposal: &DeathProposal,
-        found: ProbeResult,
-        tolerance: Duration,
-    ) -> bool {
+    /// Returns how long the suspect had been silent when the probe ended, which is zero without a mark. Returns `None`
+    /// if a pause cannot explain what the probe has `found`.
+    pub(super) fn silent_for(&self, proposal: &DeathProposal, found: ProbeResult) -> Option<Duration> {
         let DeathProposal { dead, cause, .. } = proposal;
         // A paused process closes nothing, and neither does a failed network. A killed container closes its connections,
         // and then has no address that could refuse new ones.
@@ -90,10 +86,14 @@ impl SilentMembers {
             _ => cause.is_break() && found.follows_a_break,
         };
         let has_crashed = has_closed && !found.has_connected;
-        let time = tolerance * TOLERATED_PERCENT.get() / 100;
-        let has_passed = self.marked.get(dead).is_some_and(|silence| found.ended >= silence.since + time);
-        found.finding == Finding::Silent && !has_crashed && !has_passed
+        let time = self.marked.get(dead).map_or(Duration::ZERO, |silence| found.ended.since(silence.since));
+        (found.finding == Finding::Silent && !has_crashed).then_some(time)
     }
+}
+
+/// Returns whether `tolerance` covers a silence of the length `time`.
+pub(crate) fn is_tolerated(time: Duration, tolerance: Duration) -> bool {
+    time < tolerance * TOLERATED_PERCENT.get() / 100
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
     fn tolerates(members: &SilentMembers, cause: Cause, found: ProbeResult) -> bool {
         let proposal =
             DeathProposal { ballot: BallotId { term: 1, number: 1 }, dead: member(), commit: 0, cause };
-        members.is_tolerated(&proposal, found, Duration::from_secs(6))
+        members.silent_for(&proposal, found).is_some_and(|time| is_tolerated(time, Duration::from_secs(6)))
     }
 
     #[test]

@@ -1,11 +1,27 @@
 //! Construction of votes from probe results.
 
+use std::time::Duration;
+
 use coterie_common::wire::message::{
     BallotId, DeathProposal, RegisterProposal, SeedId, Subject, Vote, VoteReply,
 };
 use coterie_common::{Finding, Instant, RejectReason, Rejection};
 
 use super::probes::ProbeResult;
+
+/// A vote as this seed's observations suggest it. `routes` may still withhold it.
+#[derive(Debug)]
+pub(crate) struct DraftVote {
+    pub(crate) reply: VoteReply,
+    /// How long the member has been silent, if this is a new vote on its death and a pause can explain the finding.
+    pub(crate) silent_for: Option<Duration>,
+}
+
+impl From<VoteReply> for DraftVote {
+    fn from(reply: VoteReply) -> Self {
+        DraftVote { reply, silent_for: None }
+    }
+}
 
 /// Returns the vote on a join. The joiner must answer with its own run ID, because an unreachable member would be
 /// declared dead immediately.
