@@ -12,7 +12,10 @@ use std::time::Duration;
 use coterie_common::wire::message::{
     BallotId, DeathProposal, MeshMessage, RegisterProposal, SeedId, Vote, VoteReply,
 };
-use coterie_common::{Instant, RejectReason, Rejection, majority};
+use coterie_common::{Instant, RejectReason, Rejection};
+
+use super::registry::blocks_majority;
+use super::tally::VoteTally;
 
 /// A request to the seeds to vote. A voter queues it while its registry is behind the leader's.
 #[derive(Clone, Debug, PartialEq)]
@@ -94,10 +97,9 @@ pub struct Ballot {
     /// The voter sets. During joint consensus there are two, and a majority of each is needed (Raft, section 6). If
     /// they change before the entry is applied, the registry uses the new sets.
     sets: Vec<BTreeSet<SeedId>>,
-    /// The yes votes, each with the time at which its probe ended. They go into the entry as evidence.
-    yes: BTreeMap<SeedId, (Vote, Instant)>,
-    /// The reasons of the no votes. A no vote is never logged.
-    no: BTreeMap<SeedId, Rejection>,
+    /// The yes votes, each with the time at which its probe ended, and the reasons of the no votes. Only the yes votes
+    /// go into the entry.
+    tally: VoteTally<(Vote, Instant), Rejection>,
     /// The reasons of the abstentions.
     abstained: BTreeMap<SeedId, Rejection>,
     /// When the ballot times out.
@@ -107,7 +109,7 @@ pub struct Ballot {
 impl Ballot {
     /// Creates a ballot among the voter `sets` that times out at `ends`.
     pub fn new(sets: Vec<BTreeSet<SeedId>>, ends: Instant) -> Self {
-        Ballot { sets, yes: BTreeMap::new(), no: BTreeMap::new(), abstained: BTreeMap::new(), ends }
+        Ballot { sets, tally: VoteTally::default(), abstained: BTreeMap::new(), ends }
     }
 
     /// Records a vote and returns whether it counts. Only the first vote of each voter counts.
@@ -122,7 +124,7 @@ impl Ballot {
                 self.abstained.insert(seed, rejection);
             }
             Some(rejection) => {
-                self.no.insert(seed, rejection);
+                self.tally.no.insert(seed, rejection);
             }
             None => {
                 // The voter sends the age of its probe, because clocks are never compared. The transit time makes the
@@ -130,7 +132,7 @@ impl Ballot {
                 // uptime.
                 let age = Duration::from_millis(reply.age_ms).min(now.since(Instant::START));
                 let ended = Instant::from_nanos(now.as_nanos() - age.as_nanos() as u64);
-                self.yes.insert(seed, (reply.vote, ended));
+                self.tally.yes.insert(seed, (reply.vote, ended));
             }
         }
         true
@@ -143,22 +145,19 @@ impl Ballot {
     }
 
     fn has_answered(&self, seed: &SeedId) -> bool {
-        self.yes.contains_key(seed) || self.no.contains_key(seed) || self.abstained.contains_key(seed)
+        self.tally.yes.contains_key(seed)
+            || self.tally.no.contains_key(seed)
+            || self.abstained.contains_key(seed)
     }
 
     /// Returns the result at `now`.
     pub fn verdict(&self, now: Instant) -> Verdict {
-        let yes_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.yes.contains_key(s)).count();
-        let no_in = |set: &BTreeSet<SeedId>| set.iter().filter(|s| self.no.contains_key(s)).count();
-        let withheld_in = |set: &BTreeSet<SeedId>| self.withheld().filter(|seed| set.contains(seed)).count();
-        let needed = |set: &BTreeSet<SeedId>| majority(set.len());
-        // `all` is true for an empty list, hence the first condition. The timeout is checked last, so a ballot with
-        // enough votes passes even after it.
-        if !self.sets.is_empty() && self.sets.iter().all(|set| yes_in(set) >= needed(set)) {
+        // The timeout is checked last, so a ballot with enough votes passes even after it.
+        if self.tally.has_passed(&self.sets) {
             Verdict::Passed
-        } else if self.sets.iter().any(|set| no_in(set) > set.len() - needed(set)) {
-            Verdict::Rejected(most_common_rejection(&self.no))
-        } else if self.sets.iter().any(|set| withheld_in(set) > set.len() - needed(set)) {
+        } else if self.tally.has_failed(&self.sets) {
+            Verdict::Rejected(most_common_rejection(&self.tally.no))
+        } else if blocks_majority(&self.sets, |seed| self.abstained.get(&seed).is_some_and(is_withheld)) {
             // Without this the ballot would wait for a seed that is down, though its vote cannot make a majority.
             let reason = if self.waits_for_lease() {
                 RejectReason::LeaseGranted
@@ -175,11 +174,6 @@ impl Ballot {
         }
     }
 
-    /// Returns the seeds that withheld their vote.
-    fn withheld(&self) -> impl Iterator<Item = SeedId> {
-        self.abstained.iter().filter(|(_, rejection)| is_withheld(rejection)).map(|(seed, _)| *seed)
-    }
-
     /// Returns whether a seed withheld its vote because it has granted a lease.
     pub(crate) fn waits_for_lease(&self) -> bool {
         self.abstained.values().any(|rejection| rejection.reason == RejectReason::LeaseGranted)
@@ -192,12 +186,12 @@ impl Ballot {
 
     /// Returns the yes votes received so far, for the log entry.
     pub fn votes(&self) -> Vec<Vote> {
-        self.yes.values().map(|(vote, _)| vote.clone()).collect()
+        self.tally.yes.values().map(|(vote, _)| vote.clone()).collect()
     }
 
     /// Returns when the probe behind each yes vote ended, by this seed's clock.
     pub(crate) fn finding_times(&self) -> impl Iterator<Item = (SeedId, Instant)> {
-        self.yes.iter().map(|(seed, (_, ended))| (*seed, *ended))
+        self.tally.yes.iter().map(|(seed, (_, ended))| (*seed, *ended))
     }
 
     /// Panics if an invariant is violated.
@@ -207,10 +201,8 @@ impl Ballot {
 
     /// Panics unless a majority of every voter set has voted yes.
     pub(crate) fn assert_passed(&self) {
-        for set in &self.sets {
-            let yes = set.iter().filter(|seed| self.yes.contains_key(seed)).count();
-            assert!(yes >= majority(set.len()), "proposed with only {yes} of {} votes", set.len());
-        }
+        let yes = self.tally.yes.keys();
+        assert!(self.tally.has_passed(&self.sets), "proposed with only the votes {yes:?} of {:?}", self.sets);
     }
 
     /// Returns when the oldest probe behind a yes vote ended, or `None` if there is no yes vote. If this is too long
@@ -246,7 +238,7 @@ fn most_common_rejection(rejections: &BTreeMap<SeedId, Rejection>) -> Rejection 
 mod tests {
     use super::*;
     use coterie_common::wire::message::{BallotId, Subject};
-    use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId};
+    use coterie_common::{Address, Finding, HostEvidence, Incarnation, MemberId, majority};
 
     fn reply(seed: u64, rejection: Option<RejectReason>) -> VoteReply {
         let address = Address::new([127, 0, 0, 1].into(), 1);

@@ -50,6 +50,7 @@ mod request;
 mod round_trips;
 mod routes;
 mod sessions;
+mod tally;
 mod token_readers;
 mod voter;
 

@@ -6,7 +6,7 @@ use super::sources::{CORES, CRATES, before_tests, code_of, read, relative_path, 
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 34] = [
+const LAYERS: [(&str, &[&str]); 35] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
@@ -35,9 +35,10 @@ const LAYERS: [(&str, &[&str]); 34] = [
     ("seed/src/core/lost_services", &["registry"]),
     ("seed/src/core/monitor", &["registry"]),
     ("seed/src/core/token_readers", &[]),
+    ("seed/src/core/tally", &["registry"]),
     ("seed/src/core/leadership", &["context", "registry", "bootstrap", "progress"]),
     ("seed/src/core/registry", &[]),
-    ("seed/src/core/leader", &["context", "registry", "ballot", "request", "coalesce"]),
+    ("seed/src/core/leader", &["context", "registry", "ballot", "tally", "request", "coalesce"]),
     ("seed/src/core/voter", &["context", "registry", "ballot"]),
     ("seed/src/core/forwarding", &["context", "request"]),
     ("seed/src/core/sessions", &["context", "registry", "presence", "coalesce"]),

@@ -19,6 +19,7 @@ use crate::core::ballot::BallotNumbers;
 use crate::core::context::Context;
 use crate::core::entry::Body;
 use crate::core::registry::Registry;
+use crate::core::tally::VoteTally;
 
 /// The open ballots. Each concerns the leader of an election or a candidate in a shard group.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +30,7 @@ struct LapseBallot {
     proposal: LapseProposal,
     /// The voters when the ballot opened. A vote says nothing about the grants of other voters.
     voters: Vec<BTreeSet<SeedId>>,
-    yes: BTreeMap<SeedId, Vote>,
+    tally: VoteTally<Vote>,
     /// When the proposal is sent next.
     send_at: Instant,
 }
@@ -53,13 +54,13 @@ impl Lapses {
             let open = self.0.entry(lapse.member).or_insert_with(|| LapseBallot {
                 proposal: LapseProposal { ballot: numbers.next(), lapse: *lapse, commit: registry.applied() },
                 voters: registry.voter_sets().to_vec(),
-                yes: BTreeMap::new(),
+                tally: VoteTally::default(),
                 send_at: cx.now,
             });
             if cx.now >= open.send_at {
                 open.send_at = cx.now + lease_wait::pause(cx, registry);
-                let missing = registry.voters().into_iter().filter(|seed| !open.yes.contains_key(seed));
-                due.extend(missing.map(|seed| (seed, open.proposal)));
+                let missing = open.tally.lacks_yes_from(&open.voters);
+                due.extend(missing.into_iter().map(|seed| (seed, open.proposal)));
             }
         }
         due
@@ -79,9 +80,9 @@ impl Lapses {
         let Some(open) = open.filter(|_| registry.is_voter(vote.seed)) else {
             return cx.count(Counter::VotesOutOfPlace);
         };
-        open.yes.insert(vote.seed, vote);
-        if registry.is_majority(&open.yes.keys().copied().collect()) {
-            let votes = std::mem::take(&mut open.yes).into_values().collect();
+        open.tally.yes.insert(vote.seed, vote);
+        if open.tally.has_passed(&open.voters) {
+            let votes = std::mem::take(&mut open.tally.yes).into_values().collect();
             self.0.remove(&lapse.member);
             pending_removals.insert(lapse.member, ballot);
             cx.propose(Body::Lapse { ballot, lapse, votes });

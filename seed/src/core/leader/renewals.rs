@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coterie_common::base::limits::{REGISTRATION_TIME_MAX, RENEWAL_BALLOTS_MAX};
-use coterie_common::wire::message::{Renewal, RenewalVotes, SeedId};
+use coterie_common::wire::message::{Renewal, SeedId};
 use coterie_common::{Instant, MemberId, Signature};
 
 use crate::core::context::Context;
 use crate::core::entry::Body;
 use crate::core::registry::Registry;
+use crate::core::tally::VoteTally;
 
 /// The open ballots, at most one per member.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +22,8 @@ struct RenewalBallot {
     renewal: Box<Renewal>,
     /// The seed that passed on the last request.
     via: SeedId,
-    yes: RenewalVotes,
-    no: BTreeSet<SeedId>,
+    /// The votes, which count against the current voters. A seed that has voted no is asked again.
+    tally: VoteTally<Signature>,
     /// When the votes are too old to count.
     ends_at: Instant,
 }
@@ -37,21 +38,20 @@ impl Renewals {
         registry: &Registry,
         renewal: &Renewal,
         via: SeedId,
-    ) -> Vec<SeedId> {
+    ) -> BTreeSet<SeedId> {
         let is_replaced = |open: &Renewal| open.member == renewal.member && open != renewal;
         self.0.retain(|_, open| now < open.ends_at && !is_replaced(&open.renewal));
         if self.0.len() >= RENEWAL_BALLOTS_MAX && !self.0.contains_key(&renewal.member) {
-            return Vec::new();
+            return BTreeSet::new();
         }
         let open = self.0.entry(renewal.member).or_insert_with(|| RenewalBallot {
             renewal: Box::new(renewal.clone()),
             via,
-            yes: RenewalVotes::new(),
-            no: BTreeSet::new(),
+            tally: VoteTally::default(),
             ends_at: now + REGISTRATION_TIME_MAX.get(),
         });
         open.via = via;
-        registry.voters().into_iter().filter(|seed| !open.yes.contains_key(seed)).collect()
+        open.tally.lacks_yes_from(registry.voter_sets())
     }
 
     /// Counts the vote of `seed`, and proposes the entry if it completes a majority. If no majority is possible any
@@ -69,16 +69,15 @@ impl Renewals {
             self.0.get_mut(&member).filter(|it| it.renewal.sequence == sequence && cx.now < it.ends_at)?;
         match vote {
             Some(vote) if registry.is_renewal_vote(&open.renewal, seed, &vote) => {
-                open.yes.insert(seed, vote);
+                open.tally.yes.insert(seed, vote);
             }
             Some(_) => return None,
-            None => _ = open.no.insert(seed),
+            None => _ = open.tally.no.insert(seed, ()),
         }
-        let possible = registry.voters().into_iter().filter(|seed| !open.no.contains(seed)).collect();
-        if registry.is_majority(&open.yes.keys().copied().collect()) {
-            let RenewalBallot { renewal, yes: votes, .. } = self.0.remove(&member)?;
-            cx.propose(Body::Renewal { renewal, votes });
-        } else if !registry.is_majority(&possible) {
+        if open.tally.has_passed(registry.voter_sets()) {
+            let RenewalBallot { renewal, tally, .. } = self.0.remove(&member)?;
+            cx.propose(Body::Renewal { renewal, votes: tally.yes });
+        } else if open.tally.has_failed(registry.voter_sets()) {
             return self.0.remove(&member).map(|open| (open.renewal, open.via));
         }
         None

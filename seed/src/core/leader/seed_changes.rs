@@ -30,7 +30,7 @@ use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::effect::Effect;
 use crate::core::entry::Body;
-use crate::core::registry::Registry;
+use crate::core::registry::{Registry, has_majority};
 use crate::core::request::RequestId;
 
 /// How long a voter change may take before the leader requests it again. It must exceed the 4 s that Raft gives a new
@@ -279,11 +279,6 @@ fn entry_for(
             None => Err(not_a_seed(&address)),
         },
     }
-}
-
-/// Returns whether a majority of `voters` is available.
-fn has_majority(voters: &BTreeSet<SeedId>, is_available: impl Fn(SeedId) -> bool) -> bool {
-    voters.iter().filter(|id| is_available(**id)).count() >= majority(voters.len())
 }
 
 /// Checks that the remaining seeds have a quorum. Otherwise, removing the wrong seed while others are down would stop

@@ -71,6 +71,7 @@ use tokens::reusable::ReusableTokens;
 use tokens::revocations;
 use tombstones::{Tombstone, Tombstones};
 use voters::Voters;
+pub(crate) use voters::{blocks_majority, has_majorities, has_majority};
 
 use crate::core::entry::{Applied, Body, DeathRecord, Entry, Outcome};
 
@@ -539,7 +540,7 @@ impl Registry {
 
     /// Returns whether `seeds` contains a majority of every voter set.
     pub fn is_majority(&self, seeds: &BTreeSet<SeedId>) -> bool {
-        !self.voters.sets().is_empty() && self.voters.missing(seeds) == 0
+        has_majorities(self.voters.sets(), |seed| seeds.contains(&seed))
     }
 
     /// Returns the seeds that should vote: the current seeds that already vote or have a recorded directory ID.

@@ -1,4 +1,4 @@
-//! The voter sets, and the quorum check for a ballot's votes.
+//! The voter sets, and the rule for a majority of them. The registry and the leader's ballots both count by it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +9,26 @@ use coterie_common::wire::message::{BallotId, SeedId, Subject, Vote};
 use serde::{Deserialize, Serialize};
 
 use crate::core::entry::Applied;
+
+/// Returns whether the seeds that satisfy `is_included` are a majority of `set`.
+pub(crate) fn has_majority(set: &BTreeSet<SeedId>, is_included: impl Fn(SeedId) -> bool) -> bool {
+    missing_from(set, is_included) == 0
+}
+
+/// Returns whether the seeds that satisfy `is_included` are a majority of each of `sets`. False if there is no set.
+pub(crate) fn has_majorities(sets: &[BTreeSet<SeedId>], is_included: impl Fn(SeedId) -> bool) -> bool {
+    !sets.is_empty() && sets.iter().all(|set| has_majority(set, &is_included))
+}
+
+/// Returns whether one of `sets` has no majority without the seeds that satisfy `is_excluded`.
+pub(crate) fn blocks_majority(sets: &[BTreeSet<SeedId>], is_excluded: impl Fn(SeedId) -> bool) -> bool {
+    sets.iter().any(|set| !has_majority(set, |seed| !is_excluded(seed)))
+}
+
+/// Returns how many more seeds a majority of `set` needs, beside those that satisfy `is_included`.
+fn missing_from(set: &BTreeSet<SeedId>, is_included: impl Fn(SeedId) -> bool) -> usize {
+    majority(set.len()).saturating_sub(set.iter().filter(|seed| is_included(**seed)).count())
+}
 
 /// The voter sets, when they last changed, and the longest lease that the voters may have granted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -49,13 +69,11 @@ impl Voters {
         let distinct = voters.len() == votes.len();
         let matches_ballot = votes.iter().all(|v| v.ballot == ballot && v.subject == *subject);
         let only_voters = voters.iter().all(|voter| self.contains(*voter));
-        distinct && matches_ballot && only_voters && !self.sets.is_empty() && self.missing(&voters) == 0
+        distinct && matches_ballot && only_voters && has_majorities(&self.sets, |seed| voters.contains(&seed))
     }
 
     /// Returns the minimum number of additional seeds that `seeds` needs for a majority of each set.
     pub(super) fn missing(&self, seeds: &BTreeSet<SeedId>) -> usize {
-        let of_set =
-            |set: &BTreeSet<SeedId>| majority(set.len()).saturating_sub(seeds.intersection(set).count());
-        self.sets.iter().map(of_set).max().unwrap_or_default()
+        self.sets.iter().map(|set| missing_from(set, |seed| seeds.contains(&seed))).max().unwrap_or_default()
     }
 }
