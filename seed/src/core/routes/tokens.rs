@@ -83,14 +83,7 @@ impl Seed {
             return self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason.to_owned()));
         }
         let mut tokens = self.tokens();
-        if !self.sessions.version(id).supports(Feature::Operators) {
-            // An older client cannot decode an operator's rights, so it gets only the ID.
-            for token in &mut tokens {
-                if token.restriction.take_if(|it| it.operator().is_some()).is_some() {
-                    (token.signer, token.uses) = (None, None);
-                }
-            }
-        }
+        self.sessions.convert_tokens(id, &mut tokens);
         for part in tokens.chunks(TOKENS_PER_MESSAGE).chain([[].as_slice()]) {
             let renewed = part.iter().filter(|token| token.renewals != TokenRenewals::default());
             let renewals: Vec<_> = renewed.map(|token| (token.id, token.renewals.clone())).collect();

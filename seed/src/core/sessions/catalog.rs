@@ -1,10 +1,11 @@
 //! Sends the part of the catalog that belongs to a view or to view changes, directly before that message.
+//!
+//! `older` has the forms for the sessions below version 6.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coterie_common::wire::message::SessionMessage;
-use coterie_common::{CatalogUpdate, Epoch, MemberInstances, Version};
+use coterie_common::{CatalogUpdate, Epoch, Feature, MemberInstances};
 
 use super::Sessions;
 use crate::core::context::Context;
@@ -29,8 +30,8 @@ impl Sessions {
         self.recent_instances.record(epoch, before, after);
     }
 
-    /// Sends `update` in the form that each session supports. If the sessions have the catalog at `previous`, those of
-    /// version 6 get only the instances that have changed since then.
+    /// Sends the instances of `update`, and then its advertisements. If the sessions have the catalog at `previous`,
+    /// they get only the instances that have changed since then.
     pub(super) fn send_catalog(
         &self,
         cx: &mut Context,
@@ -40,41 +41,30 @@ impl Sessions {
         previous: Option<Epoch>,
     ) {
         let Some(mut update) = update else { return };
-        let at = |versions: RangeInclusive<Version>| {
-            to.iter().copied().filter(move |id| versions.contains(&self.version(*id)))
-        };
-        let older: Vec<SessionId> = at(Version::FOURTH..=Version::FOURTH).collect();
-        if !older.is_empty() {
-            let update = Arc::new(registry.catalog_for_older_clients(&update));
-            Self::send_shared(cx, older, SessionMessage::Catalog(update));
+        self.send_older_instances(cx, registry, to, &update);
+        if !update.instances.is_empty() {
+            self.send_instances(cx, to, std::mem::take(&mut update.instances), previous);
         }
-        let mut records = std::mem::take(&mut update.instances);
-        if !records.is_empty() {
-            let to: Vec<SessionId> = at(Version::FIFTH..=Version::FIFTH).collect();
-            if !to.is_empty() {
-                let records = records.iter().map(MemberInstances::for_fifth_version).collect();
-                Self::send_shared(cx, to, SessionMessage::Instances(records));
-            }
-            let to: Vec<SessionId> = at(Version::SIXTH..=Version(u8::MAX)).collect();
-            let changes =
-                previous.map_or_else(Vec::new, |it| self.recent_instances.extract_changes(it, &mut records));
-            if !records.is_empty() {
-                Self::send_shared(cx, to.clone(), SessionMessage::Instances(records.into()));
-            }
-            if !changes.is_empty() {
-                Self::send_shared(cx, to, SessionMessage::InstanceChanges(changes.into()));
-            }
-        }
-        let mut lowest = Version::FIFTH;
-        if update.members.iter().any(|it| !it.reasons.is_empty()) {
-            let (to, mut older) = (at(Version::FIFTH..=Version::FIFTH).collect::<Vec<_>>(), update.clone());
-            if !to.is_empty() {
-                older.remove_reasons();
-                Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(older)));
-            }
-            lowest = Version::SIXTH;
-        }
-        let to = at(lowest..=Version(u8::MAX)).collect();
+        let to = self.send_older_advertisements(cx, to, &update);
         Self::send_shared(cx, to, SessionMessage::Catalog(Arc::new(update)));
+    }
+
+    /// Sends each of `records` whole or as its changes since `previous`, whichever is shorter.
+    fn send_instances(
+        &self,
+        cx: &mut Context,
+        to: &[SessionId],
+        mut records: Vec<Arc<MemberInstances>>,
+        previous: Option<Epoch>,
+    ) {
+        let to = self.supporting(to, Feature::InstanceChanges);
+        let changes =
+            previous.map_or_else(Vec::new, |it| self.recent_instances.extract_changes(it, &mut records));
+        if !records.is_empty() {
+            Self::send_shared(cx, to.clone(), SessionMessage::Instances(records.into()));
+        }
+        if !changes.is_empty() {
+            Self::send_shared(cx, to, SessionMessage::InstanceChanges(changes.into()));
+        }
     }
 }

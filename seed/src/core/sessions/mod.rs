@@ -13,6 +13,7 @@ mod catalog;
 mod digests;
 mod leaders;
 mod member_index;
+mod older;
 mod pings;
 mod push;
 mod rate;

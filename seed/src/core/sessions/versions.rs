@@ -15,6 +15,11 @@ impl Sessions {
         self.all.get(&id).map_or(Version::FIRST, |session| session.version)
     }
 
+    /// Returns those of `sessions` that support `feature`.
+    pub(super) fn supporting(&self, sessions: &[SessionId], feature: Feature) -> Vec<SessionId> {
+        sessions.iter().copied().filter(|id| self.version(*id).supports(feature)).collect()
+    }
+
     /// Returns whether the client on a session can receive large views. A JSON client gets parts or a sample.
     pub(crate) fn supports_large_views(&self, id: SessionId) -> bool {
         self.all.get(&id).is_some_and(|session| {
