@@ -11,6 +11,7 @@ mod admissions;
 mod backup;
 mod catalog;
 mod digests;
+mod json;
 mod leaders;
 mod member_index;
 mod older;
@@ -141,18 +142,6 @@ impl Sessions {
     /// Whether session `id` is still open.
     pub(crate) fn contains(&self, id: SessionId) -> bool {
         self.all.contains_key(&id)
-    }
-
-    /// Returns whether session `id` uses the JSON protocol without its extension.
-    pub(crate) fn is_basic(&self, id: SessionId) -> bool {
-        self.all.get(&id).is_some_and(Session::is_basic)
-    }
-
-    /// Applies the silence timeout to a JSON session, at its request. Returns false for a native one.
-    pub(crate) fn shorten_timeouts(&mut self, id: SessionId) -> bool {
-        let session = self.session(id);
-        session.has_short_timeouts = session.wire == Wire::Json;
-        session.has_short_timeouts
     }
 
     /// Returns the member that a session is bound to. An observer or an unidentified client has none.
@@ -441,14 +430,6 @@ impl Sessions {
     /// Returns the time of the last frame from `member` on any of its sessions.
     pub(crate) fn last_frame_at(&self, member: MemberId) -> Option<Instant> {
         self.by_member.of(member).filter_map(|id| Some(self.all.get(&id)?.last_frame_at)).max()
-    }
-
-    /// Records the result of probing a quiet JSON member. A session with short timeouts ends by silence instead.
-    pub(crate) fn record_json_probe(&mut self, member: MemberId, is_gone: bool) {
-        for id in self.of(member) {
-            let session = self.session(id);
-            session.seems_gone = is_gone && !session.pings();
-        }
     }
 
     /// Checks the invariants that hold between steps.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use coterie_common::wire::message::{CloseReason, MemberProgress, SessionMessage};
-use coterie_common::{Address, Change, Epoch, Event, Feature, Instant, MemberId, Message, RunId, Wire};
+use coterie_common::{Address, Change, Epoch, Feature, Instant, MemberId, Message, RunId, Wire};
 
 use super::recent_changes::RecentChanges;
 use super::recent_instances::RecentInstances;
@@ -393,46 +393,5 @@ impl Sessions {
         let seeds = records().map(|record| record.address.clone()).collect();
         let keys = records().filter_map(|record| Some((record.address.clone(), record.key?))).collect();
         self.send(cx, id, SessionMessage::Seeds { since, seeds, keys });
-    }
-
-    // ---- JSON clients ----
-
-    /// Sends basic JSON sessions the difference after a snapshot, because they have no message for a whole view.
-    pub(crate) fn send_json_difference(&mut self, cx: &mut Context, registry: &Registry, changes: &[Change]) {
-        let epoch = registry.epoch();
-        let mut sent: Vec<(SessionId, Epoch)> = Vec::new();
-        for (id, session) in self.all.iter_mut().filter(|(_, session)| session.is_basic()) {
-            if let Some(previous) = session.sent_epoch {
-                session.sent_epoch = Some(epoch);
-                sent.push((*id, previous));
-            }
-        }
-        for (id, previous) in sent {
-            // Prefer the recent changes, because `changes` lacks those that were waiting behind a push.
-            let changes = self.recent.since(previous).unwrap_or_else(|| changes.to_vec());
-            self.send(cx, id, SessionMessage::Changes { previous, epoch, changes });
-        }
-    }
-
-    /// Closes the JSON sessions of members that died or left, because a JSON client ignores its own removal.
-    pub(crate) fn close_removed_json(
-        &mut self,
-        cx: &mut Context,
-        registry: &Registry,
-        presence: &Presence,
-        changes: &[Change],
-    ) {
-        for change in changes {
-            let (Event::Died(member, _) | Event::Left(member)) = &change.event else {
-                // A client whose member is replaced closes the old connections itself.
-                continue;
-            };
-            for id in self.of(*member) {
-                if self.session(id).wire == Wire::Json {
-                    self.push_to(cx, registry, presence, &[id]);
-                    self.close(cx, id, CloseReason::Ended(change.epoch));
-                }
-            }
-        }
     }
 }
