@@ -39,7 +39,7 @@ impl Seed {
         self.push_topics();
         self.deliver_answers();
         self.answer_reads();
-        for (leader, proposal) in self.voter.take_ahead() {
+        for (leader, proposal) in self.voter.take_reached(self.registry.applied()) {
             self.vote_on_proposal(leader, proposal);
         }
         self.grant_after_apply();

@@ -161,11 +161,10 @@ impl Voter {
         }
     }
 
-    /// Removes and returns the waiting proposals after the registry has advanced. `handle_proposal` queues those again
-    /// that are still ahead.
-    pub(crate) fn take_ahead(&mut self) -> Vec<(SeedId, Proposal)> {
-        let ahead = std::mem::take(&mut self.ahead);
-        ahead.into_iter().map(|((_, from), proposal)| (from, proposal)).collect()
+    /// Removes and returns the waiting proposals whose index is at most `applied`.
+    pub(crate) fn take_reached(&mut self, applied: u64) -> Vec<(SeedId, Proposal)> {
+        let reached = self.ahead.extract_if(.., |_, proposal| proposal.commit() <= applied);
+        reached.map(|((_, from), proposal)| (from, proposal)).collect()
     }
 
     fn handle_join_proposal(
