@@ -4,7 +4,6 @@ use std::fs;
 use std::time::Duration;
 
 use coterie_common::base::clock::sleep_thread;
-use coterie_common::health::problems::kinds;
 use coterie_common::{Role, Token};
 use serde_json::{Value, json};
 
@@ -54,14 +53,6 @@ fn form(seeds: usize, peers: usize, seed_options: &str, peer_options: &[&str]) -
     let mut cluster = TestCluster::prepare(seeds, peers, &seed_options, &[&shared, peer_options].concat());
     cluster.start_all();
     cluster
-}
-
-#[test]
-fn manual_names_every_kind() {
-    let manual = include_str!("../../../docs/reference/problems.md");
-    for kind in kinds::ALL {
-        assert!(manual.contains(&format!("| `{}` | {} |", kind.name, kind.severity.name())), "{}", kind.name);
-    }
 }
 
 #[test]

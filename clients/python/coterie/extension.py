@@ -18,7 +18,7 @@ from . import failures, lease, process, signing, tasks, tokens, wire
 from .catalog import records_of
 from .elections import Elections
 from .errors import RejectedError, UnsupportedError
-from .health_warnings import LEADER_FAILING, WORKER_FAILING, HealthWarnings
+from .health_warnings import HealthWarnings, Kind
 from .join_token import JoinToken
 from .leaders import Leader, Leaders
 from .options import Options, check_tags
@@ -514,19 +514,20 @@ class Extension:
     def _report_warnings(self) -> None:
         """Sends the health warnings on one session, so that the seeds count this member once."""
         conditions = {
-            "this peer's services are not advertised": self.services.error is not None,
-            "a service of this peer is not advertised": self.services.has_refusals,
-            "an instance of this peer is not registered": bool(self.instances.errors),
-            "the seeds have not accepted the token in the token file": self.token.has_problem,
-            "this peer's pause tolerance has no effect": self._has_warned_of_tolerance,
-            "this peer cannot lead an election": (
+            Kind.SERVICES_NOT_ADVERTISED: self.services.error is not None,
+            Kind.SERVICE_REFUSED: self.services.has_refusals,
+            Kind.INSTANCE_REFUSED: bool(self.instances.errors),
+            Kind.TOKEN_NOT_ACCEPTED: self.token.has_problem,
+            Kind.TOLERANCE_WITHOUT_EFFECT: self._has_warned_of_tolerance,
+            Kind.CANNOT_LEAD: (
                 bool(self.elections.campaigns) and self.needs_lease and not self.lease.remaining()
             ),
             **self.candidacies.conditions(),
-            **{LEADER_FAILING % name: True for name in self.elections.pauses.paused},
-            **{WORKER_FAILING % name: True for name in self.candidacies.pauses.paused},
         }
-        texts = self._warnings.poll(time.monotonic(), (text for text, holds in conditions.items() if holds))
+        current = [kind.text() for kind, holds in conditions.items() if holds]
+        current += map(Kind.LEADER_FAILING.text, self.elections.pauses.paused)
+        current += map(Kind.WORKER_FAILING.text, self.candidacies.pauses.paused)
+        texts = self._warnings.poll(time.monotonic(), current)
         for session in self.sync.trusted() if self.own is not None else ():
             if session.state_warnings(texts):
                 texts = []

@@ -8,6 +8,7 @@ mod cycles;
 mod documents;
 mod first_build;
 mod generated;
+mod health;
 mod knobs;
 mod layers;
 mod libraries;

@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from .. import failures, lease, signing, wire
 from ..errors import LeftError, RejectedError
+from ..health_warnings import Kind
 from ..lost_work import LostWork
 from ..pauses import Pauses
 from ..records import Record, RecordKind, RecordSender
@@ -270,13 +271,13 @@ class Candidacies:
             candidacy.submission = Submission(self._last_number, self.sender.next_sequence)
             self.sender.mark_changed()
 
-    def conditions(self) -> dict[str, bool]:
+    def conditions(self) -> dict[Kind, bool]:
         """Returns each health warning of the candidacies, with whether it applies now."""
         return {
-            "this peer cannot own shards": bool(self.candidacies) and self.lacks_lease,
-            "a release of a shard hangs": self._is_hanging,
-            "the work on a shard keeps failing": any(it.pauses.paused for it in self.candidacies),
-            "the seeds refuse a candidacy": any(it.is_refused for it in self.candidacies),
+            Kind.CANNOT_OWN_SHARDS: bool(self.candidacies) and self.lacks_lease,
+            Kind.RELEASE_HANGS: self._is_hanging,
+            Kind.SHARD_FAILING: any(it.pauses.paused for it in self.candidacies),
+            Kind.CANDIDACY_REFUSED: any(it.is_refused for it in self.candidacies),
         }
 
     def _warn_of_hanging_release(self) -> None:
