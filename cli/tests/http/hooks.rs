@@ -21,9 +21,7 @@ fn failing_hook_warns_until_it_succeeds() {
     let at = http_address(&cluster, 0);
     let seed = cluster.socket(0);
     wait_until("the metric", || get(at, "/metrics").2.contains("coterie_hooks_failing 1\n"));
-    wait_until("the warning", || {
-        status(seed).contains(&format!("--on-event {hook} is failing: exit status: 1"))
-    });
+    wait_until("the warning", || status(seed).contains("--on-event is failing"));
     std::fs::write(&repaired, "").unwrap();
     wait_until("the metric to clear", || get(at, "/metrics").2.contains("coterie_hooks_failing 0\n"));
     wait_until("the warning to clear", || !status(seed).contains("is failing"));

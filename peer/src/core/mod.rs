@@ -66,7 +66,7 @@ use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::wire::message::{ClusterId, LinkMessage};
 use coterie_common::{
     Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Message,
-    Rejection, RunId, SecretKey, ServiceError, Tags, Timestamp, View,
+    Rejection, Role, RunId, SecretKey, ServiceError, Tags, Timestamp, View,
 };
 
 pub use config::{Config, OverlayKind};
@@ -428,7 +428,7 @@ impl Peer {
 
     /// Returns the number of health warnings that were logged and have not cleared.
     pub fn health_warnings(&self) -> usize {
-        self.cx.warnings.active(self.cx.now).count()
+        self.cx.warnings.active(self.cx.now, Role::Peer).count()
     }
 
     /// Returns whether [`Input::PauseCampaigns`] is in effect.

@@ -99,10 +99,10 @@ impl Warnings {
         messages
     }
 
-    /// Returns the text and duration of each warning that was logged and has not cleared.
-    pub fn active(&self, now: Instant) -> impl Iterator<Item = (String, Duration)> + '_ {
+    /// Returns the public text and the duration of each warning that was logged and has not cleared.
+    pub fn active(&self, now: Instant, role: Role) -> impl Iterator<Item = (String, Duration)> + '_ {
         let active = self.all.iter().filter(|it| it.logged.is_some() && it.cleared_at.is_none());
-        active.map(move |it| (it.warning.own_text(&it.detail), now.since(it.since)))
+        active.map(move |it| (it.warning.public_text(role, &it.detail), now.since(it.since)))
     }
 
     /// Returns the texts that a member reports: the public text of each logged warning, until its clearing is logged.
@@ -154,11 +154,11 @@ mod tests {
         warnings.set(at(0), &NO_LINKS, problem());
         assert_eq!(warnings.deadline(), at(5_000));
         assert!(warnings.poll_messages(at(4_999)).is_empty());
-        assert_eq!(warnings.active(at(4_999)).count(), 0);
+        assert_eq!(warnings.active(at(4_999), Role::Peer).count(), 0);
         warnings.set(at(5_000), &NO_LINKS, Some("refused".to_owned()));
         assert_eq!(warnings.poll_messages(at(5_000)), ["no link to any other peer: refused"]);
-        let active: Vec<_> = warnings.active(at(8_000)).collect();
-        assert_eq!(active, [("no link to any other peer: refused".to_owned(), Duration::from_secs(8))]);
+        let active: Vec<_> = warnings.active(at(8_000), Role::Peer).collect();
+        assert_eq!(active, [("no link to any other peer".to_owned(), Duration::from_secs(8))]);
         assert!(warnings.poll_messages(at(60_000)).is_empty(), "a warning is logged once");
         warnings.set(at(60_000), &NO_LINKS, Some("silent".to_owned()));
         assert_eq!(
@@ -194,6 +194,27 @@ mod tests {
         warnings.set(at(12_050), &NO_LINKS, None);
         warnings.set(at(12_090), &NO_LINKS, Some("silent".to_owned()));
         assert_eq!(warnings.poll_messages(at(12_100)), ["no link to any other peer: silent"]);
+    }
+
+    #[test]
+    fn only_the_log_has_a_private_name_or_detail() {
+        let mut warnings = Warnings::default();
+        let hook = HOOK_FAILING.about_private("--on-event notify secret", "--on-event");
+        for warning in
+            [hook, (&CANNOT_ACCEPT).into(), (&LEADER_FAILING).into(), (&SERVICES_DIR_NOT_APPLIED).into()]
+        {
+            warnings.set(at(0), warning, Some("so".to_owned()));
+        }
+        assert_eq!(warnings.poll_messages(at(5_000))[0], "--on-event notify secret is failing: so");
+        let mut expected = [
+            "--on-event is failing",
+            "a leader keeps failing: so",
+            "an edit of --services-dir is not applied, so a restart may fail",
+            "cannot accept connections",
+        ];
+        assert_eq!(Vec::from_iter(warnings.reported()), expected);
+        expected[3] = "cannot accept connections: so";
+        assert_eq!(Vec::from_iter(warnings.active(at(5_000), Role::Seed).map(|(text, _)| text)), expected);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use crate::base::clock::Clock;
 use crate::base::limits::TRANSFER_PAUSE_MAX;
+use crate::health::warnings::Received;
 use crate::identity::seed_list::{parse_port, split_host_port};
 use crate::net::Failure;
 use crate::net::connection;
@@ -180,6 +181,11 @@ impl Observer {
                     Message::Session(SessionMessage::Failures(failures)) => {
                         self.failures = *failures;
                         continue;
+                    }
+                    Message::Session(SessionMessage::Status(mut status)) => {
+                        // A seed before 0.5.0 sends a hook's command, which this client must not show or pass on.
+                        status.warnings.iter_mut().for_each(|(text, _)| *text = Received::new(text).text);
+                        return Ok(Some(SessionMessage::Status(status)));
                     }
                     Message::Session(message) => {
                         if message.is_continued() {

@@ -8,7 +8,7 @@ use coterie_common::wire::message::{
     MeshMessage, MonitorMessage, Outages, Problem, ProblemList, ProblemMessage, SeedId, SeedReport,
     SessionMessage,
 };
-use coterie_common::{Catalog, Feature};
+use coterie_common::{Catalog, Feature, Role};
 
 use crate::core::effect::SessionId;
 use crate::core::monitor::Gap;
@@ -126,7 +126,7 @@ impl Seed {
             warnings: self
                 .cx
                 .warnings
-                .active(now)
+                .active(now, Role::Seed)
                 .chain(self.rejoin_warning())
                 .map(|(text, _)| text)
                 .collect(),

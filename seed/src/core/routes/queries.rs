@@ -11,7 +11,7 @@ use coterie_common::wire::message::{
     CloseReason, Evidence, ForwardedRequest, Outages, SeedChange, SeedFinding, SeedId, SeedMetrics,
     SeedStatus, SessionMessage, Vote,
 };
-use coterie_common::{Address, Epoch, Feature, MemberId};
+use coterie_common::{Address, Epoch, Feature, MemberId, Role};
 
 use super::rejoin_period;
 use crate::core::Counter;
@@ -269,7 +269,7 @@ impl Seed {
                 clock: self.cx.wall_time(now),
             },
             stale_for: leadership.unready_for(now, registry),
-            warnings: self.cx.warnings.active(now).chain(self.rejoin_warning()).collect(),
+            warnings: self.cx.warnings.active(now, Role::Seed).chain(self.rejoin_warning()).collect(),
         }
     }
 }

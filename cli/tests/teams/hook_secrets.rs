@@ -1,0 +1,116 @@
+//! A failing hook's command, file and error stay in the log of its node.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use coterie_common::wire::codec::{decode, encode};
+use coterie_common::wire::frame::Frames;
+use coterie_common::wire::message::SessionMessage;
+use coterie_common::{Address, Message, Rights, Wire};
+
+use super::read_only::run_with;
+use super::write_restricted_token;
+use crate::common::http::{get, http_address, http_request};
+use crate::common::{ClusterLogs, TestCluster, run, wait_until};
+
+const SECRET: &str = "hunter2";
+
+#[test]
+fn readers_see_only_the_option_of_a_failing_hook() {
+    let files = tempfile::tempdir().unwrap();
+    let file = |name: &str, content: &str| {
+        fs::write(files.path().join(name), content).unwrap();
+        files.path().join(name).display().to_string()
+    };
+    let hook = format!("echo {SECRET} >&2; exit 7");
+    let template = format!("{}:{}", file("template", "text"), file(SECRET, ""));
+    let options = [
+        ["--http", "0"],
+        ["--http-monitor", "0"],
+        ["--http-read-token", &file("token", "reader")],
+        ["--on-event", &hook],
+        ["--on-file-change", &hook],
+        ["--on-death", &hook],
+        ["--template", &template],
+    ];
+    let mut cluster = TestCluster::form_secure_with(2, 2, options.as_flattened());
+    let token = write_restricted_token(&cluster, "dashboard", Rights::ReadOnly);
+    file("template", &format!("{{% {SECRET} %}}"));
+    cluster.kill(3);
+
+    let options = ["--on-event", "--on-file-change", "--on-death", "--template"];
+    let warnings = options.map(|option| format!("{option} is failing"));
+    let mut expected =
+        Vec::from_iter(warnings.iter().map(|it| format!("{} warns: {it}", cluster.address(2))));
+    for seed in cluster.seeds() {
+        expected.extend(warnings.iter().map(|it| format!("seed {}: {it}", cluster.address(seed))));
+    }
+    let read = |node, path: &str| {
+        let head = format!("GET {path} HTTP/1.1\r\nVia: proxy\r\nAuthorization: Bearer reader");
+        http_request(http_address(&cluster, node), &head, "").2
+    };
+    wait_until("every warning", || {
+        let problems = read(0, "/v1/problems");
+        expected.iter().all(|it| problems.contains(it))
+    });
+
+    let assert_public = |source: &str, text: &str, lists_warnings: bool| {
+        assert!(!text.contains(SECRET) && !text.contains("exit status"), "{source}: {text}");
+        assert!(!lists_warnings || warnings.iter().all(|it| text.contains(it)), "{source}: {text}");
+    };
+    for line in ["status", "status --format json", "doctor", "top"] {
+        assert_public(line, &run_with(&cluster, &token, line).1, true);
+    }
+    for node in 0..3 {
+        // The page shows these routes.
+        for path in ["/v1/seeds", "/v1/problems"] {
+            assert_public(path, &read(node, path), true);
+        }
+        assert_public("the history", &read(node, "/v1/history"), false);
+        for path in ["/metrics", "/ready", "/health"] {
+            assert_public(path, &read(node, path), false);
+            assert_public(path, &get(cluster.server_address(node, "http_monitor"), path).2, false);
+        }
+    }
+    let logged = format!("--on-event {hook} is failing: exit status: 7");
+    wait_until("the command in each log", || cluster.stderr().matches(&logged).count() >= 3);
+}
+
+/// Copies the messages of `seed` to `client`, and adds a hook's warning as release 0.4.0 words it to each status.
+fn copy_with_older_warning(mut seed: TcpStream, mut client: TcpStream) -> io::Result<()> {
+    let (sender, mut frames, mut bytes) = (Address::from(seed.peer_addr()?), Frames::default(), [0; 4096]);
+    while let count @ 1.. = seed.read(&mut bytes)? {
+        frames.buffer().extend_from_slice(&bytes[..count]);
+        while let Some(frame) = frames.next_frame().unwrap() {
+            let Some(mut message) = decode(&frame).unwrap().message else { continue };
+            if let Message::Session(SessionMessage::Status(status)) = &mut message {
+                let text = format!("--on-event curl -H 'Key: {SECRET}' is failing: exit status: 7");
+                status.warnings.push((text, Duration::from_secs(9)));
+            }
+            client.write_all(&encode(&message, Wire::Native, sender))?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn commands_omit_the_hook_command_that_an_older_seed_sends() {
+    let cluster = TestCluster::form_with_long_timeouts(1, 1, &[]);
+    let (seed, relay) = (cluster.socket(0), TcpListener::bind((cluster.ip, 0)).unwrap());
+    let address = relay.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in relay.incoming().map_while(Result::ok) {
+            let Ok(mut seed) = TcpStream::connect(seed) else { return };
+            let (from_seed, to_client) = (seed.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || copy_with_older_warning(from_seed, to_client));
+            std::thread::spawn(move || io::copy(&mut client, &mut seed));
+        }
+    });
+    for line in [&["status"][..], &["status", "--format", "json"], &["doctor"]] {
+        let output = run(&[line, &["--seed", &address]].concat());
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains("--on-event is failing") && !text.contains(SECRET), "{line:?}: {text}");
+    }
+}
