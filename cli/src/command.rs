@@ -234,8 +234,9 @@ pub enum Command {
     /// range, and how seed names resolve. For each seed, checks that it answers, has no health warnings, is in the same
     /// cluster as the others, agrees with the seed list, and has a clock within one second of this host's.
     ///
-    /// Exits with status 1 if a check fails. The command then prints the seeds' list of the cluster's problems, each with
-    /// its age and the next step. An outage or a warning gets a WARN line and does not affect the status.
+    /// Exits with status 1 if a check fails. A fact that several checks find gets one FAIL line. The command then prints
+    /// the other problems from the seeds' list, each with its age and the next step. An outage or a warning gets a WARN
+    /// line and does not affect the status.
     ///
     /// So does a token without a scope in a cluster that has scoped tokens, a token in use that expires within 7 days or
     /// has lost its signer, and a token whose members hold 90% of a quota.

@@ -1,5 +1,6 @@
 //! `coterie doctor`: checks this host, the seed list and the seeds, and prints the cluster's problems.
 
+mod report;
 mod state;
 
 use std::collections::BTreeSet;
@@ -12,8 +13,8 @@ use clap::Args;
 use coterie_common::Timestamp;
 use coterie_common::base::clock::wall;
 use coterie_common::base::log_event::escape_controls;
-use coterie_common::health::problems::{Problem, ProblemList, Severity, Workload, kinds};
-use coterie_common::health::warnings::Received;
+use coterie_common::health::problems::{ProblemList, Severity, Workload, kinds};
+use coterie_common::health::warnings::{NOT_IN_CLUSTER, Received};
 use coterie_common::health::wording::counted;
 use coterie_common::identity::seed_list::{parse_port, split_host_port};
 use coterie_common::net::icmp::Pinger;
@@ -24,6 +25,7 @@ use coterie_common::net::{Failure, platform};
 use coterie_common::wire::message::{ClusterId, SeedStatus};
 use coterie_integrations::open_services_directory;
 
+use self::report::{CheckResult, Finding, Report};
 use crate::seed_client::{AnySeed, print};
 use crate::snapshot::{Snapshot, observe_with_groups};
 use crate::tokens::advice;
@@ -34,9 +36,6 @@ const DESCRIPTORS_MIN: u64 = 4_096;
 
 /// The largest acceptable clock skew. With more, timestamps from different hosts cannot be ordered.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
-
-/// The outcome of one check: what passed, or what failed and its remedy.
-type CheckResult = Result<String, String>;
 
 /// Options of `coterie doctor`.
 #[derive(Args, Clone, Debug)]
@@ -76,10 +75,11 @@ fn check_directory(path: &Path, allows_scripts: bool) -> Result<(), Failure> {
 
 async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     let names = seed.addresses()?;
-    let mut results = vec![check_descriptor_limit(), check_icmp()];
-    results.extend(names.iter().filter_map(|name| check_port(name, ephemeral_range()?)));
+    let mut report = Report::default();
+    report.extend([check_descriptor_limit(), check_icmp()]);
+    report.extend(names.iter().filter_map(|name| check_port(name, ephemeral_range()?)));
     for name in &names {
-        results.extend(check_host_name(name).await);
+        report.extend(check_host_name(name).await);
     }
     let list: Option<BTreeSet<&str>> = seed.has_list().then(|| names.iter().map(String::as_str).collect());
     let mut cluster = None;
@@ -95,8 +95,8 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
         match queried.await {
             Ok((status, mut session)) => {
                 cluster = cluster.or(status.cluster);
-                results.extend(check_seed_status(&status, list.as_ref(), cluster));
-                results.extend(check_clock(&status.seed, status.metrics.clock, wall()));
+                report.extend(check_seed_status(&status, list.as_ref(), cluster));
+                report.extend(check_clock(&status.seed, status.metrics.clock, wall()));
                 outages.push(session.outages().clone());
                 // A seed that is out of sync is the source only if no other serves a view.
                 if snapshot.as_ref().is_none_or(|(it, _): &(Snapshot, _)| it.status.stale_for.is_some()) {
@@ -107,21 +107,20 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
                 }
             }
             Err::<_, Failure>(failure) => {
-                results.push(Err(format!(
+                let text = format!(
                     "{failure}. This host cannot query that seed. If the seed did not answer, check that it is \
                      running and that no firewall blocks its port"
-                )));
+                );
+                report.extend([Finding::of_failed_query(name, text)]);
             }
         }
     }
     let comparison = state::compare(sessions).await;
-    results.extend(comparison.result);
-    let failed = results.iter().filter(|result| result.is_err()).count();
-    for result in &results {
-        print(&match result {
-            Ok(text) => format!("ok    {text}"),
-            Err(text) => format!("FAIL  {text}"),
-        })?;
+    report.extend(comparison.result);
+    let (failed, checks) = report.counts();
+    let list = seed.problems().await?;
+    for text in report.describe_checks(&list, wall()) {
+        print(&text)?;
     }
     for warning in comparison.warnings {
         print(&format!("WARN  {warning}"))?;
@@ -129,7 +128,6 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     let work = snapshot.map(|(it, groups)| {
         Workload::new(&it.catalog, &it.leaders, groups, &it.failures, &outages, it.status.stale_for.is_none())
     });
-    let list = seed.problems().await?;
     print_work(work.as_ref(), &list)?;
     // An insecure cluster has no tokens, and the checks above have reported each seed that does not answer.
     if let Ok(Inventory { tokens, .. }) = Inventory::fetch(&seed, SHORT_WAIT).await {
@@ -144,21 +142,18 @@ async fn check_cluster(seed: AnySeed) -> Result<(), Failure> {
     }
     // The failed checks have each seed's error, which may only be a rejected credential.
     if failed == 0 || list.seed.is_some() {
-        print_problems(&list)?;
+        for text in report.describe_problems(&list, wall()) {
+            print(&text)?;
+        }
+        print_verdict(&list)?;
     }
-    if failed == 0 {
-        Ok(())
-    } else {
-        Err(Failure::running(format!("{failed} of {} checks failed", results.len())))
-    }
+    if failed == 0 { Ok(()) } else { Err(Failure::running(format!("{failed} of {checks} checks failed"))) }
 }
 
 /// Prints the services, elections and groups that `list` does not name.
 fn print_work(work: Option<&Workload>, list: &ProblemList) -> Result<(), Failure> {
     for line in work.iter().flat_map(|work| work.describe("a majority of the seeds")) {
-        let names_it =
-            |it: &Problem| line.text.starts_with(&format!("{} {}:", it.subject.replace('_', " "), it.key));
-        if !list.problems.iter().any(|it| names_it(it) || it.detail == line.text) {
+        if !list.problems.iter().any(|it| line.is_covered_by(it)) {
             let is_bad = line.is_outage || line.is_warning || line.is_unconfirmed;
             print(&format!("{}  {}", if is_bad { "WARN" } else { "ok  " }, line.text))?;
         }
@@ -166,17 +161,8 @@ fn print_work(work: Option<&Workload>, list: &ProblemList) -> Result<(), Failure
     Ok(())
 }
 
-/// Prints each problem with its age and the next step, and then the verdict.
-fn print_problems(list: &ProblemList) -> Result<(), Failure> {
-    for problem in &list.problems {
-        let mark = if problem.severity == Severity::Note { "note" } else { "WARN" };
-        print(&format!(
-            "{mark}  {}\n      {}. {}",
-            problem.detail,
-            problem.state(wall()),
-            problem.next_step
-        ))?;
-    }
+/// Prints the number of problems that `list` omits, and then its headline.
+fn print_verdict(list: &ProblemList) -> Result<(), Failure> {
     if list.omitted_count() > 0 {
         print(&format!("WARN  {} more problems of the same kinds are not listed", list.omitted_count()))?;
     }
@@ -262,46 +248,47 @@ fn check_seed_status(
     status: &SeedStatus,
     list: Option<&BTreeSet<&str>>,
     cluster: Option<ClusterId>,
-) -> Vec<CheckResult> {
+) -> Vec<Finding> {
     let seed = &status.seed;
+    let warnings: Vec<_> = status.warnings.iter().map(|(text, _)| Received::new(text)).collect();
     // The list of problems has the other warnings.
-    let warnings = status
-        .warnings
-        .iter()
-        .filter(|(warning, _)| Received::new(warning).kind.is_none_or(|kind| kind.fails_doctor));
-    let warnings = warnings.map(|(warning, _)| {
-        Err(format!("{seed} has a health warning: {warning}. See docs/reference/health.md"))
-    });
-    let mut results: Vec<CheckResult> = warnings.collect();
+    let failing = warnings.iter().filter(|it| it.kind.is_none_or(|kind| kind.fails_doctor));
+    let mut findings: Vec<_> = failing.map(|warning| Finding::of_warning(seed, warning)).collect();
     let Some((own, cluster)) = status.cluster.zip(cluster) else {
-        results.push(Err(format!(
-            "{seed} has not joined a cluster yet, so it cannot admit peers. For a new cluster, start every seed in \
-             its list. If the cluster is already running, add this seed with `coterie seed-add`. If data directories \
-             were lost, read docs/operate/recovery.md first"
-        )));
-        return results;
+        // After its delay, the seed's warning states the same, and names what the seed waits for.
+        if !warnings.iter().any(|it| it.kind == Some(&NOT_IN_CLUSTER)) {
+            let text = format!(
+                "{seed} has not joined a cluster yet, so it cannot admit peers. For a new cluster, start every seed in \
+                 its list. If the cluster is already running, add this seed with `coterie seed-add`. If data \
+                 directories were lost, read docs/operate/recovery.md first"
+            );
+            findings.push(Finding::from(Err(text)).about_unready(seed));
+        }
+        return findings;
     };
+    let mut differences = Vec::new();
     if own != cluster {
-        results.push(Err(format!(
-            "{seed} is in cluster {own}, but an earlier seed in the list is in cluster {cluster}. Seeds of different \
+        differences.push(format!(
+            "is in cluster {own}, but an earlier seed in the list is in cluster {cluster}. Seeds of different \
              clusters reject each other. Check the seed list and each seed's --data-dir"
-        )));
+        ));
     }
     let known: BTreeSet<&str> = status.seeds.iter().map(|(seed, _)| seed.as_str()).collect();
     let join = |seeds: &BTreeSet<&str>| seeds.iter().copied().collect::<Vec<_>>().join(", ");
     if let Some(list) = list.filter(|list| **list != known) {
-        results.push(Err(format!(
-            "{seed} reports the seeds {}, but the seed list has {}. A node that starts with this list may not find the \
+        differences.push(format!(
+            "reports the seeds {}, but the seed list has {}. A node that starts with this list may not find the \
              cluster. Correct the list, or change the seeds with `coterie seed-add` and `coterie seed-remove`",
             join(&known),
             join(list)
-        )));
+        ));
     }
-    if results.is_empty() {
+    if differences.is_empty() {
         let agrees = if list.is_some() { " and agrees with the seed list" } else { "" };
-        results.push(Ok(format!("{seed} answers{agrees}")));
+        findings.insert(0, Ok(format!("{seed} answers{agrees}")).into());
     }
-    results
+    findings.extend(differences.iter().map(|predicate| Finding::of_seed(seed, predicate)));
+    findings
 }
 
 /// Checks the skew between a seed's clock and this host's.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::tokens::{coterie, token_file};
 use crate::common::http::{get, http_address, json};
-use crate::common::{ClusterLogs, TestCluster, became_true, wait_until};
+use crate::common::{ClusterLogs, TestCluster, became_true, status, wait_until};
 
 fn list(cluster: &TestCluster, node: usize) -> Vec<Value> {
     json(http_address(cluster, node), "/v1/problems")["problems"].as_array().unwrap().clone()
@@ -100,6 +100,29 @@ fn warning_of_a_hook_omits_its_command() {
     coterie(&cluster, &["tag", &cluster.address(1).to_string(), "a=b"]);
     assert!(!wait_for(&cluster, 0, "member_warning", "--on-event is failing").to_string().contains("secret"));
     assert_eq!(wait_for(&cluster, 0, "single_seed", "")["severity"], "note");
+}
+
+#[test]
+fn doctor_prints_a_dead_seed_once() {
+    let mut cluster = form(3, 1, "", &[]);
+    wait_until_clear(&cluster, 0);
+    let dead = cluster.address(2).to_string();
+    cluster.kill(2);
+    for seed in [0, 1] {
+        let warning = format!("seed {dead} is not connected");
+        wait_until("the warning", || status(cluster.socket(seed)).contains(&warning));
+        wait_for(&cluster, seed, "seed_unavailable", &dead);
+    }
+    let (code, text) = coterie(&cluster, &["doctor"]);
+    let is_finding = |line: &&str| line.starts_with("FAIL  ") || line.starts_with("WARN  ");
+    // The check of the port depends on this host.
+    let is_about_it = |line: &&str| line.contains(&dead) && !line.contains("ephemeral range");
+    let findings: Vec<_> = text.lines().filter(is_finding).filter(is_about_it).collect();
+    assert!(findings.len() == 1 && findings[0].starts_with("FAIL") && code == Some(1), "{text}");
+    assert!(
+        text.contains(&format!("Also reported by {}, {}.", cluster.address(0), cluster.address(1))),
+        "{text}"
+    );
 }
 
 #[test]

@@ -83,7 +83,10 @@ impl Problem {
     /// Returns the problem for a health warning of `seed`.
     pub fn of_seed_warning(seed: &str, warning: &Received) -> Self {
         let summary = format!("seed {seed}: {}", warning.key);
-        let problem = Problem::new(&kinds::SEED_WARNING, &summary, &summary);
+        let mut problem = Problem::new(&kinds::SEED_WARNING, &summary, &summary);
+        if let Some(kind) = warning.kind {
+            problem.next_step = kind.plain_remedy();
+        }
         problem.with_detail(&format!("seed {seed}: {}", warning.text)).affecting(&[seed])
     }
 }
@@ -146,6 +149,19 @@ mod tests {
             detail("reloading --template for a.txt is failing: line 1"),
             "seed s1: --template is failing"
         );
+    }
+
+    #[test]
+    fn next_step_of_a_seed_warning_is_its_remedy() {
+        let next_step = |warning| Problem::of_seed_warning("s1", &Received::new(warning)).next_step;
+        assert_eq!(
+            next_step("connection limit reached: 9"),
+            "Raise the limit. See Limits (docs/reference/limits.md)."
+        );
+        assert!(next_step("not in a cluster yet: so").ends_with(
+            "add this seed (docs/operate/change-seeds.md). See also Recovery (docs/operate/recovery.md)."
+        ));
+        assert_eq!(next_step("a warning of a later release: so"), kinds::SEED_WARNING.next_step);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::group_state::GroupState;
 use super::kinds::{
-    CANDIDATE_FAILING, ELECTION_BLOCKED, MEMBER_UNREACHABLE, SERVICE_UNAVAILABLE, SHARDS_BLOCKED,
+    CANDIDATE_FAILING, ELECTION_BLOCKED, Kind, MEMBER_UNREACHABLE, SERVICE_UNAVAILABLE, SHARDS_BLOCKED,
 };
 use crate::health::wording::{UNCONFIRMED, describe_unreachable};
 use crate::state::shard_group::GroupSummary;
@@ -56,6 +56,8 @@ pub struct Line {
     pub is_unconfirmed: bool,
     /// The subject and its state.
     pub text: String,
+    /// The type and the name of the service, election or group that the line describes.
+    subject: Option<(&'static str, String)>,
     problem: Option<Problem>,
 }
 
@@ -67,8 +69,22 @@ impl Line {
             is_outage,
             is_warning,
             is_unconfirmed: false,
+            subject: None,
             problem: problem.map(|it| it.with_detail(&text)),
             text,
+        }
+    }
+
+    /// Marks the line as that of `name`, which problems of `kind` can affect.
+    fn about(self, kind: &Kind, name: &str) -> Self {
+        Line { subject: Some((kind.subject, name.to_owned())), ..self }
+    }
+
+    /// Returns whether `problem` describes the same thing as this line.
+    pub fn is_covered_by(&self, problem: &Problem) -> bool {
+        match &self.subject {
+            Some((subject, name)) => problem.subject == *subject && problem.key == *name,
+            None => self.problem.as_ref().is_some_and(|own| own.kind == problem.kind),
         }
     }
 }
@@ -174,7 +190,7 @@ impl Workload {
                     format!("service {service} has no available instance"),
                 )
             };
-            Line::new(text, (available == 0).then(problem))
+            Line::new(text, (available == 0).then(problem)).about(&SERVICE_UNAVAILABLE, service)
         })
     }
 
@@ -182,7 +198,7 @@ impl Workload {
         let line = |name: &str, state: String, outage: Option<&str>| {
             let problem =
                 outage.map(|it| Problem::new(&ELECTION_BLOCKED, name, format!("election {name} has {it}")));
-            Line::new(format!("election {name}: {state}"), problem)
+            Line::new(format!("election {name}: {state}"), problem).about(&ELECTION_BLOCKED, name)
         };
         let stopped = self.stopped_elections.iter();
         let stopped = stopped.map(move |name| {
@@ -213,7 +229,10 @@ impl Workload {
             let problem =
                 found.map(|(kind, what)| Problem::new(kind, name, format!("shard group {name} has {what}")));
             let text = format!("shard group {name}: {}", group.describe(self.is_confirmed));
-            Line { is_unconfirmed: !self.is_confirmed, ..Line::new(text, problem) }
+            Line {
+                is_unconfirmed: !self.is_confirmed,
+                ..Line::new(text, problem).about(&SHARDS_BLOCKED, name)
+            }
         })
     }
 }
@@ -227,7 +246,14 @@ fn limited(mut lines: Vec<Line>, kind: &str, command: &str) -> Vec<Line> {
         let state = if is_unconfirmed { UNCONFIRMED.to_owned() } else { format!("{outages} in an outage") };
         let text = format!("{} more {kind}, {state}; see `coterie {command}`", rest.len());
         let is_warning = rest.iter().any(|line| line.is_warning);
-        lines.push(Line { is_outage: outages > 0, is_warning, is_unconfirmed, text, problem: None });
+        lines.push(Line {
+            is_outage: outages > 0,
+            is_warning,
+            is_unconfirmed,
+            text,
+            subject: None,
+            problem: None,
+        });
     }
     lines
 }

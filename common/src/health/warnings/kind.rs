@@ -82,6 +82,21 @@ impl Kind {
         Warning { public_key: Some(self.key_with(public_name)), ..self.about(name) }
     }
 
+    /// Returns the remedy for a terminal. Each link becomes its text and the path of its page.
+    pub fn plain_remedy(&self) -> String {
+        let (mut plain, mut rest) = (String::new(), self.remedy);
+        while let Some((before, link)) = rest.split_once('[')
+            && let Some((text, link)) = link.split_once("](")
+            && let Some((target, after)) = link.split_once(')')
+        {
+            let page = target.split_once('#').map_or(target, |(page, _)| page);
+            let page = page.strip_prefix("../").map_or_else(|| format!("reference/{page}"), str::to_owned);
+            plain += &format!("{before}{text} (docs/{page})");
+            rest = after;
+        }
+        plain + rest
+    }
+
     /// Returns the parts of the key before and after the name, if it has one.
     pub(super) fn around_name(&self) -> Option<(&'static str, &'static str)> {
         let (before, rest) = self.key.split_once('*')?;
