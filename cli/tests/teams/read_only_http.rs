@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 
 use coterie_common::Role;
+use serde_json::Value;
 
 use crate::common::http::{http_address, http_request, json, send};
 use crate::common::{TestCluster, command, wait_until};
@@ -53,6 +54,20 @@ fn http_read_token_allows_only_reads() {
         let stream = BufReader::new(send(api, &proxied("GET /v1/events", "reader"), ""));
         assert_eq!(stream.lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
         check_documented_writes(api);
+        let refusal = |head: &str| {
+            let body: Value = serde_json::from_str(&http_request(api, head, "").2).unwrap();
+            format!("{} {}", body["code"], body["accepts"])
+        };
+        let named = if node == 0 { r#","named""# } else { "" };
+        assert_eq!(
+            refusal(&proxied("GET /v1/members", "reade")),
+            format!(r#""token_needed" ["write","read"{named}]"#)
+        );
+        assert_eq!(refusal(&proxied("POST /v1/broadcast", "reader")), r#""read_only_token" ["write"]"#);
+        assert_eq!(
+            refusal("POST /v1/broadcast HTTP/1.1\r\nOrigin: http://other"),
+            r#""cross_origin" ["write"]"#
+        );
         for request in [
             "PUT /v1/agent/service/register HTTP/1.1\r\nX-Consul-Token: reader",
             "PUT /v1/agent/maintenance?enable=true&token=reader HTTP/1.1",

@@ -90,8 +90,8 @@ async fn admit(State(state): State<ConsulState>, mut request: Request, next: Nex
     }
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let ends = request.extensions().get::<Endpoints>().copied();
-    let mut response = authorize(State(state.http.clone()), request, next).await.unwrap_or_else(|problem| {
-        let Problem(status, detail) = problem;
+    let mut response = authorize(State(state.http.clone()), request, next).await.unwrap_or_else(|refusal| {
+        let Problem(status, detail) = refusal.problem;
         ConsulError::new(status, detail.replace("`Authorization: Bearer TOKEN`", "`X-Consul-Token: TOKEN`"))
             .into_response()
     });

@@ -31,7 +31,7 @@ use coterie_common::{RejectReason, Role, Token};
 use subtle::ConstantTimeEq;
 
 use crate::http::named_reader::NamedReader;
-use crate::http::problem::Problem;
+use crate::http::problem::{Code, CodedProblem, Problem, TokenKind};
 use crate::http::reload::OptionFile;
 use crate::http::state::HttpState;
 
@@ -145,72 +145,91 @@ pub(super) fn has_token(request: &Parts, token: &str) -> bool {
     sent_tokens(request).any(is_secret)
 }
 
+/// Why a check refuses a request, as a code and as a text.
+type Refusal = (Code, &'static str);
+
 /// Checks a write. The error says what the client must supply.
-fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+fn check_write(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
     let token = tokens.write;
     if let Some(read) = tokens.read.filter(|read| has_token(request, read)) {
         match token {
             None => {
-                return Err("this token allows only reads; for writes, start this node with --http-token");
+                return Err((
+                    Code::ReadOnlyToken,
+                    "this token allows only reads; for writes, start this node with --http-token",
+                ));
             }
             // A proxy may add the read token to a request that has the other one.
             Some(token) if token.lines().any(|it| has_token(request, it) && !share_a_secret(it, read)) => {}
             // The files can get a common secret while the node runs.
             Some(token) if has_token(request, token) => {
-                return Err(
+                return Err((
+                    Code::ReadOnlyToken,
                     "this token allows only reads, because --http-read-token holds it too; change one of the files",
-                );
+                ));
             }
-            Some(_) => return Err("this token allows only reads; a write needs the token from --http-token"),
+            Some(_) => {
+                return Err((
+                    Code::ReadOnlyToken,
+                    "this token allows only reads; a write needs the token from --http-token",
+                ));
+            }
         }
     }
     // Behind a proxy, `Origin` and `Host` may differ for this server's own page. A page of another site cannot add a
     // header, because this server allows no CORS request. The token is no such proof, because a proxy may have added it.
     let is_own_page = token.is_some() && request.headers.contains_key("x-requested-with");
     if !is_own_page && is_cross_origin(&request.headers) {
-        return Err(
+        return Err((
+            Code::CrossOrigin,
             "cross-origin writes are not allowed; open this page by its IP address or as localhost, \
                     or send the token from --http-token and an X-Requested-With header",
-        );
+        ));
     }
     match token {
         Some(token) if has_token(request, token) => Ok(()),
-        Some(_) => {
-            Err("missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`")
-        }
-        None if security == Security::Secure => {
-            Err("in a secure cluster a write needs a token; start this node with --http-token")
-        }
+        Some(_) => Err((
+            Code::TokenNeeded,
+            "missing or wrong token; send the token from --http-token as `Authorization: Bearer TOKEN`",
+        )),
+        None if security == Security::Secure => Err((
+            Code::TokenNeeded,
+            "in a secure cluster a write needs a token; start this node with --http-token",
+        )),
         None if is_local(request) => Ok(()),
-        None => Err(
+        None => Err((
+            Code::TokenNeeded,
             "a write from another host, through a proxy or over HTTPS needs a token; start this node with --http-token",
-        ),
+        )),
     }
 }
 
 /// Checks a read of the members. The error says what the client must supply.
-fn check_members_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+fn check_members_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
     match tokens.write {
         _ if security == Security::Insecure || is_local(request) => Ok(()),
         Some(token) if has_token(request, token) => Ok(()),
         _ if tokens.read.is_some_and(|token| has_token(request, token)) => Ok(()),
-        _ if tokens.read.is_some() => Err(
+        _ if tokens.read.is_some() => Err((
+            Code::TokenNeeded,
             "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
              --http-read-token as `Authorization: Bearer TOKEN`",
-        ),
-        Some(_) => Err(
+        )),
+        Some(_) => Err((
+            Code::TokenNeeded,
             "in a secure cluster a read through a proxy or over HTTPS needs a token; send the token from \
                         --http-token as `Authorization: Bearer TOKEN`",
-        ),
-        None => Err(
+        )),
+        None => Err((
+            Code::TokenNeeded,
             "in a secure cluster a read through a proxy or over HTTPS needs a token; start this node with \
                      --http-token",
-        ),
+        )),
     }
 }
 
 /// Checks a read. The error says what the client must supply.
-fn check_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), &'static str> {
+fn check_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result<(), Refusal> {
     if request.uri.path().starts_with("/v1/") {
         check_members_read(request, tokens, security)
     } else {
@@ -219,10 +238,10 @@ fn check_read(request: &Parts, tokens: Tokens<'_>, security: Security) -> Result
 }
 
 /// One of the `check_*` functions.
-type Check = fn(&Parts, Tokens<'_>, Security) -> Result<(), &'static str>;
+type Check = fn(&Parts, Tokens<'_>, Security) -> Result<(), Refusal>;
 
 /// Runs `check` with the node's current tokens.
-fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), &'static str> {
+fn run_check(check: Check, request: &Parts, shared: &HttpState) -> Result<(), Refusal> {
     let security = if shared.options.auth.is_secure() { Security::Secure } else { Security::Insecure };
     let [write, read] = [&shared.options.token, &shared.options.read_token]
         .map(|token| token.as_ref().map(|token| token.borrow().clone()));
@@ -280,24 +299,31 @@ pub(crate) async fn authorize(
     State(shared): State<HttpState>,
     request: Request,
     next: Next,
-) -> Result<Response, Problem> {
+) -> Result<Response, CodedProblem> {
     let (request, body) = request.into_parts();
     let check = if request.method.is_safe() { check_read } else { check_write };
-    let Err(reason) = run_check(check, &request, &shared) else {
+    let Err((code, reason)) = run_check(check, &request, &shared) else {
         return Ok(next.run(Request::from_parts(request, body)).await);
     };
     let mut denial = denial_of(&request, reason);
+    let mut accepts = Vec::new();
+    if !is_monitor(&request) {
+        accepts.extend(shared.options.token.is_some().then_some(TokenKind::Write));
+    }
     if request.method.is_safe() && !is_monitor(&request) {
+        accepts.extend(shared.options.read_token.is_some().then_some(TokenKind::Read));
         if let Some(token) = signed_token(&request) {
             let reader = NamedReader { node: shared.node, token, denial };
-            return Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await;
+            return Ok(Box::pin(reader.serve(next.run(Request::from_parts(request, body)))).await?);
         }
         if shared.options.role == Role::Seed {
             denial.reason += "; this seed also accepts a named read-only token";
+            accepts.push(TokenKind::Named);
         }
     }
     shared.node.record_denial(denial.clone()).await;
-    Err(Problem(StatusCode::FORBIDDEN, denial.reason))
+    let problem = Problem(StatusCode::FORBIDDEN, denial.reason);
+    Err(CodedProblem { problem, code: Some(code), accepts: Some(accepts) })
 }
 
 /// Describes a refused request by the start of its path. The rest or the query may hold a candidate's ID or a token.

@@ -17,7 +17,7 @@ use crate::candidates::CandidateApi;
 use crate::http::access::Port;
 use crate::http::candidates::is_candidate_path;
 use crate::http::priority::respond_on;
-use crate::http::problem::Problem;
+use crate::http::problem::{Code, CodedProblem, Problem};
 use crate::http::proxies;
 use crate::http::registrations::is_report_path;
 use crate::http::server::{HEALTHY, make_routes};
@@ -128,6 +128,7 @@ impl Dispatcher {
         let wants_metrics = is_read && path == "/metrics" && self.foreign_api.is_none();
         let phase = self.phase.wait_for(|phase| !matches!(phase, Phase::Opening)).await;
         let phase = phase.map(|phase| phase.clone()).unwrap_or_default();
+        let code = matches!(phase, Phase::Waiting(_)).then_some(Code::Starting);
         let detail = match phase {
             Phase::Running(state) => {
                 let build = || match self.foreign_api() {
@@ -150,7 +151,7 @@ impl Dispatcher {
         let problem = Problem(StatusCode::SERVICE_UNAVAILABLE, detail);
         match self.foreign_api() {
             Some(api) => api.error(problem),
-            None => problem.into_response(),
+            None => CodedProblem { code, ..problem.into() }.into_response(),
         }
     }
 

@@ -28,6 +28,55 @@ struct ProblemJson {
     status: u16,
     /// A description of the error for people. Its wording may change between releases.
     detail: String,
+    /// The cause, for programs: `starting`, `token_needed`, `read_only_token` or `cross_origin`. Most errors have none, and
+    /// later releases may add codes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    code: Option<Code>,
+    /// The tokens that this node accepts for the request, if its access rules have refused it: `write`, `read` and `named`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    accepts: Option<Vec<TokenKind>>,
+}
+
+/// A cause of an error that the web page treats differently from the others.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Code {
+    /// The node is starting.
+    Starting,
+    /// The request needs a token that it lacks.
+    TokenNeeded,
+    /// The request is a write, and its token allows only reads.
+    ReadOnlyToken,
+    /// The request is a write from a page of another site.
+    CrossOrigin,
+}
+
+/// A kind of token for HTTP requests.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TokenKind {
+    /// That of `--http-token`.
+    Write,
+    /// That of `--http-read-token`.
+    Read,
+    /// A named read-only token.
+    Named,
+}
+
+/// An error response with the optional fields for programs.
+#[derive(Debug)]
+pub(crate) struct CodedProblem {
+    pub(crate) problem: Problem,
+    pub(crate) code: Option<Code>,
+    pub(crate) accepts: Option<Vec<TokenKind>>,
+}
+
+impl From<Problem> for CodedProblem {
+    fn from(problem: Problem) -> Self {
+        CodedProblem { problem, code: None, accepts: None }
+    }
 }
 
 impl Problem {
@@ -54,9 +103,16 @@ impl From<QueryRejection> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let Problem(status, detail) = self;
+        CodedProblem::from(self).into_response()
+    }
+}
+
+impl IntoResponse for CodedProblem {
+    fn into_response(self) -> Response {
+        let CodedProblem { problem: Problem(status, detail), code, accepts } = self;
         let title = status.canonical_reason().unwrap_or_default();
-        let body = ProblemJson { r#type: "about:blank", title, status: status.as_u16(), detail };
+        let body =
+            ProblemJson { r#type: "about:blank", title, status: status.as_u16(), detail, code, accepts };
         (status, [(CONTENT_TYPE, MEDIA_TYPE)], Json(body)).into_response()
     }
 }

@@ -37,27 +37,28 @@ export const hasToken = () => Boolean(token);
 /** Converts a path of the API to the path that the browser requests. */
 export const locate = (path) => ROOT + path.slice(1);
 
-/** Returns the dialog's text for the `detail` of a response with status 403. */
-const explain = (detail) => {
-  const isAccepted = !detail.includes('start this node with');
-  if (detail.startsWith('this token allows only reads')) {
-    return `This token allows only reads. ${isAccepted
+/** Returns the dialog's text for the body of a response with status 403. */
+const explain = ({ code, accepts, detail }) => {
+  // The seeds or a route have refused the request, and not the node's access rules.
+  if (!accepts) return token ? `The node rejected the token: ${detail}.` : 'Enter the token from the file that --http-token names.';
+  const [write, read, named] = ['write', 'read', 'named'].map((kind) => accepts.includes(kind));
+  if (code === 'read_only_token') {
+    return `This token allows only reads. ${write
       ? 'For this action, enter the token from the file that --http-token names.'
       : 'For this action, start the node with --http-token.'}`;
   }
-  const acceptsNamed = detail.includes('accepts a named read-only token');
-  if (!isAccepted && !acceptsNamed) return 'This node accepts no token. Start it with --http-token.';
-  if (token) return detail.includes('--http-') ? 'The node rejected the token.' : `The node rejected the token: ${detail}.`;
-  if (!isAccepted) return 'Enter your named read-only token.';
-  const option = detail.includes('--http-read-token') ? '--http-read-token' : '--http-token';
-  return `Enter the token from the file that ${option} names.${acceptsNamed ? ' Your named read-only token works too.' : ''}`;
+  if (accepts.length === 0) return 'This node accepts no token. Start it with --http-token.';
+  if (token) return 'The node rejected the token.';
+  if (!write && !read) return 'Enter your named read-only token.';
+  const option = read ? '--http-read-token' : '--http-token';
+  return `Enter the token from the file that ${option} names.${named ? ' Your named read-only token works too.' : ''}`;
 };
 
-const promptForToken = (detail) => {
+const promptForToken = (problem) => {
   const dialog = the('login');
   if (dialog.open) return;
   const input = dialog.querySelector('input');
-  dialog.querySelector('p').textContent = explain(detail);
+  dialog.querySelector('p').textContent = explain(problem);
   dialog.returnValue = '';
   dialog.onclose = () => {
     isPromptDismissed = dialog.returnValue !== 'use';
@@ -87,15 +88,16 @@ export const request = async (path, options = {}) => {
     return response;
   }
   const { status } = response;
-  const detail = (await response.json().catch(() => null))?.detail;
-  refusal = detail?.startsWith('this node is starting') ? detail : null;
+  const problem = await response.json().catch(() => null);
+  const { detail, code } = problem ?? {};
+  refusal = code === 'starting' ? detail : null;
   if (!detail) throw new Error(`a proxy answered with status ${status}`);
   if (status === 403) {
     if (!options.method) refusal = `this node requires a token${isPromptDismissed ? '; reload the page to enter it' : ''}`;
     // The user may have entered another token since this request was sent.
     const needsToken = sent === token && (options.method || !isPromptDismissed);
     // Only a node without a token takes this page's writes for cross-origin ones, so no token would help.
-    if (needsToken && !detail.startsWith('cross-origin')) promptForToken(detail);
+    if (needsToken && code !== 'cross_origin') promptForToken(problem);
   }
   throw Object.assign(new Error(detail), { status });
 };
