@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use coterie_cli::command::{Cli, Command};
 use coterie_cli::run_helper;
-use coterie_common::net::options::parse;
+use coterie_common::net::options::parse_with_advice;
 use coterie_common::net::process::exit;
 use coterie_common::net::{Failure, notify};
 use coterie_local_cluster::process::die_with_parent;
@@ -18,25 +18,19 @@ fn main() -> ExitCode {
     if let Err(problem) = die_with_parent() {
         return exit("coterie", Err(Failure::running(problem)));
     }
-    match parse::<Cli>() {
+    match parse_with_advice::<Cli>(separator_advice()) {
         Ok(cli) => {
             let is_node = matches!(cli.command, Command::Seed(_) | Command::Peer(_) | Command::Lead(_));
             let _notifications = is_node.then(notify::enable);
             cli.command.execute()
         }
-        Err(failure) => exit("coterie", Err(with_separator_hint(failure))),
+        Err(failure) => exit("coterie", Err(failure)),
     }
 }
 
-/// Extends the usage error of a `coterie lead` whose command has no `--` before it.
-fn with_separator_hint(failure: Failure) -> Failure {
+/// Returns the advice for a `coterie lead` whose command has no `--` before it.
+fn separator_advice() -> Option<&'static str> {
     let is_lead = std::env::args_os().nth(1).is_some_and(|word| word == "lead");
     let has_separator = std::env::args_os().any(|word| word == "--");
-    let text = failure.to_string();
-    match text.strip_suffix("; see --help") {
-        Some(problem) if is_lead && !has_separator && problem.starts_with("unexpected argument") => {
-            Failure::usage(format!("{problem}; put `--` before the command; see --help"))
-        }
-        _ => failure,
-    }
+    (is_lead && !has_separator).then_some("put `--` before the command")
 }

@@ -22,11 +22,30 @@ pub(super) struct Timeline {
     killed_at_micros: u64,
     dead: String,
     leader: Option<String>,
-    /// For each step: the microseconds since the fault, the node's address and the description.
-    rows: Vec<(u64, String, String)>,
+    rows: Vec<Row>,
     not_confirmed: BTreeSet<String>,
     /// The names of the events about this death that were seen so far.
     kinds: BTreeSet<String>,
+}
+
+/// One step: the microseconds since the fault, the node's address, the description and the kind.
+type Row = (u64, String, String, Step);
+
+/// The kind of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Fault,
+    LinkBroken,
+    Suspicion,
+    JurorVote,
+    Report,
+    Ballot,
+    DeadVote,
+    OtherVote,
+    /// The leader's confirmation.
+    Commit,
+    Confirmation,
+    ViewUpdate,
 }
 
 const DAY_MICROS: u64 = 86_400_000_000;
@@ -53,7 +72,7 @@ impl Timeline {
             Fault::Kill => "kill -9",
             Fault::Stop => "SIGSTOP",
         };
-        let rows = vec![(0, dead.to_string(), format!("{done} (pid {pid})"))];
+        let rows = vec![(0, dead.to_string(), format!("{done} (pid {pid})"), Step::Fault)];
         Timeline {
             fault,
             killed_at_micros: killed.as_micros() % DAY_MICROS,
@@ -77,7 +96,8 @@ impl Timeline {
 
     fn record_step(&mut self, event: &LogEvent) {
         let is_purge = event.event == "VIEW" && event.number("died").is_some_and(|died| died > 0);
-        let Some(step) = self.describe(event).filter(|_| is_purge || self.is_about_victim(event)) else {
+        let Some((step, text)) = self.describe(event).filter(|_| is_purge || self.is_about_victim(event))
+        else {
             return;
         };
         let Some(micros) = event.micros_of_day() else { return };
@@ -86,42 +106,51 @@ impl Timeline {
             // The event happened before the kill.
             return;
         }
-        self.rows.push((after, event.node.clone(), step));
+        self.rows.push((after, event.node.clone(), text, step));
         if event.event == "DEAD_CONFIRMED" {
             self.not_confirmed.remove(&event.node);
         }
     }
 
-    fn describe(&mut self, event: &LogEvent) -> Option<String> {
+    fn describe(&mut self, event: &LogEvent) -> Option<(Step, String)> {
         if event.event == "DEAD_PROPOSAL" && event.get("proposer") == event.node {
             // The leader may have changed since the kill.
             self.leader = Some(event.node.clone());
         }
         let from_leader = self.leader.as_deref() == Some(event.node.as_str());
         Some(match event.event.as_str() {
-            "LINK_DOWN" if event.get("cause") == "connection_lost" => "link broken".to_owned(),
-            "SUSPICION" => format!("suspicion: {}", event.get("cause")),
+            "LINK_DOWN" if event.get("cause") == "connection_lost" => {
+                (Step::LinkBroken, "link broken".to_owned())
+            }
+            "SUSPICION" => (Step::Suspicion, format!("suspicion: {}", event.get("cause"))),
             "SUSPECT_RESPONSE" => {
                 let answer = if event.get("alive") == "true" { "alive" } else { "dead" };
                 let votes = event.get("dead_votes");
                 let jury = event.get("jury");
-                format!("juror {} votes {answer} (dead votes: {votes} of {jury})", event.get("from"))
+                (
+                    Step::JurorVote,
+                    format!("juror {} votes {answer} (dead votes: {votes} of {jury})", event.get("from")),
+                )
             }
             "DEAD_REPORT" if event.get("reporter") == event.node => {
-                format!("reports the death with {} votes", event.get("votes"))
+                (Step::Report, format!("reports the death with {} votes", event.get("votes")))
             }
-            "DEAD_PROPOSAL" if from_leader => format!("opens ballot {}", event.get("ballot")),
+            "DEAD_PROPOSAL" if from_leader => (Step::Ballot, format!("opens ballot {}", event.get("ballot"))),
             "DEAD_VOTE" if from_leader => {
-                let vote = if event.get("vote") == "yes" { "dead" } else { "not dead" };
+                let (step, vote) = if event.get("vote") == "yes" {
+                    (Step::DeadVote, "dead")
+                } else {
+                    (Step::OtherVote, "not dead")
+                };
                 // A vote without a probe has a `reason` instead.
                 let found = [event.get("probe"), event.get("reason")].join("");
-                format!("vote of seed {}: {vote} ({found})", event.get("voter"))
+                (step, format!("vote of seed {}: {vote} ({found})", event.get("voter")))
             }
             "DEAD_CONFIRMED" if from_leader => {
-                format!("committed and confirmed, epoch {}", event.get("epoch"))
+                (Step::Commit, format!("committed and confirmed, epoch {}", event.get("epoch")))
             }
-            "DEAD_CONFIRMED" => format!("confirmed, epoch {}", event.get("epoch")),
-            "VIEW" => format!("view updated: {} members remain", event.get("members")),
+            "DEAD_CONFIRMED" => (Step::Confirmation, format!("confirmed, epoch {}", event.get("epoch"))),
+            "VIEW" => (Step::ViewUpdate, format!("view updated: {} members remain", event.get("members"))),
             _ => return None,
         })
     }
@@ -138,35 +167,36 @@ impl Timeline {
 
     /// Whether every survivor has confirmed the death and removed the member from its view.
     pub(super) fn is_complete(&self) -> bool {
-        let view_updates = || self.rows.iter().filter(|(.., step)| step.starts_with("view updated"));
+        let view_updates = || self.rows.iter().filter(|(.., step)| *step == Step::ViewUpdate);
         let updated = view_updates().count();
         let with_both =
-            self.confirmations().filter(|(_, node, _)| view_updates().any(|(_, other, _)| other == node));
+            self.confirmations().filter(|(_, node, ..)| view_updates().any(|(_, other, ..)| other == node));
         self.not_confirmed.is_empty()
             && self.confirmations().count() > 0
             && (updated == 0 || with_both.count() == updated)
     }
 
     /// Returns the rows in which a node confirms the death.
-    fn confirmations(&self) -> impl Iterator<Item = &(u64, String, String)> {
-        self.rows.iter().filter(|(.., step)| step.contains("confirmed"))
+    fn confirmations(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|(.., step)| matches!(step, Step::Commit | Step::Confirmation))
     }
 
     /// Formats the timeline as a table that ends with a summary line.
     pub(super) fn lines(&mut self, detail: Detail) -> Vec<String> {
         self.rows.sort();
-        let mut kinds = BTreeSet::from(["juror", "view"].map(str::to_owned));
-        let mut is_wanted = |step: &str| {
-            let word = step.split([' ', ',']).next().unwrap_or_default();
-            let kind = if step.contains(": dead (") { step } else { word };
-            detail == Detail::Full || kinds.insert(kind.to_owned())
+        let (mut kinds, mut dead_votes) =
+            (BTreeSet::from([Step::JurorVote, Step::ViewUpdate]), BTreeSet::new());
+        let mut is_wanted = |text: &str, step: Step| {
+            let is_first =
+                if step == Step::DeadVote { dead_votes.insert(text.to_owned()) } else { kinds.insert(step) };
+            detail == Detail::Full || is_first
         };
         let mut lines = vec![
             format!("timeline of the death of {}:", self.dead),
             "      ms  node                   event".to_owned(),
         ];
-        for (after, node, step) in self.rows.iter().filter(|(.., step)| is_wanted(step)) {
-            lines.push(format!("{:>8.3}  {node:<21}  {step}", *after as f64 / 1000.0));
+        for (after, node, text, _) in self.rows.iter().filter(|(.., text, step)| is_wanted(text, *step)) {
+            lines.push(format!("{:>8.3}  {node:<21}  {text}", *after as f64 / 1000.0));
         }
         let confirmed = self.confirmations().map(|(after, ..)| *after).max();
         lines.push(match (confirmed, self.not_confirmed.is_empty()) {

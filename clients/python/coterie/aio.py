@@ -573,7 +573,7 @@ class Member(Features):
         if kind == "REGISTER_RESPONSE":
             if message["status"] != "ok":
                 self._note_problem(session.seed, f"rejected the registration: {message['reason']}")
-                if message["reason"].startswith("ended"):
+                if message["reason"].partition(":")[0] == "ended":
                     self._on_removed()
                 if not message.get("retry"):
                     self._token.on_rejected(session.token, message["reason"])

@@ -25,15 +25,21 @@ pub fn listed(items: &[impl ToString], max: usize) -> String {
 
 /// Returns a line about the unreachable `members`, or `None` if there are none.
 pub fn describe_unreachable(members: &[impl ToString]) -> Option<String> {
+    let delay = match members.len() {
+        0 => return None,
+        1 => "its removal waits for its lease or pause tolerance",
+        _ => "their removal waits for their leases or pause tolerances",
+    };
+    Some(format!("{}; {delay}", name_unreachable(members)))
+}
+
+/// States that `members` are unreachable.
+pub(super) fn name_unreachable(members: &[impl ToString]) -> String {
     let named = listed(members, NAMED_MEMBERS_MAX);
-    match members.len() {
-        0 => None,
-        1 => {
-            Some(format!("member {named} is unreachable; its removal waits for its lease or pause tolerance"))
-        }
-        _ => Some(format!(
-            "members {named} are unreachable; their removal waits for their leases or pause tolerances"
-        )),
+    if members.len() == 1 {
+        format!("member {named} is unreachable")
+    } else {
+        format!("members {named} are unreachable")
     }
 }
 

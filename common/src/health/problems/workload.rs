@@ -6,7 +6,7 @@ use super::group_state::GroupState;
 use super::kinds::{
     CANDIDATE_FAILING, ELECTION_BLOCKED, Kind, MEMBER_UNREACHABLE, SERVICE_UNAVAILABLE, SHARDS_BLOCKED,
 };
-use crate::health::wording::{UNCONFIRMED, describe_unreachable};
+use crate::health::wording::{UNCONFIRMED, describe_unreachable, name_unreachable};
 use crate::state::shard_group::GroupSummary;
 use crate::wire::message::{Failures, Outages};
 use crate::wire::message::{Problem, Severity};
@@ -172,7 +172,7 @@ impl Workload {
 
     fn unreachable_line(&self) -> Option<Line> {
         let text = describe_unreachable(&self.unreachable)?;
-        let summary = text.split(';').next().unwrap_or_default();
+        let summary = name_unreachable(&self.unreachable);
         let problem = Problem::new(&MEMBER_UNREACHABLE, "", summary).affecting(&self.unreachable);
         Some(Line::new(text, Some(problem)))
     }

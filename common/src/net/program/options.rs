@@ -118,6 +118,11 @@ pub fn env_name(standard: &'static str, released: &'static str) -> &'static str 
 
 /// Parses this process's command line and variables. An error is one line. `--help` and `--version` print and exit with code 0.
 pub fn parse<C: Parser>() -> Result<C, Failure> {
+    parse_with_advice(None)
+}
+
+/// Like [`parse`], but adds `advice` to the error about an unknown argument.
+pub fn parse_with_advice<C: Parser>(advice: Option<&str>) -> Result<C, Failure> {
     super::subscriber::select_format::<C>();
     arguments::parse_from(std::env::args_os(), &|name| std::env::var_os(name)).map_err(|error| {
         match error.kind() {
@@ -132,13 +137,16 @@ pub fn parse<C: Parser>() -> Result<C, Failure> {
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 Failure::usage("missing command; see --help")
             }
-            _ => Failure::usage(one_line(&error.render().to_string())),
+            kind => {
+                let advice = advice.filter(|_| kind == ErrorKind::UnknownArgument);
+                Failure::usage(one_line(&error.render().to_string(), advice))
+            }
         }
     })
 }
 
 /// Condenses a clap error to one line: the problem, any suggestion, and a pointer to `--help`.
-fn one_line(text: &str) -> String {
+fn one_line(text: &str, advice: Option<&str>) -> String {
     let text = text.strip_prefix("error: ").unwrap_or(text);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let is_footer = |line: &str| line.starts_with("Usage:") || line.starts_with("For more information");
@@ -149,6 +157,7 @@ fn one_line(text: &str) -> String {
     // clap also offers to pass an unknown flag as a positional value, which is rarely what the user meant.
     let tips = tips.into_iter().filter(|tip| !tip.starts_with("tip: to pass "));
     parts.extend(tips.map(|tip| tip.trim_start_matches("tip: ")));
+    parts.extend(advice);
     parts.push("see --help");
     parts.join("; ")
 }
@@ -444,7 +453,7 @@ mod tests {
     fn usage_error_keeps_suggestion_on_one_line() {
         let error = |flag: &str| {
             let error = Node::try_parse_from(["node", flag]).unwrap_err();
-            one_line(&error.render().to_string())
+            one_line(&error.render().to_string(), None)
         };
         assert_eq!(
             error("--lisen"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coterie_common::Instant;
 use coterie_common::base::knob::max_scaled;
+use coterie_common::health::warnings::{CANNOT_COMMIT, NO_SEED_WITH_QUORUM};
 use coterie_peer::core::Peer;
 use coterie_seed::core::Seed;
 
@@ -22,8 +23,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_millis(2_500);
 
 /// The warnings that report that a node is not ready. Other warnings do not count.
-const NOT_READY_WARNINGS: [&str; 2] =
-    ["no seed with a quorum is reachable", "this seed cannot commit changes"];
+const NOT_READY_WARNINGS: [&str; 2] = [CANNOT_COMMIT.key, NO_SEED_WITH_QUORUM.key];
 
 #[derive(Default)]
 pub(super) struct NotSilent {
