@@ -3,226 +3,442 @@
 //! A node that cannot do its work can look healthy from outside. It therefore logs each problem once when the problem
 //! has persisted, and once when it has cleared. In between, the node's status lists it.
 //!
-//! Each kind of warning is a constant of this module. One protocol decision depends on a warning: peers and observers
-//! learn of a seed's rejoin period from [`MEMBERS_REJOINING`] in its status.
+//! This file declares every kind of warning. To add one, declare it here and pass the constant to `set_warning`. Then
+//! regenerate `docs/reference/health.md`, to which the links in the declarations are relative. A released key never changes.
+//!
+//! One protocol decision depends on a warning: peers and observers learn of a seed's rejoin period from
+//! [`MEMBERS_REJOINING`] in its status.
 
 mod kind;
-mod kinds;
 mod received;
-
-use std::time::Duration;
+mod table;
 
 pub use kind::{Detail, Kind, Nodes, Warning};
-pub use kinds::*;
 pub use received::Received;
+pub use table::{WARN_AFTER, Warnings};
 
-use crate::base::knob::Knob;
-use crate::base::limits::WARNINGS_MAX;
-use crate::{Instant, Role};
+use crate::state::pinned;
 
-/// How long a problem must last before it is logged. An estimate that ignores startups, elections and restarts.
-pub const WARN_AFTER: Knob<Duration> = Knob::new("WARN_AFTER", Duration::from_secs(5));
+/// Declares a constant for each kind, and lists them in `ALL`. The fields after `remedy` are optional.
+macro_rules! kinds {
+    ($($name:ident {
+        key: $key:expr, nodes: $nodes:expr, detail: $detail:expr, meaning: $meaning:literal, remedy: $remedy:literal,
+        $($field:ident: $value:expr,)*
+    })*) => {
+        $(
+            #[doc = $meaning]
+            pub const $name: Kind = Kind { $($field: $value,)* ..Kind::new($key, $nodes, $detail, $meaning, $remedy) };
+        )*
 
-/// A node's health warnings.
-#[derive(Clone, Debug, Default)]
-pub struct Warnings {
-    /// Sorted by key. Each step of a core clears several absent warnings, and a scan finds that faster than a map.
-    all: Vec<Raised>,
+        /// Every kind, in the order of the manual.
+        pub const ALL: &[&Kind] = &[$(&$name),*];
+    };
 }
 
-/// A warning whose problem exists, or has just cleared.
-#[derive(Clone, Debug)]
-struct Raised {
-    warning: Warning,
-    detail: String,
-    since: Instant,
-    /// When the warning was last logged, and with which detail.
-    logged: Option<(Instant, String)>,
-    /// When the problem cleared, if it has.
-    cleared_at: Option<Instant>,
+kinds! {
+    NOT_IN_CLUSTER {
+        key: "not in a cluster yet",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The seed waits for other listed seeds, or for `seed-add`.",
+        remedy: "Start the seeds that the detail names, or [add this \
+                 seed](../operate/change-seeds.md#add-a-seed). See also \
+                 [Recovery](../operate/recovery.md#a-new-cluster-does-not-bootstrap).",
+    }
+
+    CANNOT_COMMIT {
+        key: "this seed cannot commit changes",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "There is no quorum or no leader, the other seeds answer too late, or this seed is behind.",
+        remedy: "Start or reconnect the seeds that the detail names. On a slow network, [raise the failure \
+                 timeout](../operate/tuning.md). If directories are lost, see \
+                 [Recovery](../operate/recovery.md).",
+    }
+
+    SEED_NOT_CONNECTED {
+        key: pinned::NOT_CONNECTED_WARNING,
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The other seed refuses connections, does not answer, does not resolve, or belongs to \
+                  another cluster.",
+        remedy: "Check its process, the firewall, DNS and the seed lists.",
+    }
+
+    SEED_LINK_SLOW {
+        key: "the link to another seed is slow",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "For 5 s, the round trip to the named seed has exceeded five Raft heartbeats, 500 ms by \
+                  default. The time that queued data needs at the [supported \
+                  bandwidth](../operate/tuning.md#supported-delay-and-bandwidth) does not count.",
+        remedy: "Check that link and the load of both hosts, move the seed, or raise `--failure-timeout` on \
+                 all nodes.",
+    }
+
+    RAFT_CONNECTION_DOWN {
+        key: "a seed is connected, but its Raft connection is down",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "Raft uses a separate connection to the same port, and that connection fails.",
+        remedy: "Check the connection limits of both seeds and of any proxy between them.",
+    }
+
+    VOTER_CHANGE_BLOCKED {
+        key: "a change of voters is blocked",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "Too few of the new voters are available to complete a seed change.",
+        remedy: "Start the seeds that the detail names. Keep a removed seed running until the warning ends.",
+    }
+
+    MEMBERS_REJOINING {
+        key: pinned::REJOIN_WARNING,
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The seed is in its [rejoin period](../concepts/outages.md#the-rejoin-period), and lists \
+                  no members.",
+        remedy: "Wait. It ends by itself if the seeds have a quorum.",
+        is_urgent: true,
+    }
+
+    NOT_SECURE_YET {
+        key: "the cluster is not secure yet",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The leader's list has keys, but none for one of the cluster's seeds.",
+        remedy: "Add that seed to the list, run `coterie keygen`, distribute the files, and restart the \
+                 seeds.",
+    }
+
+    SCOPES_NOT_ISOLATED {
+        key: "scopes give no isolation",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The seed runs with `--admit open`, and a member has a [scoped \
+                  token](../operate/teams.md).",
+        remedy: "Give every client a token, then restart the seeds one at a time without that option.",
+    }
+
+    NEARLY_FULL {
+        key: "the cluster is nearly full",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The members, tags or instances take at least 90% of a \
+                  [limit](limits.md#size-of-the-view-and-the-catalog).",
+        remedy: "For `tag_pool_bytes`, shorten the largest tags, or raise the cluster version to 5. For \
+                 `view_bytes`, `instances` and `instance_bytes`, [enable large \
+                 views](../operate/upgrade.md#enable-large-views).",
+    }
+
+    MEMBER_LINK_SLOW {
+        key: "the link to a member is slow",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "For several seconds, connections to the named member have taken over 500 ms to open. A \
+                  longer `--failure-timeout` scales that limit. The warning names one member, even if \
+                  several are slow.",
+        remedy: "Check that link for congestion, or raise `--failure-timeout` on all nodes.",
+    }
+
+    CANNOT_PROBE {
+        key: "this seed cannot probe or vote",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "For 10 s every probe has failed for lack of file descriptors, ports or a route, or \
+                  because the seed stalled.",
+        remedy: "Raise the open-file limit, and check the ephemeral ports, the routes and the CPU quota.",
+    }
+
+    MEMBER_LINK_TOO_SLOW {
+        key: "the link to a member is too slow",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "Within the last minute, a transfer fell 5 s behind the minimum rate of 1 KiB/s. The \
+                  detail names up to 8 members.",
+        remedy: "Check the bandwidth and the packet loss between this seed and those addresses.",
+    }
+
+    DISK_SLOW {
+        key: "the disk is slow",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "A write took at least 500 ms within the last 10 s.",
+        remedy: "Move the data directory to a faster or less busy disk.",
+    }
+
+    DISK_STALLED {
+        key: "disk",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "A write has been stalled for 1 s. A leader transfers leadership.",
+        remedy: "Check the disk.",
+        is_urgent: true,
+    }
+
+    CONNECTION_LIMIT {
+        key: "connection limit reached",
+        nodes: Nodes::Seeds,
+        detail: Detail::Public,
+        meaning: "The seed has as many connections as its open-file limit allows.",
+        remedy: "Raise the limit. See [Limits](limits.md).",
+    }
+
+    ADDRESS_LOST {
+        key: "this host no longer has the peer's address",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer uses `auto` or a name, and has found no [new \
+                  address](addresses.md#when-a-hosts-address-changes).",
+        remedy: "Repair the host's network, or update its name in DNS.",
+    }
+
+    NO_SEED_WITH_QUORUM {
+        key: "no seed with a quorum is reachable",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer reaches no seed, or only seeds that are not ready. Its view may be stale.",
+        remedy: "Check the network and the seeds' own warnings.",
+    }
+
+    NO_LEASE {
+        key: "this peer has no lease and may have been removed",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "Fewer than a majority of the seeds currently grant it a lease.",
+        remedy: "Check its connections to the seeds. If this recurs, use a longer `--lease`.",
+    }
+
+    CANNOT_LEAD {
+        key: "this peer cannot lead an election",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer is a candidate, and lacks the lease that it needs.",
+        remedy: "Check that it reaches all seeds, and that all run with `--lease`.",
+    }
+
+    CANNOT_OWN_SHARDS {
+        key: "this peer cannot own shards",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer is a candidate, and lacks the lease that it needs.",
+        remedy: "Check that it reaches all seeds, and that all run with `--lease`.",
+    }
+
+    RELEASE_HANGS {
+        key: "a release of a shard hangs",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The application has kept a shard for over 30 s after the request to release it.",
+        remedy: "Make it [release the shard](../integrate/shard-groups.md#own-shards), or restart it.",
+    }
+
+    SHARD_FAILING {
+        key: "the work on a shard keeps failing",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The application keeps releasing the named shard without a request, so the peer pauses it.",
+        remedy: "Check the application's errors. After a repair, wait up to a minute, or restart it.",
+    }
+
+    LEADER_FAILING {
+        key: "a leader keeps failing",
+        nodes: Nodes::Peers,
+        detail: Detail::Public,
+        meaning: "The peer [delays new campaigns](ownership.md#a-leader-that-keeps-failing) in the named \
+                  election.",
+        remedy: "Check the errors of the program that leads. An HTTP client that ends on purpose must send \
+                 `DELETE`.",
+    }
+
+    WORKER_FAILING {
+        key: "a worker of a shard group keeps failing",
+        nodes: Nodes::Peers,
+        detail: Detail::Public,
+        meaning: "The peer [delays new candidacies](ownership.md#a-worker-that-keeps-failing) in the named \
+                  group.",
+        remedy: "Check the errors of the worker. An HTTP client that ends on purpose must send `DELETE`.",
+    }
+
+    CANDIDACY_REFUSED {
+        key: "the seeds refuse a candidacy",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The group now has another number of shards, or a limit is reached. The peer retries at \
+                  least every 5 s.",
+        remedy: "Stop the workers that use the wrong number, or follow the detail.",
+    }
+
+    TOLERANCE_WITHOUT_EFFECT {
+        key: "this peer's pause tolerance has no effect",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The cluster version is below 7.",
+        remedy: "Run `coterie upgrade`. The peer then states its tolerance without a restart.",
+    }
+
+    VIEW_INCOMPLETE {
+        key: "this peer's view is incomplete",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer is in its [rejoin period](../concepts/outages.md#the-rejoin-period), and serves \
+                  its former view or none.",
+        remedy: "Wait. If it lasts, check that the peer has rejoined and that the seeds have a quorum.",
+    }
+
+    SERVICES_NOT_ADVERTISED {
+        key: "this peer's services are not advertised",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The cluster version is below 4, or the cluster has the [maximum number of \
+                  instances](limits.md). The catalog keeps the peer's last committed services.",
+        remedy: "Run [`coterie upgrade`](../operate/upgrade.md), or remove services.",
+    }
+
+    SERVICE_REFUSED {
+        key: "a service of this peer is not advertised",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The seeds have rejected it, for example because of the token's [scope or \
+                  quota](../operate/teams.md#rejected-requests). The peer's others are not affected.",
+        remedy: "Remove it, or follow the detail. A token with a wider scope needs a restart.",
+    }
+
+    INSTANCE_REFUSED {
+        key: "an instance of this peer is not registered",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The seeds have rejected it, for example because of the token's [scope or \
+                  quota](../operate/teams.md#rejected-requests). The peer's others are not affected.",
+        remedy: "Remove it, or follow the detail. A token with a wider scope needs a restart.",
+    }
+
+    UNHEALTHY_REGISTRATIONS {
+        key: "unhealthy registrations fill this peer",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The registrations use three quarters of a [limit](limits.md#registrations), and a quarter \
+                  of them is unhealthy. A program may register under a new ID at each start.",
+        remedy: "Deregister the stale instances, and give their checks `deregister_after`.",
+    }
+
+    REGISTRATIONS_EDIT_MOVED {
+        key: "an edit of the registrations file was moved to *file*",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The file was edited while the peer ran. The named copy has the edit.",
+        remedy: "Register the changes over HTTP, and delete the copy.",
+    }
+
+    SERVICES_DIR_NOT_APPLIED {
+        key: "an edit of --services-dir is not applied",
+        nodes: Nodes::Peers,
+        detail: Detail::Replaced("so a restart may fail"),
+        meaning: "A [definition](../integrate/service-files.md#edit-a-file) is invalid, or conflicts with \
+                  another instance. The previous definitions stay in use, but a restart would fail.",
+        remedy: "Correct the named file.",
+    }
+
+    SAVED_REGISTRATION_CONFLICTS {
+        key: "a saved registration conflicts with --services-dir",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer has not restored the named registration from `--registrations-file`, because it \
+                  conflicts with a [definition](../integrate/service-files.md).",
+        remedy: "Change or remove that definition. The peer then restores the registration.",
+    }
+
+    REGISTRATIONS_NOT_SAVED {
+        key: "the registrations are not saved",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The peer cannot write `--registrations-file`, or the file was damaged. A restart would \
+                  lose the latest changes.",
+        remedy: "Free disk space, or repair or remove the file. The peer retries every second.",
+    }
+
+    NO_LINKS {
+        key: "no link to any other peer",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The view has other members, but this peer is linked to none.",
+        remedy: "Allow TCP connections between the peers' ports.",
+    }
+
+    TOKEN_FILE_UNUSABLE {
+        key: "the token file is unusable, so this peer keeps its last token",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "Two reads in a row have found no usable join token in the token file.",
+        remedy: "Write a valid [join token](credentials.md) to the file. The peer needs no restart.",
+        is_urgent: true,
+    }
+
+    NEW_TOKEN_REJECTED {
+        key: "the seeds reject the new token *ID* in the token file",
+        nodes: Nodes::Peers,
+        detail: Detail::Private,
+        meaning: "The seeds refuse the token that has replaced the one with which the peer joined. The peer \
+                  stays a member, and presents the token again.",
+        remedy: "Follow the detail, or write another [join token](credentials.md) to the file.",
+        is_urgent: true,
+    }
+
+    TOKEN_NOT_ACCEPTED {
+        key: "the seeds have not accepted the token in the token file",
+        nodes: Nodes::PythonMembers,
+        detail: Detail::Private,
+        meaning: "The token file is unusable, or the seeds reject its token or do not answer.",
+        remedy: "Follow the member's log, or write another [join token](credentials.md) to the file.",
+    }
+
+    CANNOT_ACCEPT {
+        key: "cannot accept connections",
+        nodes: Nodes::All,
+        detail: Detail::PublicOnSeeds,
+        meaning: "Accepting a connection fails, usually for lack of file descriptors.",
+        remedy: "Raise the open-file limit.",
+    }
+
+    OUTPUT_BLOCKED {
+        key: "cannot write to *output*",
+        nodes: Nodes::All,
+        detail: Detail::PublicOnSeeds,
+        meaning: "A log file, stdout or stderr is full or blocked. The node keeps running and may drop \
+                  lines.",
+        remedy: "Free disk space, or fix the program that reads the pipe.",
+    }
+
+    CERTIFICATE_EXPIRING {
+        key: pinned::CERTIFICATE_WARNING,
+        nodes: Nodes::All,
+        detail: Detail::PublicOnSeeds,
+        meaning: "A certificate in `--http-cert` has expired, or has less than 7 days and less than a tenth \
+                  of its lifetime left.",
+        remedy: "Replace the files. The node needs no restart.",
+        // Scripts that were written before this warning must not fail for it.
+        fails_doctor: false,
+    }
+
+    HOOK_FAILING {
+        key: "*hook* is failing",
+        nodes: Nodes::All,
+        detail: Detail::Private,
+        meaning: "A [hook](../integrate/hooks.md) cannot write its file, or its command fails. Only the \
+                  node's own log has the command or the file. Other readers see the option, such as \
+                  `--on-event`.",
+        remedy: "Fix the error that the node has logged on stderr. The node retries automatically.",
+    }
 }
-
-impl Warnings {
-    /// Raises or updates `warning`, or clears it if `detail` is `None`. The latest detail applies.
-    #[inline]
-    pub fn set(&mut self, now: Instant, warning: impl Into<Warning>, detail: Option<String>) {
-        // A healthy node clears each of its warnings in every step.
-        if detail.is_some() || !self.all.is_empty() {
-            self.update(now, warning.into(), detail);
-        }
-    }
-
-    fn update(&mut self, now: Instant, warning: Warning, detail: Option<String>) {
-        let has_capacity = self.all.len() < WARNINGS_MAX;
-        match (self.all.iter_mut().find(|it| it.warning.key == warning.key), detail) {
-            (Some(raised), Some(detail)) => {
-                raised.detail = detail;
-                raised.cleared_at = None;
-            }
-            (Some(raised), None) => drop(raised.cleared_at.get_or_insert(now)),
-            (None, Some(detail)) if has_capacity => {
-                debug_assert!(
-                    warning.kind.around_name().is_none() || warning.key != warning.kind.key,
-                    "`{}` needs a name",
-                    warning.key
-                );
-                let index = self.all.partition_point(|it| it.warning.key < warning.key);
-                self.all
-                    .insert(index, Raised { warning, detail, since: now, logged: None, cleared_at: None });
-            }
-            (None, _) => {}
-        }
-    }
-
-    /// Returns the messages to log now, for warnings that have persisted or have cleared.
-    ///
-    /// A warning is logged again only if its detail has changed, and not within 10 s. A problem that returns within 3 s
-    /// counts as uninterrupted.
-    #[must_use]
-    pub fn poll_messages(&mut self, now: Instant) -> Vec<String> {
-        let mut messages = Vec::new();
-        for raised in self.all.iter_mut().filter(|it| now >= it.due()) {
-            match raised.cleared_at {
-                None => {
-                    raised.logged = Some((now, raised.detail.clone()));
-                    messages.push(raised.warning.own_text(&raised.detail));
-                }
-                // A warning that was never logged clears silently.
-                Some(_) if raised.logged.is_none() => {}
-                Some(cleared_at) => {
-                    let seconds = cleared_at.since(raised.since).as_secs();
-                    messages.push(raised.warning.own_text(&format!("cleared after {seconds} s")));
-                }
-            }
-        }
-        self.all.retain(|it| it.cleared_at.is_none_or(|cleared_at| now < cleared_at + CLEAR_AFTER.get()));
-        messages
-    }
-
-    /// Returns the public text and the duration of each warning that was logged and has not cleared.
-    pub fn active(&self, now: Instant, role: Role) -> impl Iterator<Item = (String, Duration)> + '_ {
-        let active = self.all.iter().filter(|it| it.logged.is_some() && it.cleared_at.is_none());
-        active.map(move |it| (it.warning.public_text(role, &it.detail), now.since(it.since)))
-    }
-
-    /// Returns the texts that a member reports: the public text of each logged warning, until its clearing is logged.
-    pub fn reported(&self) -> impl Iterator<Item = String> {
-        let logged = self.all.iter().filter(|it| it.logged.is_some());
-        logged.map(|it| it.warning.public_text(Role::Peer, &it.detail))
-    }
-
-    /// Returns when `poll_messages` next has work to do.
-    pub fn deadline(&self) -> Instant {
-        self.all.iter().map(Raised::due).min().unwrap_or(Instant::NEVER)
-    }
-}
-
-impl Raised {
-    /// Returns when the warning, or its clearing, is due to be logged.
-    fn due(&self) -> Instant {
-        let is_urgent = self.warning.kind.is_urgent;
-        match (&self.logged, self.cleared_at) {
-            (None, None) if is_urgent => self.since,
-            (None, None) => self.since + WARN_AFTER.get(),
-            (_, Some(cleared_at)) => cleared_at + CLEAR_AFTER.get(),
-            (Some((at, detail)), None) if *detail != self.detail && !is_urgent => {
-                *at + WARN_AGAIN_AFTER.get()
-            }
-            (Some(_), None) => Instant::NEVER,
-        }
-    }
-}
-
-/// The minimum time before a warning is logged again with a different detail.
-const WARN_AGAIN_AFTER: Knob<Duration> = Knob::new("WARN_AGAIN_AFTER", Duration::from_secs(10));
-
-/// How long a problem must stay away before it counts as cleared, so that a flapping problem is logged once.
-const CLEAR_AFTER: Knob<Duration> = Knob::new("CLEAR_AFTER", Duration::from_secs(3));
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn at(ms: u64) -> Instant {
-        Instant::START + Duration::from_millis(ms)
-    }
-
     #[test]
-    fn lasting_warning_is_logged_and_cleared() {
-        let mut warnings = Warnings::default();
-        let problem = || Some("nobody answers".to_owned());
-        warnings.set(at(0), &NO_LINKS, problem());
-        assert_eq!(warnings.deadline(), at(5_000));
-        assert!(warnings.poll_messages(at(4_999)).is_empty());
-        assert_eq!(warnings.active(at(4_999), Role::Peer).count(), 0);
-        warnings.set(at(5_000), &NO_LINKS, Some("refused".to_owned()));
-        assert_eq!(warnings.poll_messages(at(5_000)), ["no link to any other peer: refused"]);
-        let active: Vec<_> = warnings.active(at(8_000), Role::Peer).collect();
-        assert_eq!(active, [("no link to any other peer".to_owned(), Duration::from_secs(8))]);
-        assert!(warnings.poll_messages(at(60_000)).is_empty(), "a warning is logged once");
-        warnings.set(at(60_000), &NO_LINKS, Some("silent".to_owned()));
-        assert_eq!(
-            warnings.poll_messages(at(60_000)),
-            ["no link to any other peer: silent"],
-            "a new reason is logged"
-        );
-        warnings.set(at(60_500), &NO_LINKS, Some("refused".to_owned()));
-        assert!(warnings.poll_messages(at(60_900)).is_empty(), "new reasons are rate-limited");
-        warnings.set(at(60_900), &NO_LINKS, Some("silent".to_owned()));
-        // A brief recovery does not clear the warning.
-        warnings.set(at(61_000), &NO_LINKS, None);
-        warnings.set(at(63_500), &NO_LINKS, Some("silent".to_owned()));
-        assert!(warnings.poll_messages(at(65_000)).is_empty());
-        warnings.set(at(70_000), &NO_LINKS, None);
-        assert!(warnings.poll_messages(at(72_999)).is_empty());
-        assert_eq!(warnings.deadline(), at(73_000));
-        assert_eq!(warnings.poll_messages(at(73_000)), ["no link to any other peer: cleared after 70 s"]);
-        assert_eq!(warnings.deadline(), Instant::NEVER);
-        assert!(warnings.poll_messages(at(99_000)).is_empty());
-    }
-
-    #[test]
-    fn brief_problem_is_not_logged() {
-        let mut warnings = Warnings::default();
-        warnings.set(at(0), &NO_LINKS, Some("refused".to_owned()));
-        warnings.set(at(4_000), &NO_LINKS, None);
-        assert!(warnings.poll_messages(at(4_000)).is_empty());
-        assert!(warnings.poll_messages(at(7_000)).is_empty());
-        warnings.set(at(7_100), &NO_LINKS, Some("refused".to_owned()));
-        assert!(warnings.poll_messages(at(12_000)).is_empty(), "a new warning has its own delay");
-        // A flapping problem counts as one lasting problem.
-        warnings.set(at(12_050), &NO_LINKS, None);
-        warnings.set(at(12_090), &NO_LINKS, Some("silent".to_owned()));
-        assert_eq!(warnings.poll_messages(at(12_100)), ["no link to any other peer: silent"]);
-    }
-
-    #[test]
-    fn only_the_log_has_a_private_name_or_detail() {
-        let mut warnings = Warnings::default();
-        let hook = HOOK_FAILING.about_private("--on-event notify secret", "--on-event");
-        for warning in
-            [hook, (&CANNOT_ACCEPT).into(), (&LEADER_FAILING).into(), (&SERVICES_DIR_NOT_APPLIED).into()]
-        {
-            warnings.set(at(0), warning, Some("so".to_owned()));
+    fn released_keys_are_declared_once() {
+        for key in include_str!("keys-0.4.0.txt").lines() {
+            assert_eq!(ALL.iter().filter(|kind| kind.key == key).count(), 1, "{key}");
         }
-        assert_eq!(warnings.poll_messages(at(5_000))[0], "--on-event notify secret is failing: so");
-        let mut expected = [
-            "--on-event is failing",
-            "a leader keeps failing: so",
-            "an edit of --services-dir is not applied, so a restart may fail",
-            "cannot accept connections",
-        ];
-        assert_eq!(Vec::from_iter(warnings.reported()), expected);
-        expected[3] = "cannot accept connections: so";
-        assert_eq!(Vec::from_iter(warnings.active(at(5_000), Role::Seed).map(|(text, _)| text)), expected);
-    }
-
-    #[test]
-    fn warning_count_is_bounded() {
-        let mut warnings = Warnings::default();
-        for number in 0..=WARNINGS_MAX {
-            warnings.set(at(0), SEED_NOT_CONNECTED.about(number), Some("so".to_owned()));
-        }
-        assert_eq!(warnings.poll_messages(at(5_000)).len(), WARNINGS_MAX);
     }
 }

@@ -1,7 +1,7 @@
 //! Maps the text of another node's warning to its declared kind. The messages carry only texts.
 
 use super::kind::{Detail, Kind};
-use super::kinds::{ALL, HOOK_FAILING};
+use super::{ALL, HOOK_FAILING};
 use crate::state::pinned::failing_hook_option;
 
 /// A health warning of another node, without anything that a reader may not see.
