@@ -57,10 +57,9 @@ fn tables_of_warnings_match_the_declarations() {
 fn table_of_problems_matches_the_declarations() {
     let rows = kinds::ALL.map(|kind| {
         let (severity, condition) = (kind.severity.name(), kind.condition.trim_end_matches('.'));
-        format!("| `{}` | {severity} | {condition} | {} |\n", kind.name, kind.next_step)
+        format!("| `{}` | {severity} | {condition} |\n", kind.name)
     });
-    let table =
-        format!("| Kind | Severity | Listed while | Next step |\n|---|---|---|---|\n{}", rows.concat());
+    let table = format!("| Kind | Severity | Listed while |\n|---|---|---|\n{}", rows.concat());
     check_generated("docs/reference/problems.md", &table);
 }
 
