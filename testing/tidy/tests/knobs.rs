@@ -1,5 +1,6 @@
 //! The table of knobs in `docs/internals/knobs.md`, generated from the code.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::generated::check_generated;
@@ -106,13 +107,25 @@ fn knobs_of(path: &std::path::Path) -> Vec<(String, String)> {
     rows
 }
 
+/// Asserts that the simulator draws a factor for exactly these knobs.
+fn assert_simulator_lists(names: &BTreeSet<&String>) {
+    let path = "testing/simulator/src/plan/knobs/names.rs";
+    let text = read(&root().join(path));
+    let (pairs, later) = text.split_once("const LATER").unwrap();
+    let listed = pairs.split('"').skip(1).step_by(4).chain(later.split('"').skip(1).step_by(2));
+    let (listed, names): (BTreeSet<&str>, _) =
+        (listed.collect(), names.iter().map(|it| it.as_str()).collect());
+    let differences: Vec<_> = listed.symmetric_difference(&names).collect();
+    assert!(differences.is_empty(), "add these knobs to {path}, or remove them from it: {differences:?}");
+}
+
 #[test]
 fn knob_table_is_current() {
     let mut knobs = Vec::new();
-    for path in sources_of(&KNOB_DIRECTORIES).iter().filter(|path| !path.ends_with("knob/mod.rs")) {
+    for path in sources_of(&KNOB_DIRECTORIES).iter().filter(|path| !path.ends_with("knob.rs")) {
         knobs.extend(knobs_of(path));
     }
-    let names: std::collections::BTreeSet<&String> = knobs.iter().map(|(name, _)| name).collect();
+    let names: BTreeSet<&String> = knobs.iter().map(|(name, _)| name).collect();
     assert_eq!(names.len(), knobs.len(), "two knobs with one name would get the same random value");
     assert!(knobs.len() > 80, "only {} knobs", knobs.len());
     let forced = read(&root().join("testing/simulator/src/plan/injected_bug.rs"));
@@ -124,10 +137,7 @@ fn knob_table_is_current() {
             "an injected bug forces {name}, which is not a knob"
         );
     }
-    let renamed = before_tests(&root().join("common/src/base/knob/former_names.rs"));
-    for name in renamed.iter().filter_map(|line| line.trim().strip_prefix("(\"")?.split('"').next()) {
-        assert!(names.iter().any(|known| *known == name), "{name} has a former name, but is not a knob");
-    }
+    assert_simulator_lists(&names);
     let head = "| Constant | Module | Default | Simulated range |\n|---|---|---|---|\n";
     let table: String = [head.to_owned()].into_iter().chain(knobs.into_iter().map(|(_, row)| row)).collect();
     check_generated("docs/internals/knobs.md", &table);

@@ -7,6 +7,7 @@ pub mod fault;
 pub mod fault_sequence;
 pub mod file;
 pub mod injected_bug;
+pub mod knobs;
 mod leases;
 mod recoveries;
 mod resubmissions;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use self::fault::Fault;
 use self::fault_sequence::FaultSequence;
 use self::injected_bug::InjectedBug;
+use self::knobs::KnobFactors;
 use self::swarm::Swarm;
 use crate::model::host::Host;
 use crate::model::machine::CpuModel;
@@ -124,7 +126,7 @@ impl Plan {
         faults.extend(additions::generate(rng_seed, &swarm));
         faults.extend(versions::generate(rng_seed, &mut swarm, Version::LATEST));
         faults.sort_by_key(|(at, _)| *at);
-        Plan { rng_seed, swarm, faults, sequences, injected_bug: None, garbled: None }
+        Plan { sequences, ..Plan::new(rng_seed, swarm, faults) }
     }
 
     /// Generates a plan with CPU contention whose only faults are temporary overloads (triggers). It tests recovery
@@ -135,7 +137,7 @@ impl Plan {
         let cpu_model = CpuModel::generate(rng);
         let faults = Fault::triggers(rng, &swarm, &cpu_model);
         swarm.cpu_model = Some(cpu_model);
-        Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
+        Plan::new(rng_seed, swarm, faults)
     }
 
     /// Generates the plan for an RNG seed with a given number of peers.
@@ -148,12 +150,21 @@ impl Plan {
         swarm.start_within = Duration::from_millis(2 * peers as u64);
         swarm.chaos += swarm.start_within;
         let faults = Fault::generate(&mut rng, &swarm);
+        Plan::new(rng_seed, swarm, faults)
+    }
+
+    /// Creates a plan from explicit options and faults. Draws the factors of random knobs, unless the options have them.
+    pub fn new(rng_seed: u64, mut swarm: Swarm, faults: Vec<(u64, Fault)>) -> Self {
+        if swarm.has_random_knobs {
+            swarm.knobs.get_or_insert_with(|| knobs::generate(rng_seed));
+        }
         Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
     }
 
-    /// Creates a plan from explicit options and faults.
-    pub fn new(rng_seed: u64, swarm: Swarm, faults: Vec<(u64, Fault)>) -> Self {
-        Plan { rng_seed, swarm, faults, sequences: Vec::new(), injected_bug: None, garbled: None }
+    /// Returns the factors of the knobs, or `None` if all have their defaults.
+    pub fn knob_factors(&self) -> Option<KnobFactors> {
+        let stored = || self.swarm.knobs.clone().unwrap_or_else(|| knobs::of_older_plan(self.rng_seed));
+        self.swarm.has_random_knobs.then(stored)
     }
 
     /// Returns the part of the plan that `to` keeps.

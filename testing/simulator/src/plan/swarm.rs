@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde::{Deserialize, Serialize};
 
+use super::knobs::KnobFactors;
 use super::teams::Team;
 use crate::model::host::Host;
 use crate::model::latency::Latency;
@@ -141,6 +142,9 @@ pub struct Swarm {
     pub faults: usize,
     /// Whether each knob (a tunable constant of the cores) gets a random value.
     pub has_random_knobs: bool,
+    /// The factors of the random knobs. A plan file of release 0.4.0 has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub knobs: Option<KnobFactors>,
     /// Whether seeds behave as if each had thousands of sessions.
     pub is_crowded: bool,
     /// Whether peers cache only a few broadcasts, and some broadcasts are large.
@@ -210,6 +214,7 @@ impl Swarm {
             kinds: kinds.into_iter().map(|kind| (kind, rng.random_range(1..=8))).collect(),
             faults: rng.random_range(5..60),
             has_random_knobs: false,
+            knobs: None,
             is_crowded: false,
             has_heavy_gossip: false,
             cpu_model: None,
@@ -263,6 +268,7 @@ impl Swarm {
             kinds: Vec::new(),
             faults: 0,
             has_random_knobs: false,
+            knobs: None,
             is_crowded: false,
             has_heavy_gossip: false,
             cpu_model: None,

@@ -42,6 +42,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coterie_common::base::knob::RandomFactors;
 use coterie_common::{Address, EventLine, Instant, Version};
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
@@ -79,6 +80,8 @@ const CHECK_EVERY: u64 = 100;
 /// One run in progress: all nodes, their environment, the event queue and the checker.
 pub struct Simulation {
     plan: Plan,
+    /// The plan's factors for the knobs.
+    knobs: Option<RandomFactors>,
     now: Instant,
     rng: ChaCha8Rng,
     queue: Queue,
@@ -105,7 +108,9 @@ impl Simulation {
         let swarm = &plan.swarm;
         // Use a different RNG stream than the plan, so that shrinking the plan does not shift these random choices.
         let rng = ChaCha8Rng::seed_from_u64(plan.rng_seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 1);
+        let knobs = plan.knob_factors();
         let mut sim = Simulation {
+            knobs: knobs.map(|all| RandomFactors::new(all.iter().map(|(name, it)| (name.as_str(), *it)))),
             now: Instant::START,
             rng,
             queue: Queue::default(),

@@ -84,7 +84,7 @@ impl Simulation {
     pub(super) fn turn_knobs(&self) -> KnobOverride {
         let usual = self.plan.swarm.forced_knobs();
         let forced = self.plan.injected_bug.map_or(usual, InjectedBug::forced_knobs);
-        override_knobs(self.plan.swarm.has_random_knobs.then_some(self.plan.rng_seed), forced)
+        override_knobs(self.knobs.clone(), forced)
     }
 
     /// Advances the simulation by at most 250 ms.

@@ -1,123 +1,147 @@
-//! The first names of the knobs that were renamed.
-//!
-//! The hash of a knob's first name selects its value in a simulation. This table lets a knob be renamed without changing
-//! the run that an RNG seed or a saved plan produces.
+//! The names of all knobs. A test of `coterie-tidy` compares them with the code.
 
-/// Pairs of a knob's name and its first name.
-const FORMER_NAMES: &[(&str, &str)] = &[
+/// The knobs that a plan file of release 0.4.0 varies. Such a file lists no factors, so they are drawn again.
+///
+/// Each knob has its present name, and the name from which that release drew its factor. Add no knob here.
+pub(super) const OF_OLDER_PLANS: &[(&str, &str)] = &[
     ("ABSENCE_BACKOFF", "seed/absence/AGAIN"),
+    ("ABSENCE_GRACE", "ABSENCE_GRACE"),
+    ("ABSENCE_TIME", "ABSENCE_TIME"),
+    ("ALLOWANCE", "ALLOWANCE"),
     ("ANSWER_MARGIN", "ANSWER_TRAVELS"),
+    ("BALLOTS_MAX", "BALLOTS_MAX"),
     ("BALLOT_BACKOFF", "HELD_AGAIN_AFTER"),
+    ("BALLOT_TIME_MAX", "BALLOT_TIME_MAX"),
+    ("BEHIND_TIME_MAX", "BEHIND_TIME_MAX"),
     ("BREAK_RESULT_TTL", "ANSWERS_BREAKS_FOR"),
+    ("CHANGES_KEPT", "CHANGES_KEPT"),
     ("CHANGES_REQUEST_DELAY", "ASKS_FOR_NEWS"),
     ("CHANGE_RETRY_AFTER", "CHANGE_AGAIN"),
     ("CHECK_INTERVAL", "PIECES_EVERY"),
+    ("CLEARING_BACKOFF", "CLEARING_BACKOFF"),
     ("CLEAR_AFTER", "common/troubles/SETTLES"),
     ("CLOCK_DRIFT_PERCENT", "CLOCKS_DIFFER"),
     ("CLUSTER_ID_TIMEOUT", "GREETS_WITHIN"),
+    ("CONNECTIONS_PER_PROBE", "CONNECTIONS_PER_PROBE"),
     ("COOL_DOWN_MAX", "peer/cool_down/MOST"),
     ("COOL_DOWN_MIN", "peer/cool_down/FIRST"),
     ("CRASH_REPORT_TTL", "FOUND_FOR"),
+    ("CUT_OFF_FOR", "CUT_OFF_FOR"),
+    ("DEAF_AFTER", "DEAF_AFTER"),
+    ("DEATHS_WAIT", "DEATHS_WAIT"),
+    ("DEATH_GATHER_TIME", "DEATH_GATHER_TIME"),
     ("DECAY_INTERVAL", "common/local_health/LASTS"),
     ("DIAL_BACKOFF", "peer/dials/RESTS"),
     ("DIAL_TIME_MAX", "peer/dials/DIAL_TIME_MAX"),
     ("DIRECTORY_INTERVAL_MIN", "DIRECTORY_TOLD_EVERY"),
+    ("EARLY_LINKS_MAX", "EARLY_LINKS_MAX"),
+    ("EARLY_MAX", "EARLY_MAX"),
+    ("EARLY_REQUESTS_PER_SECOND", "EARLY_REQUESTS_PER_SECOND"),
     ("ELECTION_STAGGER", "STANDS_AFTER"),
+    ("EVIDENCE_AGE_MAX", "EVIDENCE_AGE_MAX"),
     ("FAILURES_BEFORE_BACKOFF", "REFUSALS_IN_A_ROW"),
     ("FAILURE_TIMEOUT", "patience"),
     ("FIRST_ATTEMPT_TIMEOUT", "FIRST_ANSWERS"),
+    ("FORGOTTEN_FOR", "FORGOTTEN_FOR"),
+    ("FORWARDED_MAX", "FORWARDED_MAX"),
     ("FULL_SEED_DELAY", "FULL_FOR"),
+    ("HALVED_AFTER", "HALVED_AFTER"),
+    ("HELD_BYTES_MAX", "HELD_BYTES_MAX"),
+    ("HELD_MAX", "HELD_MAX"),
     ("HELLO_WAIT_MAX", "HELLO_WAITS"),
+    ("HINTS_PER_SECOND", "HINTS_PER_SECOND"),
+    ("JOINERS_PROBED_MAX", "JOINERS_PROBED_MAX"),
+    ("JOINS_WAIT", "JOINS_WAIT"),
     ("JOIN_WAIT_MAX", "JOIN_SETTLES"),
     ("JOIN_WARNING_INTERVAL", "WAITING_SAID_EVERY"),
+    ("JSON_PROBE_EVERY", "JSON_PROBE_EVERY"),
     ("JSON_TIMEOUT", "peer/round_trips/JSON"),
+    ("JURY_MAX", "JURY_MAX"),
+    ("JURY_TIME_MAX", "JURY_TIME_MAX"),
     ("LATENESS_HALF_LIFE", "common/local_health/LATENESS_HALVED"),
     ("LEAVE_RETRY", "LEAVE_AGAIN"),
+    ("LEAVE_TIME_MAX", "LEAVE_TIME_MAX"),
+    ("LISTED_PER_SECOND", "LISTED_PER_SECOND"),
     ("MAJORITY_WAIT", "OTHERS_ANSWER"),
     ("MEMBERS_LISTED_PER_SECOND", "MEMBERS_TOLD_PER_SECOND"),
+    ("MEMBERS_PER_OPENING", "MEMBERS_PER_OPENING"),
+    ("MEMBERS_PER_PROBE", "MEMBERS_PER_PROBE"),
     ("MEMBERS_PER_REJOIN", "seed/returns/MEMBERS_FOR_EACH"),
     ("NEIGHBOURS_FIRST", "NEIGHBOURS_JUDGE"),
+    ("OPENINGS_MIN", "OPENINGS_MIN"),
+    ("ORDERS_MAX", "ORDERS_MAX"),
+    ("ORIGINS_MAX", "ORIGINS_MAX"),
     ("OWN_PROBE_FIRST", "LOOKS_FIRST"),
     ("PAUSE_THRESHOLD", "common/local_health/STOPPED"),
+    ("PINGS_PER_SECOND", "PINGS_PER_SECOND"),
     ("PING_INTERVAL", "ping_interval"),
+    ("PING_INTERVAL_MAX", "PING_INTERVAL_MAX"),
+    ("PING_INTERVAL_MIN", "PING_INTERVAL_MIN"),
     ("PING_MISSES", "ping_misses"),
+    ("PROBES_MAX", "PROBES_MAX"),
     ("PROBES_MIN", "peer/probes/PROBES_MIN"),
     ("PROBES_PER_REQUESTER_MAX", "PROBES_OF_ASKER_MAX"),
+    ("PROBE_LATE_MAX", "PROBE_LATE_MAX"),
     ("PROBE_RETRY", "UNDECIDED_PAUSE"),
     ("PROBE_REUSE_TIME", "PROBE_SERVES_FOR"),
+    ("READS_PER_SECOND", "READS_PER_SECOND"),
     ("REBALANCE_DELAY", "MOVES_AFTER"),
     ("RECENT_BREAK", "BREAK_COUNTS_FOR"),
     ("RECENT_FRAME", "peer/probes/HEARD_LATELY"),
+    ("RECENT_MAX", "RECENT_MAX"),
     ("RECENT_TRAFFIC_WINDOW", "seed/voter/HEARD_LATELY"),
     ("RECHECK_INTERVAL", "ASKED_AGAIN_AFTER"),
     ("REDIAL", "peer/session/REDIAL"),
     ("REDIAL_DELAY", "REFUSAL_LASTS"),
     ("REGISTER_BACKOFF", "ASK_AGAIN"),
+    ("REGISTRATIONS_PER_SECOND", "REGISTRATIONS_PER_SECOND"),
+    ("REGISTRATION_TIME_MAX", "REGISTRATION_TIME_MAX"),
     ("REJECTED_RETRY", "REFUSED_AGAIN"),
+    ("REJOIN", "REJOIN"),
     ("REJOINS_MIN", "seed/returns/MANY"),
     ("REJOIN_JITTER", "RETURN_SPREAD"),
+    ("REJOIN_RESET", "REJOIN_RESET"),
     ("REJOIN_WINDOW", "RETURNS_COUNT_FOR"),
     ("REMOVED_JUROR_GRACE", "ENDED_LATELY"),
+    ("REMOVED_KEPT", "REMOVED_KEPT"),
     ("REPAIR_INTERVAL", "REPAIR_AGAIN"),
     ("REPLACE_DELAY", "REPLACES_AFTER"),
     ("REPLACE_UNDECIDED_AFTER", "ASK_ANOTHER_AFTER"),
     ("REPORT_RETRY_SPREAD", "REPORTED_AGAIN_WITHIN"),
+    ("REQUESTS_PER_SECOND", "REQUESTS_PER_SECOND"),
+    ("RESEND_EVERY", "RESEND_EVERY"),
     ("ROSTER_TTL", "DEGREES_STAND_FOR"),
+    ("RUMORS_MAX", "RUMORS_MAX"),
+    ("RUMOR_AGE_MAX", "RUMOR_AGE_MAX"),
+    ("RUMOR_BYTES_MAX", "RUMOR_BYTES_MAX"),
     ("SAMPLE_MAX", "peer/round_trips/SAMPLE_MAX"),
     ("SCAN_INTERVAL_MAX", "ALL_AT_LEAST"),
     ("SCAN_INTERVAL_PER_ITEM", "EVERY_FOR_EACH"),
     ("SEED_PROBES", "seed/probes/PROBES"),
     ("SEED_PROBES_MAX", "PROBES_OF_A_SEED_MAX"),
     ("SEED_PROBES_MIN", "seed/probes/PROBES_MIN"),
+    ("SEED_SILENCE_MAX", "SEED_SILENCE_MAX"),
+    ("SESSION_SILENCE_MAX", "SESSION_SILENCE_MAX"),
+    ("SILENT_GATHER_TIME", "SILENT_GATHER_TIME"),
     ("SILENT_LINKS_MIN", "common/local_health/TOGETHER"),
+    ("SOFT_STATE_EVERY", "SOFT_STATE_EVERY"),
     ("SPLIT_GRACE", "PIECES_FOR"),
     ("STALL_THRESHOLD", "common/local_health/LATE"),
     ("SUSPECT_AFTER_PINGS", "DOUBTED_AFTER"),
+    ("SUSPICIONS_MAX", "SUSPICIONS_MAX"),
     ("TIMEOUT_MIN", "peer/round_trips/LEAST"),
+    ("TOLERATED_PERCENT", "TOLERATED_PERCENT"),
     ("TOTAL_TIMEOUT", "peer/round_trips/TOGETHER"),
     ("TOTAL_TIMEOUT_DEGRADED", "peer/round_trips/TOGETHER_UNWELL"),
+    ("UNABLE_FOR", "UNABLE_FOR"),
     ("UPDATE_RETRY", "UPDATE_AGAIN"),
     ("UPKEEP_INTERVAL", "seed/upkeep/EVERY"),
+    ("VACANT_WORK_PACE", "VACANT_WORK_PACE"),
+    ("VIEWS_PER_SECOND", "VIEWS_PER_SECOND"),
     ("WAITING_REQUESTS_MAX", "QUESTIONS_MAX"),
     ("WARN_AFTER", "TOLD_AFTER"),
     ("WARN_AGAIN_AFTER", "TOLD_AGAIN_AFTER"),
 ];
 
-/// Returns the hash of the first name of the knob that is now called `name`.
-pub(super) const fn stable_hash(name: &str) -> u64 {
-    let current = hash(name);
-    let mut at = 0;
-    while at < FORMER_NAMES.len() {
-        // A `const fn` cannot compare strings with `==`.
-        if hash(FORMER_NAMES[at].0) == current {
-            return hash(FORMER_NAMES[at].1);
-        }
-        at += 1;
-    }
-    current
-}
-
-/// Returns the FNV-1a hash of `name`.
-const fn hash(name: &str) -> u64 {
-    let bytes = name.as_bytes();
-    let mut hash = 0xcbf2_9ce4_8422_2325;
-    let mut at = 0;
-    while at < bytes.len() {
-        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x0100_0000_01b3);
-        at += 1;
-    }
-    hash
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn renamed_knob_keeps_its_hash() {
-        for (name, former) in FORMER_NAMES {
-            assert_eq!(stable_hash(name), hash(former), "{name}");
-        }
-        assert_eq!(stable_hash("JURY_MAX"), hash("JURY_MAX"));
-    }
-}
+/// All other knobs.
+pub(super) const LATER: &[&str] = &[];

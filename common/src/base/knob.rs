@@ -9,56 +9,82 @@
 //! its first step. A constant that affects the meaning of the log or the wire must not be a knob, because it has to be
 //! equal on every seed and in every release.
 
-mod former_names;
-
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
+use std::rc::Rc;
 use std::time::Duration;
 
-use former_names::stable_hash;
-
-/// The factors by which a simulation scales a knob. Each is exact in binary, so all machines get the same values.
-const FACTORS: [f64; 9] = [0.25, 0.375, 0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0];
-
 thread_local! {
-    /// The RNG seed of this thread's simulation, if the simulation randomizes knobs.
-    static RNG_SEED: Cell<Option<u64>> = const { Cell::new(None) };
+    /// The factors of this thread's simulation, if the simulation randomizes knobs.
+    static RANDOM: RefCell<Option<RandomFactors>> = const { RefCell::new(None) };
     /// Fixed factors by knob name, which override the random ones. A simulation uses them to disable a mechanism.
     static FORCED: Cell<&'static [(&'static str, f64)]> = const { Cell::new(&[]) };
+}
+
+/// The factors by which a simulation scales knobs. A knob without one has its default.
+#[derive(Clone, Debug)]
+pub struct RandomFactors(
+    /// Ordered by the hash of the knob's name.
+    Rc<[(u64, f64)]>,
+);
+
+impl RandomFactors {
+    /// Collects the factors of the named knobs.
+    pub fn new<'a>(factors: impl IntoIterator<Item = (&'a str, f64)>) -> Self {
+        let mut factors: Vec<_> = factors.into_iter().map(|(name, it)| (name_hash(name), it)).collect();
+        factors.sort_by_key(|(hash, _)| *hash);
+        RandomFactors(factors.into())
+    }
+
+    fn get(&self, hash: u64) -> Option<f64> {
+        self.0.binary_search_by_key(&hash, |(hash, _)| *hash).ok().map(|at| self.0[at].1)
+    }
 }
 
 /// A guard that restores this thread's previous knob settings when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping this value restores the knobs"]
 pub struct KnobOverride {
-    rng_seed: Option<u64>,
+    random: Option<RandomFactors>,
     forced: &'static [(&'static str, f64)],
 }
 
 impl Drop for KnobOverride {
     fn drop(&mut self) {
-        RNG_SEED.set(self.rng_seed);
+        RANDOM.set(self.random.take());
         FORCED.set(self.forced);
     }
 }
 
-/// Randomizes this thread's knobs from `rng_seed`, or uses the defaults if it is `None`.
+/// Scales this thread's knobs by `random`, or uses the defaults if it is `None`.
 ///
-/// Each knob named in `forced` is its default times the given factor.
-pub fn override_knobs(rng_seed: Option<u64>, forced: &'static [(&'static str, f64)]) -> KnobOverride {
-    KnobOverride { rng_seed: RNG_SEED.replace(rng_seed), forced: FORCED.replace(forced) }
+/// Each knob named in `forced` is its default times the given factor, even below its lower bound.
+pub fn override_knobs(random: Option<RandomFactors>, forced: &'static [(&'static str, f64)]) -> KnobOverride {
+    KnobOverride { random: RANDOM.replace(random), forced: FORCED.replace(forced) }
 }
 
 /// Returns the largest value that a knob with this `default` can have on this thread. Tests use it for deadlines.
 pub fn max_scaled(default: Duration) -> Duration {
-    RNG_SEED.get().map_or(default, |_| default * 4)
+    if RANDOM.with_borrow(Option::is_some) { default * 4 } else { default }
+}
+
+/// Returns the FNV-1a hash of a knob's name.
+pub const fn name_hash(name: &str) -> u64 {
+    let bytes = name.as_bytes();
+    let mut hash = 0xcbf2_9ce4_8422_2325;
+    let mut at = 0;
+    while at < bytes.len() {
+        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x0100_0000_01b3);
+        at += 1;
+    }
+    hash
 }
 
 /// A named constant that the simulator may scale.
 #[derive(Clone, Copy, Debug)]
 pub struct Knob<T> {
     name: &'static str,
-    /// The hash of the knob's first name. Together with the RNG seed, it selects the factor.
+    /// The hash of the name, which is quicker to look up.
     hash: u64,
     default: T,
     /// A lower bound on the randomized value, if another constant depends on one.
@@ -75,7 +101,7 @@ pub trait Quantity: Copy + PartialOrd {
 impl<T: Quantity> Knob<T> {
     /// Creates a knob. `name` is the name of its constant, and is unique in the workspace.
     pub const fn new(name: &'static str, default: T) -> Self {
-        Knob { name, hash: stable_hash(name), default, least: None }
+        Knob { name, hash: name_hash(name), default, least: None }
     }
 
     /// Sets a lower bound on the randomized value.
@@ -90,21 +116,12 @@ impl<T: Quantity> Knob<T> {
         if let Some((_, factor)) = FORCED.get().iter().find(|(name, _)| *name == self.name) {
             return self.default.times(*factor);
         }
-        let Some(factor) = RNG_SEED.get().and_then(|rng_seed| self.factor(rng_seed)) else {
+        // The access fails in a destructor that runs while the thread exits.
+        let Ok(Some(factor)) = RANDOM.try_with(|random| random.borrow().as_ref()?.get(self.hash)) else {
             return self.default;
         };
         let scaled = self.default.times(factor);
         self.least.filter(|least| scaled < *least).unwrap_or(scaled)
-    }
-
-    /// Returns the factor for `rng_seed`. Half of the knobs get none, so that few changes are also tested in isolation.
-    fn factor(&self, rng_seed: u64) -> Option<f64> {
-        // Apply the SplitMix64 finalizer, because RNG seeds may differ in only one bit.
-        let mixed = self.hash ^ rng_seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let mixed = mixed ^ mixed >> 31;
-        (mixed & 1 == 1).then(|| FACTORS[((mixed >> 1) % FACTORS.len() as u64) as usize])
     }
 }
 
@@ -143,31 +160,20 @@ impl Quantity for u32 {
 mod tests {
     use super::*;
 
-    const WAIT: Knob<Duration> = Knob::new("WAIT", Duration::from_secs(1));
-    const LIMIT: Knob<usize> = Knob::new("LIMIT", 2);
+    const SECOND: Duration = Duration::from_secs(1);
+    const WAIT: Knob<Duration> = Knob::new("WAIT", SECOND);
+    const LIMIT: Knob<usize> = Knob::new("LIMIT", 8).at_least(4);
 
     #[test]
     fn knobs_vary_only_in_simulations() {
-        assert_eq!((WAIT.get(), LIMIT.get()), (Duration::from_secs(1), 2));
-        let scaled = |rng_seed| {
-            let _override = override_knobs(Some(rng_seed), &[]);
-            (WAIT.get(), LIMIT.get())
+        let values = || (WAIT.get(), LIMIT.get(), max_scaled(SECOND));
+        let scaled = |random: &[(&str, f64)], forced| {
+            let _override = override_knobs(Some(RandomFactors::new(random.iter().copied())), forced);
+            values()
         };
-        let samples: Vec<_> = (0..1_000).map(scaled).collect();
-        let again: Vec<_> = (0..1_000).map(scaled).collect();
-        assert_eq!(samples, again);
-        assert_eq!((WAIT.get(), LIMIT.get()), (Duration::from_secs(1), 2));
-        let waits = || samples.iter().map(|(wait, _)| *wait);
-        assert_eq!(
-            (waits().min(), waits().max()),
-            (Some(Duration::from_millis(250)), Some(Duration::from_secs(4)))
-        );
-        assert_eq!(
-            (samples.iter().map(|(_, limit)| *limit).min(), samples.iter().map(|(_, limit)| *limit).max()),
-            (Some(1), Some(8))
-        );
-        let diverging =
-            samples.iter().filter(|(wait, limit)| *wait > Duration::from_secs(1) && *limit < 2).count();
-        assert!(diverging > 20, "the knobs are correlated: {diverging}");
+        assert_eq!(scaled(&[("WAIT", 3.0), ("LIMIT", 0.25)], &[]), (3 * SECOND, 4, 4 * SECOND));
+        assert_eq!(scaled(&[("LIMIT", 2.0), ("REMOVED", 2.0)], &[]), (SECOND, 16, 4 * SECOND));
+        assert_eq!(scaled(&[("LIMIT", 2.0)], &[("LIMIT", 0.25)]), (SECOND, 2, 4 * SECOND));
+        assert_eq!(values(), (SECOND, 8, SECOND));
     }
 }
