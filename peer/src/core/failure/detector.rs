@@ -19,7 +19,7 @@ use coterie_common::detection::round_trip::{NEAR_MAX, RoundTrip};
 use coterie_common::wire::message::Cause;
 use coterie_common::{Instant, Wire};
 
-use super::round_trips::{Bounds, RoundTrips};
+use super::ping_timeouts::{Bounds, PingTimeouts};
 
 /// The number of recent pings whose answers are recognised. It covers two runs of misses and one or two probes.
 const PINGS_KEPT: usize = 8;
@@ -109,9 +109,7 @@ pub(super) struct Detector {
     last_nonce: u64,
     /// The send time of this end's `HELLO`, until it is answered.
     hello_sent_at: Option<Instant>,
-    round_trips: RoundTrips,
-    /// The estimate for probes, which follows a change faster than `round_trips`.
-    recent_round_trip: RoundTrip,
+    round_trip: RoundTrip,
 }
 
 impl Detector {
@@ -138,8 +136,7 @@ impl Detector {
             sent: VecDeque::new(),
             last_nonce: 0,
             hello_sent_at: None,
-            round_trips: RoundTrips::new(wire, misses_allowed),
-            recent_round_trip: RoundTrip::default(),
+            round_trip: RoundTrip::default(),
         }
     }
 
@@ -151,7 +148,7 @@ impl Detector {
     /// Applies the rules of a native link from now on.
     pub(super) fn shorten_timeouts(&mut self) {
         self.wire = Wire::Native;
-        self.round_trips = RoundTrips::new(Wire::Native, self.misses_allowed);
+        self.round_trip.restart_smoothing();
     }
 
     /// Checks that the ping count matches the outstanding ping and that both limits hold.
@@ -179,9 +176,9 @@ impl Detector {
         self.restart(now);
     }
 
-    /// Discards the estimate from which the timeouts follow.
+    /// Discards the samples from which the ping timeouts follow.
     pub(super) fn forget_round_trips(&mut self) {
-        self.round_trips = RoundTrips::new(self.wire, self.misses_allowed);
+        self.round_trip.restart_smoothing();
     }
 
     /// Restarts the idle period without recording a frame.
@@ -203,25 +200,20 @@ impl Detector {
     pub(super) fn handle_hello_answer(&mut self, now: Instant) {
         if let Some(sent_at) = self.hello_sent_at.take() {
             assert!(now >= sent_at, "a HELLO sent at {sent_at:?} is answered at {now:?}");
-            self.add_sample(now, sent_at);
+            self.round_trip.add_sample(now, now.since(sent_at));
         }
-    }
-
-    fn add_sample(&mut self, now: Instant, sent_at: Instant) {
-        self.round_trips.add_sample(now.since(sent_at));
-        self.recent_round_trip.add_sample(now, now.since(sent_at));
     }
 
     /// Returns whether a long round trip is unconfirmed or old. The backup end then pings too, to get a sample.
     fn needs_sample(&self) -> bool {
-        let recent = self.recent_round_trip;
+        let recent = self.round_trip;
         let is_old = self.quiet_from >= recent.sampled_at() + RESAMPLE_AFTER;
         recent.is_rising() || is_old && recent.estimate() > Some(NEAR_MAX)
     }
 
     /// Returns the round trip from which the timeouts of a probe grow.
     pub(super) fn recent_round_trip(&self) -> Option<Duration> {
-        self.recent_round_trip.estimate()
+        self.round_trip.estimate()
     }
 
     /// Handles a `PONG`. Returns `None` if it matches no known ping.
@@ -239,7 +231,7 @@ impl Detector {
         assert!(now >= sent_at, "a ping sent at {sent_at:?} is answered at {now:?}");
         let times = self.unanswered.map_or(0, |pings| pings.times);
         if is_numbered || times <= 1 {
-            self.add_sample(now, sent_at);
+            self.round_trip.add_sample(now, now.since(sent_at));
         }
         // A connection preserves order, so the answers to earlier pings were lost with another connection of this link.
         self.sent.drain(..=index);
@@ -341,7 +333,7 @@ impl Detector {
     /// Returns the timeout of the latest ping. It doubles with each earlier unanswered ping.
     fn timeout(&self, bounds: Bounds) -> Duration {
         let before = self.unanswered.map_or(0, |pings| pings.times.saturating_sub(1));
-        self.round_trips.timeout(before.min(self.misses_allowed - 1), bounds)
+        self.ping_timeouts().timeout(before.min(self.misses_allowed - 1), bounds)
     }
 
     /// Returns when [`tick`](Self::tick) next acts. After [`Tick::Suspect`] on a silent link, there is no deadline.
@@ -350,14 +342,18 @@ impl Detector {
             _ if self.suspected => Instant::NEVER,
             Some(sent_at) => sent_at + self.timeout(bounds),
             None if self.role == PingRole::Primary || self.needs_sample() => self.quiet_from + self.interval,
-            None => self.quiet_from + self.interval + self.round_trips.grace(bounds),
+            None => self.quiet_from + self.interval + self.ping_timeouts().grace(bounds),
         };
         silent_at.min(self.deaf_at(bounds))
     }
 
-    /// Returns the link's round-trip estimate.
-    pub(super) fn round_trips(&self) -> &RoundTrips {
-        &self.round_trips
+    fn ping_timeouts(&self) -> PingTimeouts {
+        PingTimeouts { round_trip: self.round_trip, wire: self.wire, pings: self.misses_allowed }
+    }
+
+    /// Returns the smoothed round trip. Probes space their connections by it.
+    pub(super) fn smoothed_round_trip(&self) -> Option<Duration> {
+        self.round_trip.smoothed()
     }
 }
 
@@ -439,7 +435,7 @@ mod tests {
         assert_eq!(tick(&mut slow, 2044), Tick::Ping(3));
         let late = answer(&mut slow, 2061, 2).expect("the ping is still known");
         assert_eq!(late, PingAnswer { sent_at: at(2001), was_repeated: true });
-        assert!(slow.round_trips().smoothed().is_some_and(|s| s > 8 * MS), "{:?}", slow.round_trips());
+        assert!(slow.smoothed_round_trip().is_some_and(|s| s > 8 * MS), "{:?}", slow.round_trip);
         assert!(answer(&mut slow, 2104, 3).is_some(), "the next ping is known too");
         assert_eq!(tick(&mut slow, 3104), Tick::Ping(4));
         assert_eq!(tick(&mut slow, 3104 + 60), Tick::Wait, "60 ms is now within the timeout");
@@ -459,11 +455,11 @@ mod tests {
         let mut json = Detector::new(at(0), 1000 * MS, 3, Wire::Json, PingRole::Primary);
         assert_eq!(tick(&mut json, 1000), Tick::Ping(1));
         assert!(answer(&mut json, 1010, 0).is_some());
-        assert_eq!(json.round_trips().smoothed(), Some(10 * MS));
+        assert_eq!(json.smoothed_round_trip(), Some(10 * MS));
         assert_eq!(tick(&mut json, 2010), Tick::Ping(2));
         assert_eq!(tick(&mut json, 3010), Tick::Ping(3));
         assert!(answer(&mut json, 3900, 0).is_some_and(|answered| answered.was_repeated));
-        assert_eq!(json.round_trips().smoothed(), Some(10 * MS), "an ambiguous answer is not a sample");
+        assert_eq!(json.smoothed_round_trip(), Some(10 * MS), "an ambiguous answer is not a sample");
     }
 
     /// The neighbour sends frames, but either receives nothing or has stopped answering.

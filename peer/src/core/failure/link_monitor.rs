@@ -10,7 +10,7 @@ use coterie_common::{Address, Instant, LocalHealth, MemberId, Message, ProbeCond
 
 use super::detector::{Detector, PingRole, Tick};
 use super::ping_schedule::early_ping;
-use super::round_trips::Bounds;
+use super::ping_timeouts::Bounds;
 use crate::core::Counter;
 use crate::core::context::Context;
 use crate::core::overlay::{Link, Linked, Overlay};
@@ -64,7 +64,7 @@ impl LinkMonitor {
 
     /// Returns the smoothed round trip to a neighbour, or `None` without a link or a sample.
     pub(super) fn round_trip(&self, id: MemberId) -> Option<Duration> {
-        self.detectors.get(&id)?.round_trips().smoothed()
+        self.detectors.get(&id)?.smoothed_round_trip()
     }
 
     /// Returns the recent round trip to `id`. Without a sample, returns the shortest one of any link, because this peer

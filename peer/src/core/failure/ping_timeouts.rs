@@ -1,8 +1,7 @@
-//! Estimates a link's round-trip time and derives its ping timeouts.
+//! Derives the timeouts of a link's pings from its round trip.
 //!
-//! This is TCP's retransmission timer (RFC 6298): the timeout is the smoothed round trip plus four times its mean
-//! deviation. A fixed timeout would wait thousands of round trips on loopback, and still suspect healthy peers between
-//! continents.
+//! The first timeout is the link's [answer time](RoundTrip::answer_time), within limits. A fixed timeout would wait
+//! thousands of round trips on loopback, and still suspect healthy peers between continents.
 //!
 //! Pings have nonces, so every answer is a sample, even after a repeated ping. As in TCP, each missing answer doubles
 //! the timeout.
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use coterie_common::Wire;
 use coterie_common::base::knob::Knob;
+use coterie_common::detection::round_trip::RoundTrip;
 
 /// The minimum timeout on native links. Below 20 ms, a busy scheduler looks like packet loss (a guess).
 const TIMEOUT_MIN: Knob<Duration> = Knob::new("TIMEOUT_MIN", Duration::from_millis(20));
@@ -33,9 +33,6 @@ const TOTAL_TIMEOUT_DEGRADED: Knob<Duration> = Knob::new("TOTAL_TIMEOUT_DEGRADED
 const JSON_TIMEOUT: Knob<(Duration, Duration)> =
     Knob::new("JSON_TIMEOUT", (Duration::from_secs(1), Duration::from_secs(2)));
 
-/// The cap on a sample. A longer delay is a stall, not a round trip.
-const SAMPLE_MAX: Knob<Duration> = Knob::new("SAMPLE_MAX", Duration::from_secs(1));
-
 /// The adjustments that local health makes to the timeouts of all links.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bounds {
@@ -53,55 +50,21 @@ impl Default for Bounds {
     }
 }
 
-/// The round-trip estimate of one link.
-#[derive(Clone, Debug)]
-pub(super) struct RoundTrips {
-    /// The smoothed round trip. `None` before the first sample.
-    smoothed: Option<Duration>,
-    /// The smoothed mean deviation.
-    deviation: Duration,
-    wire: Wire,
-    /// The number of pings before a suspicion.
-    pings: u32,
+/// The inputs of one link's ping timeouts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PingTimeouts {
+    /// Without a sample, the longest timeout applies.
+    pub(super) round_trip: RoundTrip,
+    pub(super) wire: Wire,
+    /// The number of pings before a suspicion. At least 1.
+    pub(super) pings: u32,
 }
 
-impl RoundTrips {
-    /// Creates an estimate without samples, which uses the longest timeout.
-    pub(super) fn new(wire: Wire, pings: u32) -> Self {
-        assert!(pings > 0, "pings must be at least 1");
-        RoundTrips { smoothed: None, deviation: Duration::ZERO, wire, pings }
-    }
-
-    /// Adds a sample. The initial values and the weights 1/8 and 1/4 are those of RFC 6298.
-    pub(super) fn add_sample(&mut self, sample: Duration) {
-        let sample = sample.min(SAMPLE_MAX.get());
-        match self.smoothed {
-            None => {
-                self.smoothed = Some(sample);
-                self.deviation = sample / 2;
-            }
-            Some(smoothed) => {
-                // The deviation uses the mean from before this sample.
-                self.deviation = (self.deviation * 3 + smoothed.abs_diff(sample)) / 4;
-                self.smoothed = Some((smoothed * 7 + sample) / 8);
-            }
-        }
-    }
-
-    /// Returns the smoothed round trip, without the timeout limits. Probes space their connections by it.
-    pub(super) fn smoothed(&self) -> Option<Duration> {
-        self.smoothed
-    }
-
+impl PingTimeouts {
     /// Returns how long to wait for the other end's overdue ping.
     pub(super) fn grace(&self, bounds: Bounds) -> Duration {
-        let usual =
-            self.estimate().map_or(Duration::MAX, |estimate| estimate + bounds.min_timeout + TIMER_SLACK);
-        usual.min(self.timeout(0, bounds))
-    }
-
-    fn estimate(&self) -> Option<Duration> {
-        self.smoothed.map(|smoothed| smoothed + self.deviation * 4)
+        let usual = self.round_trip.answer_time().map(|time| time + bounds.min_timeout + TIMER_SLACK);
+        usual.unwrap_or(Duration::MAX).min(self.timeout(0, bounds))
     }
 
     /// Returns the timeout of a ping that follows `unanswered` missed pings.
@@ -109,7 +72,7 @@ impl RoundTrips {
     /// The timeouts double if their sum then fits the limit. Otherwise they are all equal, because doubling would start
     /// below the round trip and expire before any answer.
     pub(super) fn timeout(&self, unanswered: u32, bounds: Bounds) -> Duration {
-        let estimate = self.estimate();
+        let estimate = self.round_trip.answer_time();
         if self.wire == Wire::Json {
             let (least, most) = JSON_TIMEOUT.get();
             let first = estimate.unwrap_or(most).clamp(least, most);
@@ -132,20 +95,26 @@ impl RoundTrips {
 
 #[cfg(test)]
 mod tests {
+    use coterie_common::Instant;
+
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
 
+    fn unmeasured(wire: Wire, pings: u32) -> PingTimeouts {
+        PingTimeouts { round_trip: RoundTrip::default(), wire, pings }
+    }
+
     /// Returns the sum of the timeouts of three pings.
-    fn timeouts(round_trips: &RoundTrips, bounds: Bounds) -> Duration {
-        (0..3).map(|unanswered| round_trips.timeout(unanswered, bounds)).sum()
+    fn timeouts(link: &PingTimeouts, bounds: Bounds) -> Duration {
+        (0..3).map(|unanswered| link.timeout(unanswered, bounds)).sum()
     }
 
     #[test]
     fn timeouts_follow_round_trip_within_limits() {
-        let mut loopback = RoundTrips::new(Wire::Native, 3);
+        let mut loopback = unmeasured(Wire::Native, 3);
         assert_eq!(timeouts(&loopback, Bounds::default()).as_millis(), 1999);
-        loopback.add_sample(MS / 20);
+        loopback.round_trip.add_sample(Instant::START, MS / 20);
         assert_eq!(
             timeouts(&loopback, Bounds::default()).as_millis(),
             299,
@@ -153,11 +122,11 @@ mod tests {
         );
         let healthy = Bounds { min_total: 150 * MS, ..Bounds::default() };
         assert_eq!(timeouts(&loopback, healthy).as_millis(), 149, "shorter on a lossless network");
-        let mut far = RoundTrips::new(Wire::Native, 3);
-        (0..50).for_each(|_| far.add_sample(100 * MS));
+        let mut far = unmeasured(Wire::Native, 3);
+        (0..50).for_each(|_| far.round_trip.add_sample(Instant::START, 100 * MS));
         let first = far.timeout(0, Bounds::default());
         assert!(first >= 100 * MS && first < 110 * MS, "{first:?}");
-        far.add_sample(4000 * MS);
+        far.round_trip.add_sample(Instant::START, 4000 * MS);
         assert_eq!(timeouts(&far, Bounds::default()).as_millis(), 1999, "three equal timeouts");
     }
 
@@ -165,17 +134,17 @@ mod tests {
     #[test]
     fn timeout_never_undercuts_round_trip() {
         for pings in 1..=20 {
-            let mut round_trips = RoundTrips::new(Wire::Native, pings);
-            (0..50).for_each(|_| round_trips.add_sample(80 * MS));
-            let first = round_trips.timeout(0, Bounds::default());
+            let mut link = unmeasured(Wire::Native, pings);
+            (0..50).for_each(|_| link.round_trip.add_sample(Instant::START, 80 * MS));
+            let first = link.timeout(0, Bounds::default());
             assert!(first >= 80 * MS, "{pings} pings, {first:?}");
         }
     }
 
     #[test]
     fn degraded_peer_stretches_timeouts_to_cap() {
-        let mut loopback = RoundTrips::new(Wire::Native, 3);
-        loopback.add_sample(MS / 20);
+        let mut loopback = unmeasured(Wire::Native, 3);
+        loopback.round_trip.add_sample(Instant::START, MS / 20);
         assert_eq!(loopback.timeout(0, Bounds { min_timeout: 120 * MS, ..Bounds::default() }), 120 * MS);
         assert_eq!(timeouts(&loopback, Bounds { multiplier: 2.0, ..Bounds::default() }).as_millis(), 599);
         assert_eq!(
@@ -192,19 +161,10 @@ mod tests {
 
     #[test]
     fn json_timeout_is_one_to_two_seconds() {
-        let mut json = RoundTrips::new(Wire::Json, 3);
-        json.add_sample(MS);
+        let mut json = unmeasured(Wire::Json, 3);
+        json.round_trip.add_sample(Instant::START, MS);
         assert_eq!(json.timeout(2, Bounds::default()), 1000 * MS);
         let degraded = Bounds { multiplier: 8.0, ..Bounds::default() };
         assert_eq!(json.timeout(0, degraded).as_millis(), 1333, "three timeouts total four seconds");
-    }
-
-    /// Probes space their connections by the smoothed value, so one stall must not delay them by seconds.
-    #[test]
-    fn long_pause_sample_is_capped() {
-        let mut paused = RoundTrips::new(Wire::Native, 3);
-        paused.add_sample(MS);
-        paused.add_sample(Duration::from_secs(60));
-        assert!(paused.smoothed().is_some_and(|smoothed| smoothed < 130 * MS), "{paused:?}");
     }
 }
