@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::base::knob::Knob;
 use crate::detection::timeouts::{self, Timeouts};
 
-/// The default idle time before a link is pinged. It keeps an idle peer's traffic below 700 bytes per second.
+/// The default idle time before a link is pinged. A shorter one finds a hung peer sooner, with more traffic.
 const PING_INTERVAL: Knob<Duration> = Knob::new("PING_INTERVAL", Duration::from_millis(950));
 
 /// The default number of consecutive missed pings that start a suspicion. It tolerates a lost ping and a lost retry.

@@ -8,17 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coterie_common::base::limits::BALLOTS_MAX;
-use coterie_common::detection::round_trip::{NEAR_MAX, RoundTrip};
+use coterie_common::detection::round_trip::RoundTrip;
 use coterie_common::{Address, Instant};
 
 /// How long the samples of a non-member are kept. It covers the longest backoff of a rejected joiner.
 const JOINER_KEPT_FOR: Duration = Duration::from_secs(15);
-
-/// The longest round trip of a local network. Further away, a thin link can build a queue that the member's pings do not show.
-const LOCAL_MAX: Duration = Duration::from_millis(10);
-
-/// The shortest time between two measurements of a local member whose pings show no new delay.
-const STEADY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The pause between the probes that check a slow link.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,11 +35,6 @@ struct Path {
     round_trip: RoundTrip,
     /// When this seed last started a measurement.
     requested_at: Instant,
-    /// The arrival time of the member's last ping less its send time, in nanoseconds. The two clocks have different origins,
-    /// so only a change has a meaning.
-    transit: u64,
-    /// Whether that value has kept still since the last measurement began.
-    is_steady: bool,
 }
 
 impl RoundTrips {
@@ -59,25 +48,14 @@ impl RoundTrips {
         self.paths.entry(address).or_default().round_trip.add_sample(now, sample);
     }
 
-    /// Records a member's ping, whose nonce is its send time. That shows a new delay towards this seed without traffic.
-    pub(crate) fn record_ping(&mut self, now: Instant, address: Address, nonce: u64) {
-        let (path, transit) = (self.paths.entry(address).or_default(), now.as_nanos().wrapping_sub(nonce));
-        let change = transit.wrapping_sub(std::mem::replace(&mut path.transit, transit)).cast_signed();
-        path.is_steady &= Duration::from_nanos(change.unsigned_abs()) <= NEAR_MAX / 2;
-    }
-
-    /// Returns whether a measurement is due, and if so records its start. One is due `interval` after the last, later on a
-    /// steady path, and at once after a sample that needs confirmation.
+    /// Returns whether a measurement is due, and if so records its start. One is due `interval` after the last, and at once
+    /// after a sample that needs confirmation.
     pub(crate) fn poll_measurement(&mut self, now: Instant, address: Address, interval: Duration) -> bool {
-        let Path { round_trip, requested_at, is_steady, .. } = self.paths.entry(address).or_default();
-        let is_local = round_trip.estimate().is_some_and(|it| it <= LOCAL_MAX);
-        let is_answered = round_trip.sampled_at() >= *requested_at;
-        let interval =
-            if *is_steady && is_local && is_answered { interval.max(STEADY_INTERVAL) } else { interval };
+        let Path { round_trip, requested_at } = self.paths.entry(address).or_default();
         let is_due = now.since(round_trip.sampled_at().max(*requested_at)) >= interval
             || round_trip.is_rising() && round_trip.sampled_at() > *requested_at;
         if is_due {
-            (*requested_at, *is_steady) = (now, true);
+            *requested_at = now;
         }
         is_due
     }
@@ -153,27 +131,20 @@ mod tests {
         assert_eq!(round_trips.slow_link(), None);
     }
 
-    /// The member pings once a second. Its pings take 200 ms longer from `delayed_from` on.
+    /// The member pings once a second. From the 7th second on, the round trip is long.
     #[test]
-    fn local_member_is_measured_rarely_until_its_pings_are_late() {
-        let measurements = |round_trip: Duration, delayed_from| {
-            let mut round_trips = RoundTrips::default();
-            let is_measured = |second: &u64| {
-                let delay = Duration::from_millis(if *second >= delayed_from { 200 } else { 0 });
-                let now = Instant::START + Duration::from_secs(*second) + delay;
-                round_trips.record_ping(now, address(1), (second + 1_000) * 1_000_000_000);
-                let is_due = round_trips.poll_measurement(now, address(1), Duration::from_secs(2));
-                if is_due {
-                    round_trips.add_sample(now + round_trip, address(1), round_trip);
-                }
-                is_due
-            };
-            (2..=20).filter(is_measured).collect::<Vec<_>>()
-        };
-        assert_eq!(measurements(Duration::from_millis(1), u64::MAX), [2, 18]);
-        assert_eq!(measurements(Duration::from_millis(1), 8), [2, 8]);
-        assert_eq!(measurements(2 * LOCAL_MAX, u64::MAX), [2, 5, 8, 11, 14, 17, 20]);
-        assert_eq!(measurements(SLOW, u64::MAX), [2, 3, 6, 9, 12, 15, 18]);
+    fn new_delay_counts_after_one_interval_and_a_confirmation() {
+        let mut round_trips = RoundTrips::default();
+        let mut measurements = Vec::new();
+        for second in 2..=12 {
+            let now = Instant::START + Duration::from_secs(second);
+            if round_trips.poll_measurement(now, address(1), Duration::from_secs(2)) {
+                let sample = if second < 7 { Duration::from_millis(1) } else { SLOW };
+                round_trips.add_sample(now + sample, address(1), sample);
+                measurements.push((second, round_trips.to(address(1)).unwrap().as_millis()));
+            }
+        }
+        assert_eq!(measurements, [(2, 1), (5, 1), (8, 1), (9, 700), (12, 700)]);
     }
 
     #[test]

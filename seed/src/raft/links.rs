@@ -2,7 +2,6 @@
 //!
 //! Each seed pings the others on its Raft connections. The receiver answers without openraft, so a round trip includes
 //! queues and scheduling delays, but no disk. An older seed answers that it cannot decode the ping, which serves as well.
-//! A link is *steady* while it is near and no call on it is late. It then gets fewer pings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::base::clock::Clock;
-use coterie_common::detection::round_trip::NEAR_MAX;
 use coterie_common::wire::codec::{from_bytes, to_bytes};
 use coterie_common::wire::message::SeedId;
 use coterie_common::{Extensions, Instant, majority};
@@ -25,9 +23,6 @@ use super::options::Options;
 
 /// The number of heartbeat intervals between two pings.
 const HEARTBEATS_PER_PING: u32 = 10;
-
-/// The same on a steady link. Pings at the full rate would be a tenth of a small idle cluster's traffic.
-const HEARTBEATS_PER_STEADY_PING: u32 = 80;
 
 /// The timeout of a ping, and so the longest round trip that a seed can report.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,7 +60,6 @@ pub(super) enum NoReply {
 pub(super) struct Call {
     to: SeedId,
     reply: oneshot::Receiver<Bytes>,
-    sent_at: Instant,
     /// The size of the request.
     pub(super) bytes: usize,
 }
@@ -101,8 +95,6 @@ struct Link {
     /// That seed's own round trip to a quorum, if it has reported one.
     quorum_round_trip: Option<Duration>,
     slow_since: Option<Instant>,
-    /// When the next ping is due, while the link is steady.
-    steady_until: Option<Instant>,
 }
 
 impl Link {
@@ -130,15 +122,12 @@ impl Links {
     /// Sends a request at once.
     pub(super) fn send(&self, to: SeedId, request: &Request) -> Call {
         let request = Bytes::from(to_bytes(request));
-        Call { to, sent_at: self.clock.now(), bytes: request.len(), reply: self.transport.call(to, request) }
+        Call { to, bytes: request.len(), reply: self.transport.call(to, request) }
     }
 
     /// Waits for the reply to `call`. After a timeout or a cancellation, the caller may wait again.
     pub(super) async fn reply(&self, call: &mut Call, deadline: Instant) -> Result<Reply, NoReply> {
         let reply = timeout_at(self.clock.timer(deadline), &mut call.reply).await;
-        if !matches!(reply, Ok(Ok(_))) || self.clock.now().since(call.sent_at) > NEAR_MAX {
-            self.state().links.entry(call.to).and_modify(|link| link.steady_until = None);
-        }
         let reply = reply.map_err(|_| NoReply::TimedOut)?.map_err(|_| NoReply::Disconnected)?;
         let reply = from_bytes(&reply).unwrap_or_else(|error| Reply::Failed(error.to_string()));
         let mut state = self.state();
@@ -210,10 +199,7 @@ impl Links {
                 return Some(Duration::ZERO);
             }
             let link = state.links.get(&seed).filter(|_| Some(seed) != without)?;
-            let lease = self.options.lease();
-            let answers =
-                link.steady_until.is_some_and(|due| now <= due + lease) || link.has_answered(now, lease);
-            answers.then(|| link.round_trip().min(ROUND_TRIP_CAP))
+            link.has_answered(now, self.options.lease()).then(|| link.round_trip().min(ROUND_TRIP_CAP))
         };
         state.voter_sets.iter().try_fold(Duration::ZERO, |longest, voters| {
             let mut times: Vec<Duration> = voters.iter().filter_map(|id| round_trip(SeedId(*id))).collect();
@@ -225,10 +211,7 @@ impl Links {
     /// Returns the time that `seed` would need for a commit. For an older seed, its distance from this one is the estimate.
     pub(super) fn commit_time(&self, seed: SeedId) -> Duration {
         let link = self.state().links.get(&seed).copied().unwrap_or_default();
-        // On steady links, a report can be two pauses old. This seed's own calls show a new delay sooner, and a seed
-        // beside it is hardly nearer to a quorum.
-        let at_least = self.quorum_round_trip(None).unwrap_or_default().saturating_sub(link.round_trip());
-        link.quorum_round_trip.unwrap_or(link.round_trip()).max(at_least)
+        link.quorum_round_trip.unwrap_or(link.round_trip())
     }
 
     /// Returns the reply to another seed's ping.
@@ -252,22 +235,10 @@ impl Links {
             .collect()
     }
 
-    /// Has every link measured soon. A follower makes no calls, so a gap in its leader's messages is its only sign of a delay.
-    pub(super) fn measure_soon(&self) {
-        let now = self.clock.now();
-        // A steady link's last answer may be old, so the link stays steady until the ping decides.
-        for due in self.state().links.values_mut().filter_map(|link| link.steady_until.as_mut()) {
-            *due = now.min(*due);
-        }
-    }
-
-    /// Measures the round trip to `seed`, unless the link is steady. Returns the pause before the next call.
+    /// Measures the round trip to `seed`. Returns the pause before the next ping.
     async fn ping(&self, seed: SeedId) -> Duration {
         let sent_at = self.clock.now();
-        let before = self.state().links.get(&seed).copied().unwrap_or_default();
-        if before.steady_until.is_some_and(|until| sent_at < until) {
-            return self.options.heartbeat * HEARTBEATS_PER_PING;
-        }
+        let bytes_before = self.state().links.get(&seed).map_or(0, |link| link.answered_bytes);
         let reply = self.call(seed, &Request::Ping(Extensions::default()), PING_TIMEOUT).await;
         let (now, heartbeat) = (self.clock.now(), self.options.heartbeat);
         let mut state = self.state();
@@ -277,11 +248,8 @@ impl Links {
         let Some(link) = state.links.get_mut(&seed).filter(is_sample) else { return heartbeat };
         let sample = now.since(sent_at);
         link.samples = [link.samples[1], sample];
-        let is_steady = reply.is_ok() && link.samples.iter().all(|it| *it <= NEAR_MAX);
-        link.steady_until = is_steady.then(|| now + heartbeat * HEARTBEATS_PER_STEADY_PING);
-        let queued = Duration::from_secs_f64(
-            link.answered_bytes.saturating_sub(before.answered_bytes) as f64 / SLOW_RATE,
-        );
+        let queued =
+            Duration::from_secs_f64(link.answered_bytes.saturating_sub(bytes_before) as f64 / SLOW_RATE);
         link.slow_since =
             (sample > queued + heartbeat * SLOW_HEARTBEATS).then(|| link.slow_since.unwrap_or(now));
         link.quorum_round_trip = match reply {
@@ -347,12 +315,10 @@ mod tests {
     #[derive(Default)]
     struct Delayed {
         delay_ms: AtomicU64,
-        calls: AtomicU64,
     }
 
     impl Transport for Delayed {
         fn call(&self, _: SeedId, _: Bytes) -> oneshot::Receiver<Bytes> {
-            self.calls.fetch_add(1, Relaxed);
             let ((answer, reply), delay) = (oneshot::channel(), self.delay_ms.load(Relaxed));
             tokio::spawn(async move {
                 sleep(Duration::from_millis(delay)).await;
@@ -362,67 +328,41 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn neighbour_of_a_distant_seed_counts_as_distant() {
-        // Each other seed has a round trip and a reported one to a quorum, in milliseconds.
-        let commit_times = |others: &[(u64, Option<u64>)]| {
-            let links = Links::new(SeedId(0), Options::default(), Arc::new(Delayed::default()));
-            links.state().voter_sets = vec![(0..=others.len() as u64).collect()];
-            for (id, (round_trip, report)) in (1..).zip(others) {
-                let link = Link {
-                    answered_at: links.clock.now(),
-                    samples: [Duration::from_millis(*round_trip); 2],
-                    quorum_round_trip: report.map(Duration::from_millis),
-                    ..Link::default()
-                };
-                links.state().links.insert(SeedId(id), link);
-            }
-            [1, 2].map(|id| links.commit_time(SeedId(id)).as_millis())
-        };
-        let far = (80, Some(1));
-        assert_eq!(commit_times(&[(1, Some(1)), far, far, far]), [79, 1], "an outdated report");
-        assert_eq!(commit_times(&[(1, None), far, far, far]), [79, 1], "an older seed");
-        assert_eq!(commit_times(&[(40, Some(40)), far, far, far]), [40, 1], "a seed halfway");
-        assert_eq!(commit_times(&[(1, Some(1)), (80, Some(80))]), [1, 80], "a quorum of two neighbours");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn steady_link_counts_for_a_quorum_until_its_ping_is_overdue() {
-        let links = Links::new(SeedId(0), Options::default(), Arc::new(Delayed::default()));
+    /// Returns the links of a seed that pings the only other one.
+    fn pinging(transport: &Arc<Delayed>) -> Arc<Links> {
+        let links = Arc::new(Links::new(SeedId(0), Options::default(), transport.clone()));
         links.state().voter_sets = vec![[0, 1].into()];
-        links.ping(OTHER).await;
-        sleep(Duration::from_secs(7)).await;
-        links.measure_soon();
+        let pinging = Arc::clone(&links);
+        tokio::spawn(async move {
+            loop {
+                sleep(pinging.ping(OTHER).await).await;
+            }
+        });
+        links
+    }
+
+    /// The seed makes no other calls, like a follower. It needs the pause between two pings, and two round trips.
+    #[tokio::test(start_paused = true)]
+    async fn idle_link_shows_a_new_delay_within_two_seconds() {
+        let transport = Arc::default();
+        let links = pinging(&transport);
+        sleep(Duration::from_millis(16_100)).await;
         assert_eq!(links.quorum_round_trip(None), Some(Duration::ZERO));
-        sleep(links.options.lease() + ROUND_TRIP_STEP).await;
-        links.measure_soon();
-        assert_eq!(links.quorum_round_trip(None), None);
+        transport.delay_ms.store(400, Relaxed);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(links.quorum_round_trip(None), Some(Duration::from_millis(400)));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn steady_link_gets_few_pings_until_a_delay_shows() {
-        for is_leader in [true, false] {
-            let transport = Arc::new(Delayed::default());
-            let links = Arc::new(Links::new(SeedId(0), Options::default(), transport.clone()));
-            links.state().voter_sets = vec![[0, 1].into()];
-            let pinging = Arc::clone(&links);
-            tokio::spawn(async move {
-                loop {
-                    sleep(pinging.ping(OTHER).await).await;
-                }
-            });
-            sleep(Duration::from_millis(15_500)).await;
-            assert_eq!(transport.calls.load(Relaxed), 2);
+    async fn one_pause_is_no_distance_and_a_hung_seed_is_no_quorum() {
+        let transport = Arc::default();
+        let links = pinging(&transport);
+        for (delay_ms, lasts_ms) in [(0, 2_500), (900, 1_000), (60_000, 1_000)] {
+            transport.delay_ms.store(delay_ms, Relaxed);
+            sleep(Duration::from_millis(lasts_ms)).await;
             assert_eq!(links.quorum_round_trip(None), Some(Duration::ZERO));
-            sleep(Duration::from_secs(1)).await;
-            transport.delay_ms.store(400, Relaxed);
-            if is_leader {
-                links.call(OTHER, &Request::ReadIndex, PING_TIMEOUT).await.unwrap();
-            } else {
-                links.measure_soon();
-            }
-            sleep(Duration::from_secs(2)).await;
-            assert_eq!(links.round_trip(OTHER), Duration::from_millis(400));
         }
+        sleep(links.options.lease()).await;
+        assert_eq!(links.quorum_round_trip(None), None);
     }
 }

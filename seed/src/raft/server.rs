@@ -128,9 +128,6 @@ impl Server {
         }
         let is_new_contact =
             self.silence().record(&self.links.options, Contact { term, leader, at: self.links.clock.now() });
-        if is_new_contact {
-            self.links.measure_soon();
-        }
         if let Some(committed) = committed.filter(|_| is_new_contact) {
             // Keep an older entry, because the later ones may come from this leader.
             self.uncompared.send_modify(|it| *it = Some((vote, it.map_or(committed, |(_, older)| older))));

@@ -168,6 +168,22 @@ fn restarted_seeds_keep_a_distant_member() {
     }
 }
 
+/// The same report follows 4 s after the peers have become distant.
+#[test]
+fn seeds_notice_a_new_delay_within_seconds() {
+    for since in [11_000, 12_000, 13_000] {
+        let reset = since + 4_000;
+        let faults = vec![
+            (since, site((0..PEERS).map(Peer), FAR)),
+            (reset, Fault::Partition(vec![Peer(0)], (1..PEERS).map(Peer).collect())),
+            (reset, Fault::ResetConnections(Peer(0))),
+        ];
+        let trace = Trace::of(plan(0, false, reset + 6_000, faults));
+        trace.assert_within(reset, 6_000, &format!("DEAD_REJECTED dead={} ", Peer(0).address()));
+        trace.assert_never("DEAD_CONFIRMED");
+    }
+}
+
 /// As after `docker kill`, the connections end and the host is then silent. An earlier pause must not count as distance.
 #[test]
 fn near_member_keeps_the_short_timeouts() {

@@ -10,7 +10,7 @@ use coterie_common::{Address, Instant, Message, Wire};
 use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 
-/// The shortest time between two pings to a member. With the default timeouts, every third pong to a distant one carries one.
+/// The shortest time between two pings to a member. With the default timeouts, every third pong to it carries one.
 const PING_INTERVAL: Duration = Duration::from_millis(2_500);
 
 /// The time between two pings to a member, per member of a large cluster. It limits a seed to 250 pings per second.
@@ -23,15 +23,8 @@ const SLOW_ROUND_TRIP: Duration = Duration::from_millis(500);
 const WARNING_STEP_MS: u128 = 100;
 
 impl Seed {
-    /// Records the arrival of a ping on a session, and then measures the round trip if that is due.
-    pub(super) fn handle_ping_time(&mut self, session: SessionId, nonce: u64) {
-        if let Some(member) = self.sessions.member_on(session) {
-            self.cx.round_trips.record_ping(self.cx.now, member.address, nonce);
-        }
-        self.poll_round_trip(session);
-    }
-
-    fn poll_round_trip(&mut self, session: SessionId) {
+    /// Measures the round trip to the member on a session, if that is due.
+    pub(super) fn poll_round_trip(&mut self, session: SessionId) {
         let Some(member) = self.sessions.member_on(session).and_then(|id| self.registry.member(id)) else {
             return;
         };

@@ -38,7 +38,7 @@ impl Seed {
                 let pong = self.pong(id, nonce);
                 self.cx.emit(Effect::Send { to: id, message: pong });
                 self.send_lease(id, nonce);
-                self.handle_ping_time(id, nonce);
+                self.poll_round_trip(id);
             }
             Message::Pong { nonce, .. } => self.handle_pong(id, nonce),
             Message::Versions(build) => self.handle_versions(id, wire, build),

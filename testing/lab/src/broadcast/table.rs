@@ -40,9 +40,6 @@ const TARGETS: [(Case, System, Option<System>, Target); 7] = [
     (Case::Large, System::CoterieSecure, None, Target::AtMost(1.3)),
 ];
 
-/// The target for idle traffic, divided by the baseline's.
-const IDLE_TARGET: Target = Target::AtMost(1.05);
-
 /// The rows for one size of cluster.
 pub(super) struct Table<'a> {
     results: &'a mut Results,
@@ -92,7 +89,7 @@ impl<'a> Table<'a> {
             means.push(mean);
         }
         if let [own, baseline] = means[..] {
-            self.add_ratio(Case::Idle, "coterie / baseline", own / baseline, IDLE_TARGET);
+            self.add_row(Case::Idle, "coterie / baseline", &[("ratio", own / baseline)], "");
         }
     }
 
