@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coterie_common::base::clock::Clock;
+use coterie_common::detection::round_trip::RoundTrip;
 use coterie_common::wire::codec::{from_bytes, to_bytes};
 use coterie_common::wire::message::SeedId;
 use coterie_common::{Extensions, Instant, majority};
@@ -90,17 +91,16 @@ struct Link {
     answered_at: Instant,
     /// The size of all requests that the seed has answered.
     answered_bytes: u64,
-    /// The last two round trips.
-    samples: [Duration; 2],
+    round_trip: RoundTrip,
     /// That seed's own round trip to a quorum, if it has reported one.
     quorum_round_trip: Option<Duration>,
     slow_since: Option<Instant>,
 }
 
 impl Link {
-    /// Returns the lower of the last two samples, so that one pause does not count as distance.
+    /// Returns the estimate, which is zero before the first sample.
     fn round_trip(&self) -> Duration {
-        self.samples[0].min(self.samples[1])
+        self.round_trip.estimate().unwrap_or_default()
     }
 
     fn has_answered(&self, now: Instant, within: Duration) -> bool {
@@ -247,7 +247,7 @@ impl Links {
             |link: &&mut Link| link.answered_at >= sent_at && !matches!(reply, Err(NoReply::Disconnected));
         let Some(link) = state.links.get_mut(&seed).filter(is_sample) else { return heartbeat };
         let sample = now.since(sent_at);
-        link.samples = [link.samples[1], sample];
+        link.round_trip.add_sample(now, sample);
         let queued =
             Duration::from_secs_f64(link.answered_bytes.saturating_sub(bytes_before) as f64 / SLOW_RATE);
         link.slow_since =
@@ -256,8 +256,7 @@ impl Links {
             Ok(Reply::Pong { quorum_round_trip, .. }) => Some(quorum_round_trip),
             _ => None,
         };
-        let needs_confirmation = sample > 2 * link.round_trip() + ROUND_TRIP_STEP;
-        if needs_confirmation { Duration::ZERO } else { heartbeat * HEARTBEATS_PER_PING }
+        if link.round_trip.is_rising() { Duration::ZERO } else { heartbeat * HEARTBEATS_PER_PING }
     }
 }
 
