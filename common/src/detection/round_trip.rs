@@ -12,8 +12,9 @@ use std::time::Duration;
 use crate::Instant;
 use crate::base::knob::Knob;
 
-/// The longest round trip that the default timeouts cover without growing.
-pub const NEAR_MAX: Duration = Duration::from_millis(50);
+/// The longest round trip that the default timeouts cover without growing. The connect timeout after a break follows
+/// from it.
+pub const NEAR_MAX: Knob<Duration> = Knob::new("NEAR_MAX", Duration::from_millis(50));
 
 /// The cap on a sample in the smoothed round trip. A longer delay is a stall, not a round trip.
 const SAMPLE_MAX: Knob<Duration> = Knob::new("SAMPLE_MAX", Duration::from_secs(1));
@@ -51,7 +52,7 @@ impl RoundTrip {
 
     /// Returns whether the latest sample shows a new delay, which another sample should confirm soon.
     pub fn is_rising(self) -> bool {
-        self.latest > Some(NEAR_MAX.max(self.previous.unwrap_or_default() * 2))
+        self.latest > Some(NEAR_MAX.get().max(self.previous.unwrap_or_default() * 2))
     }
 
     /// Returns the time of the latest sample.

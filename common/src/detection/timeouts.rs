@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::base::knob::Knob;
+use crate::detection::round_trip::NEAR_MAX;
 
 /// The default of `--failure-timeout`.
 ///
@@ -20,30 +21,33 @@ const FAILURE_TIMEOUT: Knob<Duration> = Knob::new("FAILURE_TIMEOUT", DEFAULT).at
 /// a paused peer takes minutes.
 pub const RANGE: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
 
-/// The connect timeout of a probe after a connection to the suspect broke, which suggests that its host is gone. It
-/// covers four round trips of 50 ms, or one of 200 ms.
-const CONNECT_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(200);
-
-/// The number of round trips within which a probe's connection must open after a break.
+/// The number of round trips within which a probe's connection must open after a break, which suggests that the host is
+/// gone. A near member gets this many times [`NEAR_MAX`].
 pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
 /// The number of round trips within which a probe must be answered. TCP, TLS and the ping take one each, and the first
 /// retransmission on a new connection follows after three.
 pub(crate) const PROBE_ROUND_TRIPS: u32 = 6;
 
-/// The maximum probe timeout of a near member before scaling, whatever the packet loss.
-const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1500);
+/// The maximum probe timeout of a near member before scaling, whatever the packet loss. It must not cut the
+/// failure timeout short.
+const PROBE_TIMEOUT_MAX: Knob<Duration> =
+    Knob::new("PROBE_TIMEOUT_MAX", Duration::from_millis(1500)).at_least(DEFAULT);
 
 /// The probe timeout of a healthy prober without recent packet loss: six round trips of 100 ms.
 ///
 /// At 20% packet loss, one probe in 1,000 gets no answer in this time, as with 800 ms. With 600 ms, simulations removed
-/// overloaded peers more often.
-const HEALTHY_PROBE_TIMEOUT: Duration = Duration::from_millis(650);
+/// overloaded peers more often. Simulations do not lower it, because it must outlast TCP's second retransmission.
+const HEALTHY_PROBE_TIMEOUT: Knob<Duration> =
+    Knob::new("HEALTHY_PROBE_TIMEOUT", Duration::from_millis(650)).at_least(Duration::from_millis(650));
 
 /// The healthy probe timeout divided by this value is the minimum time without a `Pong` before a link counts as silent.
 /// That time never exceeds the one used under packet loss. With 4, simulated peers that received nothing for a second
 /// opened more connections.
 const LINK_SILENCE_DIVISOR: u32 = 2;
+
+/// How long after its probe timeout a juror may answer, before scaling.
+const JUROR_GRACE: Knob<Duration> = Knob::new("JUROR_GRACE", Duration::from_millis(200));
 
 /// The factor that extends a lenient probe, such as one by a degraded node or of one of many joiners.
 const LENIENT_FACTOR: f64 = 1.5;
@@ -84,7 +88,7 @@ impl Default for Timeouts {
 impl Timeouts {
     /// Creates the timeouts for the failure timeout `base`.
     pub fn new(base: Duration) -> Self {
-        Timeouts { base, when_healthy: HEALTHY_PROBE_TIMEOUT }
+        Timeouts { base, when_healthy: HEALTHY_PROBE_TIMEOUT.get() }
     }
 
     /// Returns the value of `--failure-timeout`.
@@ -109,7 +113,7 @@ impl Timeouts {
 
     /// Returns how long after its probe timeout a juror may answer before the requester asks another.
     pub fn juror_grace(self) -> Duration {
-        self.scale(Duration::from_millis(200))
+        self.scale(JUROR_GRACE.get())
     }
 
     /// Returns the probe timeout under normal conditions, without the cap for a healthy prober.
@@ -129,7 +133,8 @@ impl Timeouts {
     }
 
     fn connect_timeout_under(self, conditions: ProbeConditions) -> Duration {
-        self.stretched(if conditions.after_break { CONNECT_TIMEOUT_AFTER_BREAK } else { DEFAULT }, conditions)
+        let base = if conditions.after_break { NEAR_MAX.get() * CONNECT_ROUND_TRIPS } else { DEFAULT };
+        self.stretched(base, conditions)
     }
 
     /// Returns a probe's answer timeout and connect timeout. Both are capped if there is no loss and no leniency.
@@ -151,7 +156,7 @@ impl Timeouts {
 
     /// Returns whether a prober that has not measured this round trip may find a live member silent.
     pub fn is_distant(self, round_trip: Duration) -> bool {
-        round_trip * CONNECT_ROUND_TRIPS > self.scale(CONNECT_TIMEOUT_AFTER_BREAK)
+        round_trip > self.scale(NEAR_MAX.get())
     }
 
     /// Returns the time that a jury, a ballot and its evidence get in addition if their subject is `round_trip` away.
@@ -172,7 +177,7 @@ impl Timeouts {
     /// Returns `base`, extended for loss and leniency, limited to `PROBE_TIMEOUT_MAX` and then scaled.
     fn stretched(self, base: Duration, conditions: ProbeConditions) -> Duration {
         let leniency = if conditions.lenient { LENIENT_FACTOR } else { 1.0 };
-        self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX))
+        self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX.get()))
     }
 }
 

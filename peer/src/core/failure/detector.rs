@@ -29,7 +29,7 @@ const PINGS_KEPT: usize = 8;
 const DEAF_AFTER: Knob<Duration> = Knob::new("DEAF_AFTER", Duration::from_secs(1));
 
 /// The age at which the backup end of an idle link measures a long round trip again, because the delay may have ended.
-const RESAMPLE_AFTER: Duration = Duration::from_secs(5);
+const RESAMPLE_AFTER: Knob<Duration> = Knob::new("RESAMPLE_AFTER", Duration::from_secs(5));
 
 /// The action that a detector requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,8 +207,8 @@ impl Detector {
     /// Returns whether a long round trip is unconfirmed or old. The backup end then pings too, to get a sample.
     fn needs_sample(&self) -> bool {
         let recent = self.round_trip;
-        let is_old = self.quiet_from >= recent.sampled_at() + RESAMPLE_AFTER;
-        recent.is_rising() || is_old && recent.estimate() > Some(NEAR_MAX)
+        let is_old = self.quiet_from >= recent.sampled_at() + RESAMPLE_AFTER.get();
+        recent.is_rising() || is_old && recent.estimate() > Some(NEAR_MAX.get())
     }
 
     /// Returns the round trip from which the timeouts of a probe grow.

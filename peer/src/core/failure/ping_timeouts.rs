@@ -16,7 +16,7 @@ use coterie_common::detection::round_trip::RoundTrip;
 const TIMEOUT_MIN: Knob<Duration> = Knob::new("TIMEOUT_MIN", Duration::from_millis(20));
 
 /// The allowed lateness of an idle neighbour's timer (a guess). If it is later, the only cost is a redundant ping.
-const TIMER_SLACK: Duration = Duration::from_millis(5);
+const TIMER_SLACK: Knob<Duration> = Knob::new("TIMER_SLACK", Duration::from_millis(5));
 
 /// The range of the sum of all ping timeouts before a suspicion, on native links.
 ///
@@ -63,7 +63,7 @@ pub(super) struct PingTimeouts {
 impl PingTimeouts {
     /// Returns how long to wait for the other end's overdue ping.
     pub(super) fn grace(&self, bounds: Bounds) -> Duration {
-        let usual = self.round_trip.answer_time().map(|time| time + bounds.min_timeout + TIMER_SLACK);
+        let usual = self.round_trip.answer_time().map(|time| time + bounds.min_timeout + TIMER_SLACK.get());
         usual.unwrap_or(Duration::MAX).min(self.timeout(0, bounds))
     }
 

@@ -50,7 +50,7 @@ pub(super) const DEATHS_WAIT: Knob<(Duration, Duration)> =
     Knob::new("DEATHS_WAIT", (Duration::from_micros(250), Duration::from_millis(500)));
 
 /// The usual time between the votes that end a round and the last seed's probe result.
-const LAST_VOTE_MARGIN: Duration = Duration::from_millis(20);
+const LAST_VOTE_MARGIN: Knob<Duration> = Knob::new("LAST_VOTE_MARGIN", Duration::from_millis(20));
 
 /// The open death ballots, at most one per member.
 #[derive(Clone, Debug, Default)]
@@ -333,7 +333,7 @@ impl Deaths {
                         let pause = if open.broke_since {
                             Duration::ZERO
                         } else {
-                            PROBE_REUSE_TIME.get() + LAST_VOTE_MARGIN
+                            PROBE_REUSE_TIME.get() + LAST_VOTE_MARGIN.get()
                         };
                         open.state = BallotState::Waiting(cx.now + pause);
                     }

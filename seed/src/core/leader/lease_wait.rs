@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coterie_common::Instant;
+use coterie_common::base::knob::Knob;
 
 use crate::core::context::Context;
 use crate::core::registry::Registry;
@@ -11,10 +12,10 @@ use crate::core::registry::Registry;
 const BALLOTS_PER_LEASE: u32 = 8;
 
 /// The longest pause, for long leases.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const LEASE_PAUSE_MAX: Knob<Duration> = Knob::new("LEASE_PAUSE_MAX", Duration::from_secs(1));
 
 /// The shortest pause. It is also the first one if another seed runs with leases and the leader does not.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
+const LEASE_PAUSE_MIN: Knob<Duration> = Knob::new("LEASE_PAUSE_MIN", Duration::from_millis(25));
 
 /// Returns the pause, which is an eighth of the longest lease.
 pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
@@ -22,7 +23,7 @@ pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
 }
 
 fn pause_for(lease: Duration) -> Duration {
-    (lease / BALLOTS_PER_LEASE).clamp(PAUSE_MIN, PAUSE_MAX)
+    (lease / BALLOTS_PER_LEASE).clamp(LEASE_PAUSE_MIN.get(), LEASE_PAUSE_MAX.get())
 }
 
 /// The consecutive rounds of one ballot in which seeds withheld their votes.

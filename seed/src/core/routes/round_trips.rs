@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coterie_common::base::knob::Knob;
 use coterie_common::base::limits::JSON_PROBE_EVERY;
 use coterie_common::detection::round_trip::NEAR_MAX;
 use coterie_common::health::warnings::MEMBER_LINK_SLOW;
@@ -11,10 +12,11 @@ use crate::core::Seed;
 use crate::core::effect::{Effect, SessionId};
 
 /// The shortest time between two pings to a member. With the default timeouts, every third pong to it carries one.
-const PING_INTERVAL: Duration = Duration::from_millis(2_500);
+const MEASURE_INTERVAL: Knob<Duration> = Knob::new("MEASURE_INTERVAL", Duration::from_millis(2_500));
 
 /// The time between two pings to a member, per member of a large cluster. It limits a seed to 250 pings per second.
-const PING_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(4);
+const MEASURE_INTERVAL_PER_MEMBER: Knob<Duration> =
+    Knob::new("MEASURE_INTERVAL_PER_MEMBER", Duration::from_millis(4));
 
 /// The round trip above which a seed warns: the supported 400 ms, and a margin. A longer failure timeout scales it.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(500);
@@ -29,8 +31,8 @@ impl Seed {
             return;
         };
         let members = u32::try_from(self.registry.members().len()).unwrap_or(u32::MAX);
-        let least = if member.wire == Wire::Json { JSON_PROBE_EVERY.get() } else { PING_INTERVAL };
-        let interval = least.max(PING_INTERVAL_PER_MEMBER * members);
+        let least = if member.wire == Wire::Json { JSON_PROBE_EVERY.get() } else { MEASURE_INTERVAL.get() };
+        let interval = least.max(MEASURE_INTERVAL_PER_MEMBER.get() * members);
         if !self.cx.round_trips.poll_measurement(self.cx.now, member.id.address, interval) {
             return;
         }
@@ -63,7 +65,7 @@ impl Seed {
 
     /// Records a sample, unless it is long and this seed's own scheduling delay explains half of it. Returns whether it did.
     fn add_round_trip(&mut self, address: Address, time: Duration) -> bool {
-        let counts = time <= NEAR_MAX || time > self.voter.lateness(self.cx.now) * 2;
+        let counts = time <= NEAR_MAX.get() || time > self.voter.lateness(self.cx.now) * 2;
         if counts {
             self.cx.round_trips.add_sample(self.cx.now, address, time);
         }

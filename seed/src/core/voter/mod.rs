@@ -68,10 +68,11 @@ const RECENT_TRAFFIC_WINDOW: Knob<Duration> = Knob::new("RECENT_TRAFFIC_WINDOW",
 
 /// The time after a seed's start within which the members reconnect and are measured. All seeds may have restarted, so until
 /// then a member without a sample gets `UNMEASURED_CONNECT_TIMEOUT`.
-const MEASURED_WITHIN: Duration = Duration::from_secs(10);
+const MEASURED_WITHIN: Knob<Duration> = Knob::new("MEASURED_WITHIN", Duration::from_secs(10));
 
 /// A connect timeout that covers the longest supported round trip, 400 ms, with a margin.
-const UNMEASURED_CONNECT_TIMEOUT: Duration = Duration::from_millis(600);
+const UNMEASURED_CONNECT_TIMEOUT: Knob<Duration> =
+    Knob::new("UNMEASURED_CONNECT_TIMEOUT", Duration::from_millis(600)).at_least(Duration::from_millis(500));
 
 /// The state with which this seed votes and grants leases. `routes` calls the public parts directly, and each of them
 /// guards its own state.
@@ -370,8 +371,8 @@ impl Voter {
         let order = ProbeOrder::new(target, wire, timeouts, conditions);
         match cx.round_trips.to(target.address) {
             Some(round_trip) => order.extended_for(round_trip),
-            None if cx.now < Instant::START + MEASURED_WITHIN => {
-                let least = timeouts.scale(UNMEASURED_CONNECT_TIMEOUT).min(order.timeout);
+            None if cx.now < Instant::START + MEASURED_WITHIN.get() => {
+                let least = timeouts.scale(UNMEASURED_CONNECT_TIMEOUT.get()).min(order.timeout);
                 ProbeOrder { connect_timeout: order.connect_timeout.max(least), ..order }
             }
             None => order,

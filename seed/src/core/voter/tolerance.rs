@@ -19,7 +19,7 @@ use crate::core::registry::Marks;
 const TOLERATED_PERCENT: Knob<u32> = Knob::new("TOLERATED_PERCENT", 100).at_least(100);
 
 /// The shortest time between two probes that a marked member's messages trigger. It grows with the age of its first one.
-const RETURN_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const RETURN_INTERVAL_MIN: Knob<Duration> = Knob::new("RETURN_INTERVAL_MIN", Duration::from_millis(250));
 
 /// What this seed has observed of the members with a pause tolerance.
 #[derive(Clone, Debug, Default)]
@@ -67,8 +67,8 @@ impl SilentMembers {
     pub(crate) fn record_message(&mut self, now: Instant, member: MemberId) -> bool {
         self.hang_ups.remove(&member);
         let Some(Silence { returns, .. }) = self.marked.get_mut(&member) else { return false };
-        let is_due =
-            returns.is_none_or(|(first, last)| now.since(last) >= last.since(first).max(RETURN_INTERVAL_MIN));
+        let is_due = returns
+            .is_none_or(|(first, last)| now.since(last) >= last.since(first).max(RETURN_INTERVAL_MIN.get()));
         if is_due {
             *returns = Some((returns.map_or(now, |(first, _)| first), now));
         }

@@ -144,4 +144,19 @@ pub(super) const OF_OLDER_PLANS: &[(&str, &str)] = &[
 ];
 
 /// All other knobs.
-pub(super) const LATER: &[&str] = &[];
+pub(super) const LATER: &[&str] = &[
+    "HEALTHY_PROBE_TIMEOUT",
+    "JUROR_GRACE",
+    "LAST_VOTE_MARGIN",
+    "LEASE_PAUSE_MAX",
+    "LEASE_PAUSE_MIN",
+    "MEASURED_WITHIN",
+    "MEASURE_INTERVAL",
+    "MEASURE_INTERVAL_PER_MEMBER",
+    "NEAR_MAX",
+    "PROBE_TIMEOUT_MAX",
+    "RESAMPLE_AFTER",
+    "RETURN_INTERVAL_MIN",
+    "TIMER_SLACK",
+    "UNMEASURED_CONNECT_TIMEOUT",
+];
