@@ -19,17 +19,14 @@ const LEASE_PAUSE_MIN: Knob<Duration> = Knob::new("LEASE_PAUSE_MIN", Duration::f
 
 /// Returns the pause, which is an eighth of the longest lease.
 pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
-    pause_for(registry.longest_lease(cx.config.lease))
-}
-
-fn pause_for(lease: Duration) -> Duration {
-    (lease / BALLOTS_PER_LEASE).clamp(LEASE_PAUSE_MIN.get(), LEASE_PAUSE_MAX.get())
+    (registry.longest_lease(cx.config.lease) / BALLOTS_PER_LEASE)
+        .clamp(LEASE_PAUSE_MIN.get(), LEASE_PAUSE_MAX.get())
 }
 
 /// The consecutive rounds of one ballot in which seeds withheld their votes.
 ///
 /// A voter may have a longer lease than the leader knows of, for example while an operator enables leases seed by seed.
-/// The leader cannot tell when that lease ends, so the pause grows with the wait.
+/// The leader cannot tell when that lease ends, so the pause doubles once the known lease has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaseWait {
     /// When the first of these rounds ended.
@@ -40,6 +37,7 @@ impl LeaseWait {
     /// Records the end of such a round, and returns the time of the next one.
     pub(super) fn next_round(&mut self, cx: &Context, registry: &Registry) -> Instant {
         let waited = cx.now.since(*self.since.get_or_insert(cx.now));
-        cx.now + pause(cx, registry).max(pause_for(waited))
+        let overrun = waited.saturating_sub(registry.longest_lease(cx.config.lease));
+        cx.now + pause(cx, registry).max(overrun.min(LEASE_PAUSE_MAX.get()))
     }
 }
