@@ -127,3 +127,22 @@ fn killed_member_is_removed_after_one_lease() {
     assert!(without < detection, "{without:?} without leases");
     assert!((LEASE / 2..LEASE + LEASE / 8 + detection).contains(&with), "{with:?} with leases");
 }
+
+/// Two seeds restart with a lease that the leader does not know, and then three peers die. A large cluster may have more
+/// ballots per second, so there only their total shows that the leader does not back off.
+#[test]
+fn ballots_stay_in_proportion_while_the_lease_is_unknown() {
+    for (peers, excess) in [(4, "ballots within one second"), (36, "ballots, but the injected faults")] {
+        let mut faults = vec![(2_000, Fault::SetLease(Duration::from_secs(8)))];
+        for (at, seed) in [(2_000, Host::Seed(1)), (3_000, Host::Seed(2))] {
+            faults.extend([(at, Fault::Kill(seed)), (at + 100, Fault::Start(seed))]);
+        }
+        faults.extend((0..3).map(|peer| (AT, Fault::Kill(Host::Peer(peer)))));
+        let swarm = Swarm { peers, lease: Duration::ZERO, ..plan([]).swarm };
+        let mut plan = Plan::new(0, swarm, faults);
+        assert!(run(&plan, Some("proportion")).unwrap().marks.get("votes_withheld") > 0);
+        plan.injected_bug = Some(InjectedBug::NoLeaseBackoff);
+        let violation = run(&plan, Some("proportion")).unwrap_err();
+        assert!(violation.message.contains(excess), "{violation}");
+    }
+}

@@ -40,8 +40,8 @@ const BALLOTS_PER_SECOND_MAX: u64 = 8;
 /// wait, so this is added for each further member that dies at the same address.
 const BALLOTS_PER_LEASE: u64 = 8;
 
-/// The ballots per second with which the leader polls for the end of a lease whose length it does not know.
-const BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE: u64 = 40;
+/// The leader's shortest pause between two ballots that wait for a lease.
+const LEASE_PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// The registrations and ballots per address within the current second.
 #[derive(Default)]
@@ -67,8 +67,7 @@ struct RestartedWait {
 impl RestartedWait {
     /// Records a ballot. Returns whether it repeats one during the wait, and after the leader's full pause.
     fn record_ballot(&mut self, now: Instant, dead: MemberId, lease: Duration) -> bool {
-        let shortest_pause = Duration::from_secs(1) / BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE as u32;
-        let pause = shortest_pause.max(lease / BALLOTS_PER_LEASE as u32);
+        let pause = LEASE_PAUSE_MIN.max(lease / BALLOTS_PER_LEASE as u32);
         let last = self.last_ballots.insert(dead, now);
         now.since(self.since) < lease && last.is_some_and(|at| now.since(at) >= pause)
     }
@@ -98,8 +97,6 @@ pub(super) struct Proportion {
     /// The budget units accumulated so far.
     budget: f64,
     cuts: Cuts,
-    /// The longest `--lease` that a seed has had.
-    longest_lease: Duration,
     /// The costs so far, in the order of [`COST_PER_UNIT`].
     costs: [u64; 4],
 }
@@ -162,15 +159,12 @@ impl Invariant for Proportion {
     }
 
     fn observe(&mut self, now: Instant, observed: &Observed<'_>, truth: &Truth) -> Result<(), String> {
-        // A seed with a longer lease than the log records withholds its votes for that time after its start.
-        let has_unknown_lease = self.longest_lease > truth.registry().lease();
         if self.wait.voter_sets != truth.registry().voter_sets() {
             self.wait.voter_sets = truth.registry().voter_sets().to_vec();
             self.wait.since = now;
         }
         match observed {
             Observed::Started { host: Host::Seed(_) } => self.wait.since = now,
-            Observed::LeaseConfigured { lease } => self.longest_lease = self.longest_lease.max(*lease),
             Observed::Started { host: host @ Host::Peer(_) } => drop(self.population.insert(*host)),
             Observed::HostsAffected { hosts } => self.budget += *hosts as f64,
             Observed::LinksCut { links } => self.cuts.0.push((now, *links)),
@@ -185,7 +179,6 @@ impl Invariant for Proportion {
             }
             Observed::Ballot { dead } => {
                 self.costs[2] += 1;
-                self.budget += f64::from(has_unknown_lease);
                 if self.wait.record_ballot(now, *dead, truth.registry().lease()) {
                     self.second.subjects.insert(*dead);
                     return Ok(());
@@ -194,13 +187,7 @@ impl Invariant for Proportion {
             Observed::SuspicionFrameSent => self.costs[3] += 1,
             _ => {}
         }
-        let polls = if has_unknown_lease { BALLOTS_PER_SECOND_OF_UNKNOWN_LEASE } else { 0 };
-        self.second.observe(
-            now,
-            observed,
-            self.population.len() as u64 + polls,
-            !truth.registry().lease().is_zero(),
-        )
+        self.second.observe(now, observed, self.population.len() as u64, !truth.registry().lease().is_zero())
     }
 
     fn check_state(&mut self, now: Instant, _processes: &Processes<'_>, truth: &Truth) -> Result<(), String> {

@@ -199,6 +199,8 @@ pub enum InjectedBug {
     RenewalsDropped,
     /// Seeds vote for the death of a marked member without waiting for its pause tolerance.
     VotesIgnoreTolerance,
+    /// The leader repeats a ballot every 25 ms while voters wait for a lease that it does not know.
+    NoLeaseBackoff,
 }
 
 impl InjectedBug {
@@ -227,6 +229,7 @@ impl InjectedBug {
             InjectedBug::RestartsIgnoreLeases => &[("FORGOTTEN_FOR", 0.0)],
             InjectedBug::PausesIgnoreVacancy => &[("VACANT_WORK_PACE", 1e3)],
             InjectedBug::VotesIgnoreTolerance => &[("TOLERATED_PERCENT", 0.0)],
+            InjectedBug::NoLeaseBackoff => &[("LEASE_PAUSE_MIN", 1.0), ("LEASE_PAUSE_MAX", 0.025)],
             InjectedBug::NoIsolationDetection => &[("SILENT_LINKS_MIN", 1e6)],
             InjectedBug::ChecksAreNotSpread => &[("READS_PER_SECOND", 1e3), ("LISTED_PER_SECOND", 1e3)],
             InjectedBug::SummariesOmitHead => &[SMALL_CACHE],
@@ -354,6 +357,10 @@ impl InjectedBug {
         InjectedBug::ReadsSkipTheLeader,
     ];
 
+    /// The bugs that make ballots too frequent while they wait for a lease. A scenario in
+    /// `testing/simulator/tests/leases.rs` detects them.
+    pub const LEASE_WAIT_RULES: [InjectedBug; 1] = [InjectedBug::NoLeaseBackoff];
+
     /// The bugs that each omit one part of the history check. The scenarios in `testing/simulator/tests/restores.rs`
     /// and `testing/simulator/tests/long/history_load.rs` detect them.
     pub const HISTORY_CHECK: [InjectedBug; 2] =
@@ -413,6 +420,7 @@ impl FromStr for InjectedBug {
             InjectedBug::MECHANISMS
                 .into_iter()
                 .chain(InjectedBug::LEASE_RULES)
+                .chain(InjectedBug::LEASE_WAIT_RULES)
                 .chain(InjectedBug::HISTORY_CHECK)
                 .chain(InjectedBug::HANDOVER_RULES)
                 .chain(InjectedBug::RECOVERY_RULES)
