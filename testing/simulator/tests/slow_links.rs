@@ -76,7 +76,7 @@ fn plan(rng_seed: u64, is_secure: bool, time: u64, faults: Vec<(u64, Fault)>) ->
 }
 
 fn site(hosts: impl IntoIterator<Item = Host>, round_trip: u64) -> Fault {
-    let link = Uplink { round_trip: Duration::from_millis(round_trip), bits_per_second: None };
+    let link = Uplink { round_trip: Duration::from_millis(round_trip), ..Uplink::default() };
     Fault::Site(hosts.into_iter().collect(), link)
 }
 
@@ -196,7 +196,11 @@ fn near_member_keeps_the_short_timeouts() {
 /// Broadcasts keep a queue of about 800 ms on a link that also loses packets.
 #[test]
 fn saturated_link_removes_no_live_member() {
-    let link = Uplink { round_trip: Duration::from_millis(20), bits_per_second: NonZeroU64::new(256_000) };
+    let link = Uplink {
+        round_trip: Duration::from_millis(20),
+        bits_per_second: NonZeroU64::new(256_000),
+        ..Uplink::default()
+    };
     let mut faults = vec![(0, Fault::Site((0..2).map(Peer).collect(), link)), (4_000, Fault::Leave(1))];
     faults.extend((0..2).map(|peer| (5_000, Fault::PacketLossAt(Peer(peer), 2))));
     // The link needs 145 ms for the four copies of a broadcast. The first ones come faster, and build the queue.

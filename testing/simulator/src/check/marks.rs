@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coterie_common::EventLine;
 
 /// The marks that a batch of a few hundred runs must reach.
-pub const MARKS: [&str; 133] = [
+pub const MARKS: [&str; 135] = [
     // links and gossip
     "links_refused_full",
     "links_duplicate",
@@ -31,6 +31,8 @@ pub const MARKS: [&str; 133] = [
     "suspicions_joined",
     "reports_repeated",
     "reports_rejected",
+    "probes_of_distant_sites",
+    "probes_of_jittery_sites",
     // ballots
     "ballots_lost",
     "ballots_joined",

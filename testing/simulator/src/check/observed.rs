@@ -137,6 +137,8 @@ pub enum Observed<'a> {
     HostsAffected { hosts: usize },
     /// This number of links is cut, in one or both directions, until the network is healed.
     LinksCut { links: usize },
+    /// A link that adds up to `round_trip` now separates these hosts from all others, until the network is healed.
+    SiteAdded { hosts: &'a [Host], round_trip: Duration },
     /// The network is healed.
     Healed,
     /// A seed instructs a peer to repair the overlay by dialling `target`.

@@ -3,10 +3,14 @@
 //!
 //! Votes describe the moment at which they are cast, so the check happens when a death is proposed. A majority of the
 //! seeds must not have been able to reach the peer during the whole period that the evidence can come from.
+//!
+//! This also holds behind a slow link, with the documented exception: a member whose connections break may be removed in
+//! the seconds that the seeds need to measure a new delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coterie_common::base::knob::max_scaled;
 use coterie_common::base::limits::EVIDENCE_AGE_MAX;
 use coterie_common::wire::message::BallotId;
 use coterie_common::{Event, Instant, MemberId, Timeouts, majority};
@@ -16,6 +20,7 @@ use coterie_seed::core::entry::{Body, DeathRecord};
 use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::truth::Truth;
+use crate::model::host::Host;
 
 /// The longest probe timeout.
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
@@ -23,9 +28,14 @@ const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 /// The allowance for clock drift.
 const DRIFT: Duration = Duration::from_millis(500);
 
-/// Returns the period that evidence can come from: its maximum age, plus a probe timeout, plus clock drift.
-fn evidence_window() -> Duration {
-    Timeouts::default().scale(EVIDENCE_AGE_MAX.get() + PROBE_TIMEOUT_MAX) + DRIFT
+/// The time within which a seed measures a new delay.
+const MEASURED_AFTER: Duration = Duration::from_secs(5);
+
+/// A site that the run has had.
+struct Site {
+    since: Instant,
+    hosts: Vec<Host>,
+    round_trip: Duration,
 }
 
 #[derive(Default)]
@@ -36,6 +46,30 @@ pub(super) struct Accuracy {
     discarded: BTreeSet<(MemberId, BallotId)>,
     /// The deaths from `wrong` that are in the entry that is being committed.
     committing: BTreeMap<MemberId, usize>,
+    sites: Vec<Site>,
+}
+
+impl Accuracy {
+    /// Returns the sites whose link can lie between `member` and a seed.
+    fn sites_of(&self, member: MemberId) -> impl Iterator<Item = &Site> {
+        let concerns = move |host: &Host| matches!(host, Host::Seed(_)) || host.address() == member.address;
+        self.sites.iter().filter(move |site| site.hosts.iter().any(concerns))
+    }
+
+    /// Returns the period that evidence can come from: its maximum age, plus a probe timeout, plus clock drift. The age and
+    /// the timeout each grow for a distant member.
+    fn evidence_window(&self, member: MemberId) -> Duration {
+        let timeouts = Timeouts::default();
+        let extension = timeouts.extension(self.sites_of(member).map(|site| site.round_trip).sum());
+        timeouts.scale(EVIDENCE_AGE_MAX.get() + PROBE_TIMEOUT_MAX) + 2 * extension + DRIFT
+    }
+
+    /// Returns whether the member's connection broke before the seeds could measure a new delay.
+    fn broke_unmeasured(&self, now: Instant, record: &DeathRecord) -> bool {
+        let is_new =
+            |site: &Site| site.since > Instant::START && now.since(site.since) < max_scaled(MEASURED_AFTER);
+        record.cause.is_break() && self.sites_of(record.dead).any(is_new)
+    }
 }
 
 impl Invariant for Accuracy {
@@ -49,10 +83,12 @@ impl Invariant for Accuracy {
                 let Body::Deaths(records) = &entry.body else { return Ok(()) };
                 for record in records {
                     let Some(member) = truth.registry().member(record.dead) else { continue };
-                    let reached = truth.reached_by(member.id.address, member.life, now, evidence_window());
+                    let window = self.evidence_window(member.id);
+                    let reached = truth.reached_by(member.id.address, member.life, now, window);
                     let enough =
                         |set: &BTreeSet<_>| set.intersection(&reached).count() >= majority(set.len());
-                    if truth.registry().voter_sets().iter().all(enough) {
+                    if truth.registry().voter_sets().iter().all(enough) && !self.broke_unmeasured(now, record)
+                    {
                         self.wrong.insert((record.dead, record.ballot), reached.len());
                     } else if self.discarded.remove(&(record.dead, record.ballot)) {
                         self.wrong.remove(&(record.dead, record.ballot));
@@ -73,7 +109,7 @@ impl Invariant for Accuracy {
                         return Err(format!(
                             "{dead} was confirmed dead although {seeds} seeds had been able to reach it for \
                              {:?}",
-                            evidence_window()
+                            self.evidence_window(*dead)
                         ));
                     }
                 }
@@ -82,6 +118,10 @@ impl Invariant for Accuracy {
             }
             Observed::SeedsRestored { .. } | Observed::EntriesLost { .. } => {
                 self.discarded = self.wrong.keys().copied().collect();
+                Ok(())
+            }
+            Observed::SiteAdded { hosts, round_trip } => {
+                self.sites.push(Site { since: now, hosts: hosts.to_vec(), round_trip: *round_trip });
                 Ok(())
             }
             _ => Ok(()),

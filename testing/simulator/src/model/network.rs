@@ -208,7 +208,7 @@ impl Network {
     }
 
     fn sample_latency(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
-        self.latency.sample(rng) + self.added_delay(from, to)
+        self.latency.sample(rng) + self.added_delay(from, to) + self.sites.sample_jitter(from, to, rng)
     }
 
     /// Returns the one-way delay that slow hosts and the links of sites add.

@@ -1,6 +1,6 @@
 //! A model of sites: groups of hosts that share one link to all other hosts.
 //!
-//! The link has a delay, and a bandwidth with one queue in each direction. Messages on connections fill the queue.
+//! The link has a delay with jitter, and a bandwidth with one queue in each direction. Messages on connections fill the queue.
 //! Handshakes, probes and Raft's messages wait in it, but have no size. The queue drops nothing, and a sender does not slow down.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,16 +8,20 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use coterie_common::{Address, Instant};
+use rand::{Rng, RngExt};
 use serde::{Deserialize, Serialize};
 
 /// The bytes of the IP and TCP headers that each message adds.
 const HEADER_BYTES: usize = 52;
 
 /// The link between a site and all other hosts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Uplink {
     /// The time that the idle link adds to a round trip.
     pub round_trip: Duration,
+    /// The longest further time of a round trip. Each packet gets a random part of half of it.
+    #[serde(default)]
+    pub jitter: Duration,
     /// The bandwidth in each direction, or `None` for no limit.
     pub bits_per_second: Option<NonZeroU64>,
 }
@@ -67,6 +71,26 @@ impl Sites {
         });
         delays.sum()
     }
+
+    /// Returns the longest jitter of a round trip between two hosts.
+    pub(crate) fn jitter(&self, from: Address, to: Address) -> Duration {
+        self.crossed(from, to).map(|link| link.jitter).sum()
+    }
+
+    /// Samples the jitter of one packet. It draws no number on a path without jitter.
+    pub(crate) fn sample_jitter(&self, from: Address, to: Address, rng: &mut impl Rng) -> Duration {
+        let most = self.jitter(from, to) / 2;
+        if most.is_zero() { most } else { rng.random_range(Duration::ZERO..=most) }
+    }
+
+    /// Returns the longest time that the idle links add to a round trip between two hosts.
+    pub(crate) fn round_trip_max(&self, from: Address, to: Address) -> Duration {
+        self.crossed(from, to).map(|link| link.round_trip + link.jitter).sum()
+    }
+
+    fn crossed(&self, from: Address, to: Address) -> impl Iterator<Item = &Uplink> {
+        self.all.iter().filter_map(move |(hosts, (link, _))| queue_of(hosts, from, to).map(|_| link))
+    }
 }
 
 /// Returns the index of the queue through which a packet enters or leaves the site, or `None` if it does neither.
@@ -76,17 +100,36 @@ fn queue_of(hosts: &BTreeSet<Address>, from: Address, to: Address) -> Option<usi
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::ChaCha8Rng;
+
     use super::*;
 
     #[test]
     fn hosts_of_a_site_share_one_queue_per_direction() {
         let [one, other, outside] = [1, 2, 3].map(|port| Address::new([127, 0, 0, 1].into(), port));
-        let link = Uplink { round_trip: Duration::from_millis(20), bits_per_second: NonZeroU64::new(8_000) };
+        let link = Uplink {
+            round_trip: Duration::from_millis(20),
+            bits_per_second: NonZeroU64::new(8_000),
+            ..Uplink::default()
+        };
         let mut sites = Sites::default();
         sites.set([one, other].into(), link);
         sites.enqueue(outside, one, || 1_000 - HEADER_BYTES);
         sites.advance(Instant::START + Duration::from_millis(400));
         let paths = [(outside, other), (other, outside), (one, other)];
         assert_eq!(paths.map(|(from, to)| sites.delay(from, to).as_millis()), [610, 10, 0]);
+    }
+
+    #[test]
+    fn jitter_varies_only_the_packets_that_cross_the_link() {
+        let [one, other, outside] = [1, 2, 3].map(|port| Address::new([127, 0, 0, 1].into(), port));
+        let mut sites = Sites::default();
+        sites.set([one, other].into(), Uplink { jitter: Duration::from_millis(20), ..Uplink::default() });
+        let mut rng = ChaCha8Rng::seed_from_u64(0);
+        let mut delays = |to| -> BTreeSet<u128> {
+            (0..200).map(|_| sites.sample_jitter(one, to, &mut rng).as_millis()).collect()
+        };
+        assert_eq!((delays(outside), delays(other)), ((0..10).collect(), [0].into()));
     }
 }

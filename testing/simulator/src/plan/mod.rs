@@ -14,6 +14,7 @@ mod resubmissions;
 pub(crate) mod script;
 mod services;
 mod shard_groups;
+mod sites;
 pub mod swarm;
 pub mod teams;
 mod tolerances;
@@ -96,6 +97,8 @@ impl Plan {
             broadcasts::add(rng_seed, &mut plan.swarm, &mut plan.faults);
             resubmissions::prepend(rng_seed, &mut plan.swarm, &mut plan.faults);
             plan.swarm.pause_tolerances = tolerances::generate(&plan);
+            plan.faults.extend(sites::generate(&plan));
+            plan.faults.sort_by_key(|(at, _)| *at);
         }
         plan
     }

@@ -41,6 +41,7 @@ impl Simulation {
             Fault::Slow(host, by) => self.traffic.network.slow(host.address(), *by),
             Fault::Site(hosts, link) => {
                 self.traffic.network.sites.set(hosts.iter().map(|host| host.address()).collect(), *link);
+                self.observe(&Observed::SiteAdded { hosts, round_trip: link.round_trip + link.jitter });
             }
             Fault::ResetConnections(host) => self.reset_connections(*host),
             Fault::LargeBroadcast(peer, bytes) => {

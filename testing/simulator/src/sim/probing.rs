@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coterie_common::{Effort, Finding, HostEvidence, MemberId, ProbeOrder};
+use coterie_common::{Effort, Finding, HostEvidence, MemberId, ProbeOrder, Timeouts};
 use coterie_peer::core::{Input as PeerInput, Peer};
 use coterie_seed::core::Input as SeedInput;
 
@@ -33,6 +33,7 @@ impl Simulation {
         let connections = connections.max(self.unanswered_connections(from.0, &effective));
         self.observe(&Observed::Probing { by: from.0, connections });
         self.tally.marks.add("connections_of_probes", connections as u64);
+        self.mark_sites(from.0, order);
         let connect_time = connect_time.filter(|_| self.accepts(from.0, order));
         let timeout = if gives_up {
             order.timeout / 100
@@ -49,6 +50,20 @@ impl Simulation {
             SimEvent::ProbeEnds(probe, Finding::Silent)
         };
         self.schedule((self.now + answers).min(until), event);
+    }
+
+    /// Counts a seed's probe of a member behind a site's link, if the probe follows a break. Its connect timeout is then short.
+    fn mark_sites(&mut self, from: Host, order: ProbeOrder) {
+        if !matches!(from, Host::Seed(_)) || order.connect_timeout == order.timeout {
+            return;
+        }
+        let sites = &self.traffic.network.sites;
+        if Timeouts::default().is_distant(sites.round_trip_max(from.address(), order.address)) {
+            self.tally.marks.hit("probes_of_distant_sites");
+        }
+        if !sites.jitter(from.address(), order.address).is_zero() {
+            self.tally.marks.hit("probes_of_jittery_sites");
+        }
     }
 
     /// Returns the number of connections that a probe of a silent target attempts, or 0 if the target responds. If no
