@@ -372,6 +372,9 @@ impl Simulation {
                 && !self.operator.has_recovered()
             {
                 self.tally.marks.hit("revoked_peers_stopped");
+                if !self.operator.has_revoked(index) {
+                    self.tally.marks.hit("peers_stopped_for_shared_token");
+                }
                 self.apply_fault(&Fault::Kill(Host::Peer(index)));
             }
         }

@@ -134,11 +134,11 @@ fn revoked_peer_without_most_of_its_seeds_stays_out() {
 }
 
 /// A peer is declared dead, and a member that shares its reusable token is then revoked. Only one of the three seeds that
-/// the peer knows is left, so the peer keeps retrying. The operator stops both it and the revoked peer.
+/// the peer knows is left, so the peer keeps retrying. The operator stops it, although it was not revoked itself.
 #[test]
 fn peer_with_shared_revoked_token_and_without_most_of_its_seeds_stays_out() {
     let marks = run_pinned("shared_revoked_token_without_most_seeds").marks;
-    assert_eq!(marks.get("revoked_peers_stopped"), 2);
+    assert_eq!(marks.get("peers_stopped_for_shared_token"), 1);
 }
 
 /// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
