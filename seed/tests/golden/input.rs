@@ -65,6 +65,11 @@ impl Player {
                     message: Message::Ping { nonce: number(rest.at(0)) },
                 };
             }
+            "pong" => {
+                let (nonce, address) = (number(rest.at(0)), address("6001"));
+                let message = Message::Pong { nonce, address, run_id: None, incarnation: None, ready: true };
+                return Input::Session { session: id, wire, message };
+            }
             "versions" => {
                 return Input::Session { session: id, wire, message: Message::Versions(build(rest.at(0))) };
             }

@@ -49,6 +49,7 @@
 //! counter votes_withheld | histogram wake_delay                  a counter; the number of samples in a histogram
 //! log-end 2 3                           the term and the index of the last entry on disk
 //! 9 ping 1                              a health check, if the session has not sent a cluster ID
+//! 1 pong 3000000000                     the answer to this seed's ping
 //! bootstrap abab                        s0 bootstraps a cluster with that ID
 //! 1 seed-add 5003 | 1 seed-remove 5002 | 1 seed-replace 5002 force | s1 request 4 seeds seed-remove 5002 seed_id=s2
 //!                                       changes of the seed set
