@@ -58,6 +58,7 @@
 
 mod digests;
 mod input;
+mod sessions;
 mod show;
 mod tokens;
 
