@@ -22,7 +22,11 @@ from processes import kill, wait_until
 from programs import ENVIRONMENT, HOST, NotOk
 from samples import KIB
 
-# These sizes fill a peer's history before its messages expire, even at half speed. Its size then ignores the speed.
+# The planned durations of the two phases that fill the histories.
+EARLY_SECONDS = 50
+FAST_SECONDS = 110
+
+# These sizes fill a peer's history before its messages expire. They expire by the clock, so their rate follows it.
 BROADCAST_SIZES = (200, 2 * KIB, 16 * KIB, 128 * KIB)
 
 # Each read's port and path. Their number has no common factor with that of the servers, so each server gets each read.
@@ -37,7 +41,8 @@ READS = (
     ("http", "/v1/shard-groups/{name}/owners"),
     ("http-monitor", "/health"),
     ("consul", "/v1/catalog/services"),
-    ("consul", "/v1/health/service/{name}?index=1&wait=10ms"),
+    # A node keeps the answer for each name, and no run fills that cache. `abandoned_poll` uses new names here.
+    ("consul", "/v1/health/service/absent?index=1&wait=10ms"),
 )
 
 
@@ -70,8 +75,27 @@ class Churn:
         self._addresses = itertools.count()
         self._idle: deque[http.client.HTTPConnection] = deque()
 
+    def early_workloads(self) -> list[Workload]:
+        """Returns a load that fills the seeds' slowest histories in `EARLY_SECONDS`.
+
+        It runs before the peers start, because a join costs much less without other members and broadcasts.
+        """
+        return [
+            Workload(self.early_leave, 200, threads=4),
+            Workload(self.token_read, 22, threads=2),
+            Workload(self.revocation, 12, threads=2),
+        ]
+
+    def fast_workloads(self) -> list[Workload]:
+        """Returns a load that fills the other histories in `FAST_SECONDS`, with items like those of the steady load."""
+        workloads = self.workloads()
+        for workload in workloads:
+            if not workload.follows_clock:
+                workload.per_second *= 9 if workload.operation in (self.election, self.shard_group) else 3
+        return workloads
+
     def workloads(self) -> list[Workload]:
-        """Returns the load. In 900 s, its rates give each history in `verdict.py` the wraps that it needs."""
+        """Returns the steady load."""
         workloads = [
             Workload(self.leave, 3, threads=4),
             Workload(self.crash, 2.6, threads=3),
@@ -81,7 +105,7 @@ class Churn:
             Workload(self.instance, 10.5, threads=4),
             Workload(self.election, 1, threads=2),
             Workload(self.shard_group, 1, threads=2),
-            Workload(self.broadcast, 10),
+            Workload(self.broadcast, 10, threads=2, follows_clock=True),
             Workload(self.http_read, 10, threads=2),
             Workload(self.idle_client, 2),
             Workload(self.abandoned_poll, 2),
@@ -138,16 +162,27 @@ class Churn:
             self._wait_for(f"/v1/services/{name}", "instances")
 
     def scoped_member(self, number: int) -> None:
-        """Kills a member that has its own token, service, election and shard group, and that broadcasts."""
+        """Kills a member that has its own token, service, election and shard group.
+
+        Only every tenth member has a token for one use, broadcasts, and is revoked. Each of those adds to a history
+        that no run fills, and their growth would hide a leak.
+        """
+        is_tenth = number % 10 == 0
         name, token = f"team-{number}", f"team-{number}.token"
         scope = ("--service", name, "--election", name, "--shard-group", name, "--allow-tag", "*")
-        self.cluster.create_token(token, "--name", name, *scope)
+        self.cluster.create_token(token, "--name", name, *scope, "--uses=1" if is_tenth else "--reusable")
         options = ("--service", f"{name}:8000", "--campaign", name, "--shard-group", f"{name}:16")
-        with self._member(name, token, *options, "--message-interval", "50ms", messages=1):
+        with self._member(name, token, *options, "--message-interval", "50ms", messages=int(is_tenth)):
             self._wait_for(f"/v1/services/{name}", "instances")
             self._wait_for(f"/v1/shard-groups/{name}/owners", "shards")
-        if number % 10 == 0:
+        if is_tenth:
             self.cluster.command("revoke", "--token", token)
+        (self.cluster.programs.directory / token).unlink()
+
+    def revocation(self, number: int) -> None:
+        token = f"revoked-{number}.token"
+        self.cluster.create_token(token)
+        self.cluster.command("revoke", "--token", token)
         (self.cluster.programs.directory / token).unlink()
 
     def token_read(self, number: int) -> None:

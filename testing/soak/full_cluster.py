@@ -3,18 +3,23 @@
 import sys
 from pathlib import Path
 
+from leak import Leaks
 from nodes import HTTP_TOKEN, Node, Nodes, registration
 from processes import ROOT
 from programs import Programs
 from samples import KIB, LOG_FILE_BYTES
 
+NODES = ("seed-1", "seed-2", "seed-3", "peer-host", "peer-worker", "peer-reader", "python")
 INSTANCES = 100
 LOG_FILE = "outputfile_events.txt"
 
 
 class FullCluster(Nodes):
-    def __init__(self, programs: Programs) -> None:
+    def __init__(self, programs: Programs, leaks: Leaks) -> None:
         super().__init__(programs, seeds=3)
+        self.leaks = leaks
+        # The nodes with every integration, once the peers have started.
+        self.servers: list[Node] = []
         self.command("keygen")
         self.create_token("join.token", "--reusable")
         programs.write("http.token", HTTP_TOKEN)
@@ -24,6 +29,8 @@ class FullCluster(Nodes):
             for number, port in enumerate(programs.seed_ports, 1)
         ]
         self.wait_for_members(0)
+        # Release 0.2.0 lacks this route.
+        self.keeps_events = "/v1/history" in self.seeds[0].get("/openapi.json")["paths"]
 
     def start_members(self) -> None:
         # Has the large record, whose instances change their health.
@@ -41,7 +48,7 @@ class FullCluster(Nodes):
         script = Path(__file__).absolute().with_name("python_member.py")
         # The programs set this threshold themselves. Without it, the heap keeps the space of freed large buffers.
         variables = {"PYTHONPATH": str(ROOT / "clients/python"), "MALLOC_MMAP_THRESHOLD_": str(128 * KIB)}
-        python = self.programs.start("python", sys.executable, script, **variables)
+        python = self.programs.start("python", sys.executable, script, **variables, **self.leaks.variables("python"))
         self.all.append(Node("python", "python", {}, python))
         self.wait_for_members(len(self.all) - len(self.seeds))
         for index in range(INSTANCES):
@@ -68,4 +75,5 @@ class FullCluster(Nodes):
         with log.open("wb") as file:
             file.truncate(LOG_FILE_BYTES - 256 * KIB)
         options += ("--http-token", "http.token", "--log-file", log)
-        return self.start(name, role, port, ["http", "http-monitor", "dns", "consul"], *options)
+        servers = ["http", "http-monitor", "dns", "consul"]
+        return self.start(name, role, port, servers, *options, **self.leaks.variables(name))

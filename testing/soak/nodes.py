@@ -76,13 +76,13 @@ class Nodes:
         self.all: list[Node] = []
         programs.write_seed_list(seeds)
 
-    def start(self, name: str, role: str, port: int, servers: list[str], *options: object) -> Node:
+    def start(self, name: str, role: str, port: int, servers: list[str], *options: object, **variables: str) -> Node:
         """Starts a node. Each of `servers` names an option that gets a free port."""
         ports = {server: self.programs.port() for server in servers}
         options += tuple(f"--{server}={number}" for server, number in ports.items())
         if role == "peer":
             options += ("--tag", f"name={name}")
-        process = self.programs.start_node(name, role, port, *COMMON_OPTIONS, *options)
+        process = self.programs.start_node(name, role, port, *COMMON_OPTIONS, *options, **variables)
         self.all.append(Node(name, role, ports, process))
         return self.all[-1]
 

@@ -6,8 +6,8 @@ import usage
 from churn import Churn
 from full_cluster import LOG_FILE
 from nodes import Node
-from pacing import Workload
-from samples import IN_USE, Sample
+from pacing import Outcomes
+from samples import EVENT_CLASSES, IN_USE, Sample
 
 SEED_TOTALS = {
     "members": "coterie_members",
@@ -19,33 +19,46 @@ SEED_TOTALS = {
     "died": "coterie_members_died_total",
 }
 
-# A reading of all heaps takes much longer than the other measures, so it has its own interval, in seconds.
-HEAP_INTERVAL = 8
+# A reading of all heaps takes much longer than the other measures, so it has its own interval, in seconds of work.
+HEAP_INTERVAL = 3
 
 
 class Sampler:
-    def __init__(self, churn: Churn, workloads: list[Workload]) -> None:
+    def __init__(self, churn: Churn, outcomes: Outcomes) -> None:
         self._churn = churn
         self._cluster = churn.cluster
-        self._workloads = workloads
+        self._outcomes = outcomes
+        self._reported_failures = 0
         self._totals: dict[str, float] = {}
         self._next_heap_reading = 0.0
 
-    def take(self, seconds: float, progress: float) -> Sample:
+    def take(self, work: float, progress: float) -> Sample:
+        seconds = self._outcomes.seconds()
         nodes = {node.name: self._measure(node) for node in self._cluster.all}
-        if seconds >= self._next_heap_reading:
-            self._next_heap_reading = seconds + HEAP_INTERVAL
+        if work > self._next_heap_reading:
+            self._next_heap_reading = work + HEAP_INTERVAL
             for node in self._cluster.all:
                 if (used := heap.memory_in_use(node.process.child.pid)) is not None:
                     nodes[node.name][IN_USE] = used
         # A backup holds the registry, as a snapshot does.
         self._record("snapshot bytes", self._churn.backup_bytes)
         self._record("broadcast bytes", self._churn.broadcast_bytes)
-        self._record("rotations", min(nodes[node.name]["rotated"] for node in self._cluster.servers))
-        for workload in self._workloads:
-            self._record(workload.name, workload.succeeded)
-            self._record(f"failed {workload.name}", workload.failed)
-        return Sample(seconds, progress, dict(self._totals), nodes)
+        self._record("rotations", min((nodes[node.name]["rotated"] for node in self._cluster.servers), default=0))
+        self._record_dropped_events()
+        for workload in self._outcomes.started.copy():
+            self._record(workload, self._outcomes.succeeded[workload])
+        failures = self._outcomes.failures[self._reported_failures :]
+        self._reported_failures += len(failures)
+        return Sample(seconds, work, progress, dict(self._totals), nodes, failures)
+
+    def _record_dropped_events(self) -> None:
+        """Records the full classes of events. Only a gap's text names its class, so a new wording fails the run."""
+        if all(self._totals.get(name) for name in EVENT_CLASSES):
+            return
+        keeps_events = self._cluster.keeps_events
+        gaps = self._cluster.seeds[0].get("/v1/history?limit=1")["gaps"] if keeps_events else []
+        for name in EVENT_CLASSES:
+            self._record(name, int(not keeps_events or any(f"{name.lower()} up to" in gap["text"] for gap in gaps)))
 
     def _record(self, name: str, value: float) -> None:
         self._totals[name] = max(self._totals.get(name, 0), value)

@@ -4,10 +4,10 @@ import math
 import random
 import tempfile
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from samples import IN_USE, KIB, MIB, Sample, load
+from samples import IN_USE, KIB, MIB, Failure, Sample, load
 from verdict import HISTORIES, exceeds_limit, judge
 
 LEVELS: dict[str, float] = {
@@ -22,10 +22,10 @@ LEVELS: dict[str, float] = {
 
 def steady_run() -> list[Sample]:
     totals = {name: 1e9 for history in HISTORIES for name in history.inputs}
-    totals |= {"members": 10, "instance bytes": 50_000, "snapshot bytes": MIB}
+    totals |= {"members": 10, "instance bytes": 50_000, "snapshot bytes": MIB, "term": 1, "election": 900}
     node = LEVELS | {"store": 0, "log entries": 0, "group series": 0, "event log": 0, "broadcast histories": 1}
     return [
-        Sample(seconds, seconds / 900, dict(totals), {"seed": dict(node), "peer": dict(node)})
+        Sample(seconds, seconds, seconds / 900, dict(totals), {"seed": dict(node), "peer": dict(node)}, [])
         for seconds in range(0, 901, 3)
     ]
 
@@ -151,18 +151,57 @@ class CoverageTest(unittest.TestCase):
         samples[-1].totals["died"] = 2_900
         self.assertEqual(judge(samples).failures, ["too few wraps: Evidence of deaths: 2.90 of 3"])
 
+    def test_history_that_fills_late_fails(self) -> None:
+        for name in ("died", "Events of all shard groups"):
+            samples = steady_run()
+            samples[1].totals[name] = 0
+            self.assertEqual(failures(samples), ["not full before the steady phase"])
+
     def test_incomplete_run_fails(self) -> None:
         self.assertEqual(failures([]), ["there are no samples"])
         self.assertEqual(failures(steady_run()[:-1]), ["the run ended early"])
         self.assertEqual(failures(steady_run()[::10]), ["there are too few samples to judge growth"])
 
-    def test_failing_workload_fails(self) -> None:
-        samples = steady_run()
-        samples[-1].totals |= {"election": 900, "failed election": 200, "backup": 60, "failed backup": 2}
-        self.assertEqual(failures(samples), ["election failed too often"])
 
-    def test_file_keeps_the_samples(self) -> None:
+class FailureTest(unittest.TestCase):
+    def judge_run(self, new_terms: Iterable[int], *times: tuple[float, float]) -> list[str]:
+        """Judges a run whose samples show new terms at those seconds, and whose elections fail at those times."""
+        samples, starts = steady_run(), list(new_terms)
+        for sample in samples:
+            sample.totals["term"] += sum(sample.seconds >= start for start in starts)
+        samples[-1].failures = [Failure("election", start, end, "status 503") for start, end in times]
+        return failures(samples)
+
+    def test_failures_around_a_change_of_leader_pass(self) -> None:
+        self.assertEqual(self.judge_run([300, 900], (290, 297), (299, 301), (303, 310), (899, 900)), [])
+
+    def test_one_other_failure_fails(self) -> None:
+        for new_terms, time in (([], 300), ([300], 296.9), ([300], 303.1), ([300, 312], 306), ([300], 0)):
+            found = self.judge_run(new_terms, (time, time))
+            self.assertEqual(found, ["election failed without a change of leader"], (new_terms, time))
+
+    def test_constant_changes_of_leader_fail(self) -> None:
+        self.assertEqual(self.judge_run(range(21, 900, 21)), [])
+        self.assertEqual(self.judge_run(range(15, 900, 15)), ["the leader changes too often"])
+
+    def test_long_election_counts_once(self) -> None:
+        self.assertEqual(self.judge_run(range(300, 540, 3), (400, 400)), [])
+
+
+class FileTest(unittest.TestCase):
+    def load(self, lines: Iterable[str]) -> list[Sample]:
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "samples.jsonl")
-            path.write_text("\n".join(sample.to_line() for sample in steady_run()))
-            self.assertEqual(load(path), steady_run())
+            path.write_text("\n".join(lines))
+            return load(path)
+
+    def test_file_keeps_the_samples(self) -> None:
+        samples = steady_run()
+        samples[1].failures.append(Failure("election", 1, 2, "status 503"))
+        self.assertEqual(self.load(sample.to_line() for sample in samples), samples)
+
+    def test_other_content_is_an_error(self) -> None:
+        line = steady_run()[0].to_line()
+        for other in ('{"seconds": 0, "progress": 0, "totals": {}, "nodes": {}}', line[:-9], "[]"):
+            with self.assertRaisesRegex(ValueError, "line 2 of .* is not a sample of this version"):
+                self.load([line, other])

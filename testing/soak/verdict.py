@@ -1,8 +1,9 @@
 """Judges the samples of a long run. README.md explains the rules."""
 
+import itertools
 from dataclasses import dataclass, field
 
-from samples import IN_USE, KIB, LOG_FILE_BYTES, MIB, Sample
+from samples import EVENT_CLASSES, IN_USE, KIB, LOG_FILE_BYTES, MIB, Sample
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
@@ -19,8 +20,8 @@ SNAPSHOTS_OF_SLACK = 4
 # The share by which the snapshot may grow in the last third. The histories with 50,000 entries add about 5%.
 SNAPSHOT_RISE_MAX = 0.2
 
-# The share of a workload's operations that may fail. Some do while the seeds change their leader.
-FAILED_SHARE_MAX = 0.1
+# The share of the steady phase in which changes of leader may excuse failures. The planned changes take about a fifth.
+EXCUSED_SHARE_MAX = 1 / 3
 
 WINDOW_SAMPLES_MIN = 10
 
@@ -64,14 +65,13 @@ HISTORIES = (
     History("Former addresses of a reusable token", 1_000, ("leave", "crash")),
     History("Tokens without a member", 256, ("scoped_member",)),
     History("Tokens that have read", 256, ("token_read",)),
+    History("Named tokens of people and jobs", 1_024, ("token_read",), wraps_min=1.5),
     History("Shard groups without a candidate", 256, ("scoped_member",)),
     History("Services whose last instance died", 256, ("crash", "scoped_member")),
     History("Consul's indexes of former services", 4_096, ("instance", "crash", "scoped_member")),
     History("Broadcasts, /v1/messages", BROADCAST_HISTORY_BYTES, ("broadcast bytes",)),
     History("Event log, which starts almost full", 1, ("rotations",), wraps_min=1),
-    # No run of minutes fills these two.
-    History("Addresses of tokens with --uses", 50_000, ("scoped_member",), wraps_min=0),
-    History("Senders of broadcasts", 50_000, ("scoped_member",), wraps_min=0),
+    *(History(name, 1, (name,), wraps_min=1) for name in EVENT_CLASSES),
 )
 
 
@@ -118,9 +118,9 @@ def exceeds_limit(sample: Sample) -> bool:
 
 def _judge_limits(samples: list[Sample], verdict: Verdict) -> None:
     verdict.report.append(f"\n{'Closest to the limit':40}{'used':>12}{'limit':>12}")
-    for node in samples[0].nodes:
-        for measure in limits(samples[0], node):
-            points = [(sample.nodes[node][measure], limits(sample, node)[measure], sample) for sample in samples]
+    for node in samples[-1].nodes:
+        for measure in limits(samples[-1], node):
+            points = [(it.nodes[node][measure], limits(it, node)[measure], it) for it in samples if node in it.nodes]
             used, limit, sample = max(points, key=lambda point: point[0] / point[1])
             verdict.report.append(f"{node:14}{measure:26}{show(measure, used):>12}{show(measure, limit):>12}")
             if used > limit:
@@ -144,11 +144,12 @@ def _rise_of_peak(samples: list[Sample], node: str, measure: str) -> float:
     return max(late) - max(earlier)
 
 
+def _last_sixths(samples: list[Sample]) -> list[list[Sample]]:
+    return [[sample for sample in samples if sixth < sample.progress * 6 <= sixth + 1] for sixth in (3, 4, 5)]
+
+
 def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
-    windows = [[sample for sample in samples if sixth < sample.progress * 6 <= sixth + 1] for sixth in (3, 4, 5)]
-    if min(map(len, windows)) < WINDOW_SAMPLES_MIN:
-        verdict.failures.append("there are too few samples to judge growth")
-        return
+    windows = _last_sixths(samples)
     verdict.report.append(f"\n{'Level in each sixth':40}{'fourth':>12}{'fifth':>12}{'last':>12}{'tolerance':>12}")
     for node, measures in samples[0].nodes.items():
         for measure, (amount, share) in TOLERANCES.items():
@@ -181,34 +182,64 @@ def _judge_snapshot(samples: list[Sample], verdict: Verdict) -> None:
         verdict.failures.append(f"the snapshot still grows: {sizes}")
 
 
-def _judge_wraps(last: Sample, verdict: Verdict) -> None:
-    verdict.report.append(f"\n{'History':40}{'wraps':>12}{'needed':>12}")
+def _judge_wraps(steady: list[Sample], verdict: Verdict) -> None:
+    verdict.report.append(f"\n{'Wraps of each history':40}{'at first':>12}{'at the end':>12}{'needed':>12}")
     for history in HISTORIES:
-        wraps = history.wraps(last)
-        verdict.report.append(f"{history.name:40}{wraps:12.2f}{history.wraps_min:12}")
-        if last.progress >= 1 and wraps < history.wraps_min:
-            verdict.failures.append(f"too few wraps: {history.name}: {wraps:.2f} of {history.wraps_min}")
+        first, last = history.wraps(steady[0]), history.wraps(steady[-1])
+        verdict.report.append(f"{history.name:40}{first:12.2f}{last:12.2f}{history.wraps_min:12}")
+        if first < 1:
+            verdict.failures.append(f"not full before the steady phase: {history.name}: {first:.2f} of 1")
+        elif steady[-1].progress >= 1 and last < history.wraps_min:
+            verdict.failures.append(f"too few wraps: {history.name}: {last:.2f} of {history.wraps_min}")
 
 
-def _judge_operations(last: Sample, verdict: Verdict) -> None:
-    verdict.report.append(f"\n{'Workload':40}{'succeeded':>12}{'failed':>12}")
-    for name, succeeded in last.totals.items():
-        if (failed := last.totals.get(f"failed {name}")) is not None:
-            verdict.report.append(f"{name:40}{succeeded:12.0f}{failed:12.0f}")
-            if failed > max(3, FAILED_SHARE_MAX * (succeeded + failed)):
-                verdict.failures.append(f"{name} failed too often: {failed:.0f} of {succeeded + failed:.0f}")
+def _leader_changes(samples: list[Sample]) -> list[tuple[float, float]]:
+    """Returns the times from the sample before each one with a new term to the sample after it. Overlaps are merged."""
+    changes: list[tuple[float, float]] = []
+    for index, (before, sample) in enumerate(itertools.pairwise(samples)):
+        if sample.totals["term"] > before.totals["term"]:
+            start = changes.pop()[0] if changes and changes[-1][1] >= before.seconds else before.seconds
+            changes.append((start, samples[min(index + 2, len(samples) - 1)].seconds))
+    return changes
+
+
+def _judge_failures(samples: list[Sample], verdict: Verdict) -> None:
+    changes = _leader_changes(samples)
+    failures = [failure for sample in samples for failure in sample.failures]
+    verdict.report.append(f"\n{'Workload with failures':40}{'succeeded':>12}{'excused':>12}{'other':>12}")
+    for name in sorted({failure.workload for failure in failures}):
+        own = [failure for failure in failures if failure.workload == name]
+        other = [it for it in own if not any(it.start <= end and start <= it.end for start, end in changes)]
+        verdict.report.append(f"{name:40}{samples[-1].totals[name]:12.0f}{len(own) - len(other):12}{len(other):12}")
+        if other:
+            example = f"{len(other)} in all, the first after {other[0].end:.0f} s with {other[0].error}"
+            verdict.failures.append(f"{name} failed without a change of leader: {example}")
+
+
+def _judge_leader_changes(steady: list[Sample], verdict: Verdict) -> None:
+    """Seeds that change their leader all the time would excuse every failure."""
+    changes, seconds = _leader_changes(steady), steady[-1].seconds - steady[0].seconds
+    share = sum(end - start for start, end in changes) / seconds
+    verdict.report.append(f"\nChanges of leader excuse failures in {share:.0%} of the steady phase")
+    if share > EXCUSED_SHARE_MAX:
+        verdict.failures.append(f"the leader changes too often: {share:.0%} of the time")
 
 
 def judge(samples: list[Sample]) -> Verdict:
     if not samples:
         return Verdict(failures=["there are no samples"])
     verdict, last = Verdict(), samples[-1]
-    _judge_operations(last, verdict)
-    _judge_wraps(last, verdict)
+    steady = [sample for sample in samples if sample.work]
+    _judge_failures(samples, verdict)
     _judge_limits(samples, verdict)
-    if last.progress >= 1:
-        _judge_growth(samples, verdict)
-        _judge_snapshot(samples, verdict)
-    else:
+    if steady:
+        _judge_wraps(steady, verdict)
+    if last.progress < 1:
         verdict.failures.append(f"the run ended early: {last.progress:.0%} of its work in {last.seconds:.0f} s")
+    elif min(map(len, _last_sixths(steady))) < WINDOW_SAMPLES_MIN:
+        verdict.failures.append("there are too few samples to judge growth")
+    else:
+        _judge_leader_changes(steady, verdict)
+        _judge_growth(steady, verdict)
+        _judge_snapshot(steady, verdict)
     return verdict

@@ -152,10 +152,12 @@ class Programs(contextlib.ExitStack):
         """Signs a token with the key that `coterie keygen` has made for the first seed."""
         self.run(self.program, "token", "--key-file", f"seed_{HOST}_{self.seed_ports[0]}.key", "--to", file, *options)
 
-    def start_node(self, name: str, role: str, port: int, *options: object, host: str = HOST) -> Process:
+    def start_node(
+        self, name: str, role: str, port: int, *options: object, host: str = HOST, **variables: str
+    ) -> Process:
         """Starts a `seed`, or a `peer` that sends no demo messages."""
         quiet = ("--messages", 0) if role == "peer" else ()
-        return self.start(name, self.program, role, host, port, *quiet, *options)
+        return self.start(name, self.program, role, host, port, *quiet, *options, **variables)
 
     def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text(errors="replace")
