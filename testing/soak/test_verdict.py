@@ -7,7 +7,7 @@ import unittest
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from samples import IN_USE, KIB, MIB, Failure, Sample, load
+from samples import DAY_SECONDS, IN_USE, KIB, MIB, Failure, Sample, load
 from verdict import HISTORIES, exceeds_limit, judge
 
 LEVELS: dict[str, float] = {
@@ -46,6 +46,10 @@ def ramp(total: float) -> Callable[[float], float]:
     return lambda seconds: total * seconds / 900
 
 
+def leak(mib_per_day: float) -> Callable[[float], float]:
+    return lambda seconds: mib_per_day * MIB * seconds / DAY_SECONDS
+
+
 def sawtooth(height: float, period: float) -> Callable[[float], float]:
     return lambda seconds: height * (seconds / period % 1)
 
@@ -56,7 +60,8 @@ def step(height: float, start: float) -> Callable[[float], float]:
 
 class GrowthTest(unittest.TestCase):
     def test_leak_of_each_measure_fails(self) -> None:
-        leaks = {IN_USE: 5 * MIB, "memory": 25 * MIB, "disk": 20 * MIB, "descriptors": 30, "threads": 9, "series": 200}
+        self.assertEqual(failures_with(IN_USE, ramp(5 * MIB)), ["seed memory in use still grows", "seed leaks"])
+        leaks = {"memory": 25 * MIB, "disk": 20 * MIB, "descriptors": 30, "threads": 9, "series": 200}
         for measure, total in leaks.items():
             self.assertEqual(failures_with(measure, ramp(total)), [f"seed {measure} still grows"])
 
@@ -68,11 +73,11 @@ class GrowthTest(unittest.TestCase):
         # The rule needs two cycles in a window.
         for period in range(10, 75, 7):
             found = failures_with(IN_USE, sawtooth(8 * MIB, period), ramp(10 * MIB))
-            self.assertEqual(found, ["seed memory in use still grows"], period)
+            self.assertEqual(found, ["seed memory in use still grows", "seed leaks"], period)
 
-    def test_warm_up_passes(self) -> None:
-        self.assertEqual(failures_with(IN_USE, lambda seconds: 30 * MIB * min(1, seconds / 450)), [])
-        self.assertEqual(failures_with(IN_USE, lambda seconds: 30 * MIB * (1 - math.exp(-seconds / 150))), [])
+    def test_resident_memory_may_warm_up(self) -> None:
+        self.assertEqual(failures_with("memory", lambda seconds: 30 * MIB * min(1, seconds / 450)), [])
+        self.assertEqual(failures_with("memory", lambda seconds: 30 * MIB * (1 - math.exp(-seconds / 150))), [])
 
     def test_single_step_passes(self) -> None:
         for start in range(450, 900, 75):
@@ -114,7 +119,8 @@ class GrowthTest(unittest.TestCase):
         self.assertEqual(found, ["seed disk still grows"])
 
     def test_memory_in_use_needs_only_some_samples(self) -> None:
-        for interval, expected in ((12, []), (30, ["seed memory in use has too few samples"])):
+        too_few = ["seed memory in use has too few samples", "seed has too few samples for a trend"]
+        for interval, expected in ((9, []), (12, too_few[1:]), (30, too_few)):
             samples = steady_run()
             for sample in samples:
                 if sample.seconds % interval != 3:
@@ -124,6 +130,19 @@ class GrowthTest(unittest.TestCase):
     def test_bursts_pass(self) -> None:
         rng = random.Random(0)
         self.assertEqual(failures_with("descriptors", lambda seconds: seconds * (rng.random() < 0.5)), [])
+
+
+class TrendTest(unittest.TestCase):
+    def test_small_leak_fails(self) -> None:
+        self.assertEqual(failures_with(IN_USE, leak(24)), [])
+        self.assertEqual(failures_with(IN_USE, leak(26)), ["seed leaks"])
+
+    def test_slow_machine_has_the_same_verdict(self) -> None:
+        samples = steady_run()
+        for sample in samples:
+            sample.nodes["seed"][IN_USE] += leak(26)(sample.work)
+            sample.seconds *= 4
+        self.assertEqual(failures(samples), ["seed leaks"])
 
 
 class LimitTest(unittest.TestCase):

@@ -4,6 +4,7 @@ import itertools
 from dataclasses import dataclass, field
 
 from samples import EVENT_CLASSES, IN_USE, KIB, LOG_FILE_BYTES, MIB, Sample
+from trend import Trend, level
 
 BROADCAST_HISTORY_BYTES = 16 * MIB
 
@@ -17,7 +18,7 @@ LOG_ENTRIES_MAX = 5_000 + 1_000 + 2_000
 # unused space for those, the disk rises although the store's content does not.
 SNAPSHOTS_OF_SLACK = 4
 
-# The share by which the snapshot may grow in the last third. The histories with 50,000 entries add about 5%.
+# The share by which the snapshot may grow in the last third. The histories that no run fills add less than 5%.
 SNAPSHOT_RISE_MAX = 0.2
 
 # The share of the steady phase in which changes of leader may excuse failures. The planned changes take about a fifth.
@@ -132,11 +133,6 @@ def _values(samples: list[Sample], node: str, measure: str) -> list[float]:
     return [sample.nodes[node][measure] for sample in samples if measure in sample.nodes[node]]
 
 
-def _level(values: list[float]) -> float:
-    """Returns the lower quartile, which ignores peaks and a few dips."""
-    return sorted(values)[len(values) // 4]
-
-
 def _rise_of_peak(samples: list[Sample], node: str, measure: str) -> float:
     """Compares the last third with the earlier run. It omits the first sixth, which follows the burst of joins."""
     earlier = _values([sample for sample in samples if 1 < sample.progress * 6 <= 4], node, measure)
@@ -159,7 +155,7 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
             if min(len(_values(window, node, measure)) for window in windows) < WINDOW_SAMPLES_MIN:
                 verdict.failures.append(f"{node} {measure} has too few samples")
                 continue
-            first, second, last = (_level(_values(window, node, measure)) for window in windows)
+            first, second, last = (level(_values(window, node, measure)) for window in windows)
             is_store = measure == "disk" and node.startswith("seed")
             slack = SNAPSHOTS_OF_SLACK * samples[-1].totals["snapshot bytes"] if is_store else 0
             tolerance = max(amount, share * first, slack)
@@ -171,6 +167,19 @@ def _judge_growth(samples: list[Sample], verdict: Verdict) -> None:
             is_in_cycle = is_store and _rise_of_peak(samples, node, measure) <= tolerance / 2
             if (is_steady_rise or is_late_jump) and not is_in_cycle:
                 verdict.failures.append(f"{node} {measure} still grows: {', '.join(cells[:3])}")
+
+
+def _judge_trend(samples: list[Sample], verdict: Verdict) -> None:
+    verdict.report.append(f"\n{'Memory in use, MiB per day of work':40}{'trend':>12}{'at least':>12}{'least leak':>12}")
+    for node in samples[0].nodes:
+        readings = [(it.work, it.nodes[node][IN_USE]) for it in samples if IN_USE in it.nodes[node]]
+        trend = Trend(readings, samples[-1].work)
+        if trend.fewest_readings() < WINDOW_SAMPLES_MIN:
+            verdict.failures.append(f"{node} has too few samples for a trend")
+            continue
+        verdict.report.append(f"{node:40}{trend.estimate():12.0f}{trend.lower_bound():12.0f}{trend.least_leak():12}")
+        if trend.is_leak():
+            verdict.failures.append(f"{node} leaks: {trend.estimate():.0f} MiB of memory in use per day of work")
 
 
 def _judge_snapshot(samples: list[Sample], verdict: Verdict) -> None:
@@ -241,5 +250,6 @@ def judge(samples: list[Sample]) -> Verdict:
     else:
         _judge_leader_changes(steady, verdict)
         _judge_growth(steady, verdict)
+        _judge_trend(steady, verdict)
         _judge_snapshot(steady, verdict)
     return verdict
