@@ -144,3 +144,68 @@ impl Topics {
         messages
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coterie_common::state::record::TopicChanges;
+    use coterie_common::state::shard_group::ShardChanges;
+
+    use super::*;
+
+    const SEEDS: [SeedSlot; 2] = [SeedSlot(0), SeedSlot(1)];
+
+    fn topic() -> Topic {
+        Topic::shard_group("jobs")
+    }
+
+    fn push(previous: Option<u64>, epoch: u64, shards: u32) -> TopicUpdate {
+        let changes =
+            TopicChanges::ShardGroup(ShardChanges { shards, owned: Vec::new(), unowned: Vec::new() });
+        TopicUpdate {
+            topic: topic(),
+            previous: previous.map(Epoch),
+            epoch: Epoch(epoch),
+            needs_lease: false,
+            changes,
+        }
+    }
+
+    /// Returns the seeds at which a poll subscribes.
+    fn subscribe(topics: &mut Topics) -> Vec<SeedSlot> {
+        topics.poll_subscriptions(|_| true, |_| SEEDS.to_vec()).into_iter().map(|(seed, _)| seed).collect()
+    }
+
+    /// Returns a subscription at two seeds, of which the first has pushed epoch 7.
+    fn at_epoch_7() -> Topics {
+        let mut topics = Topics::default();
+        topics.acquire(topic());
+        assert_eq!(subscribe(&mut topics), SEEDS);
+        topics.handle_update(SEEDS[0], &push(None, 7, 2)).unwrap();
+        topics
+    }
+
+    fn epoch(topics: &Topics) -> Option<u64> {
+        topics.state(&topic()).map(|state| state.epoch.0)
+    }
+
+    #[test]
+    fn push_of_an_earlier_subscription_keeps_the_state() {
+        let mut topics = at_epoch_7();
+        assert_eq!(topics.handle_update(SEEDS[1], &push(Some(7), 8, 2)), Ok(()));
+        assert_eq!(epoch(&topics), Some(7));
+    }
+
+    #[test]
+    fn other_state_at_the_same_epoch_proves_a_rollback() {
+        assert_eq!(at_epoch_7().handle_update(SEEDS[1], &push(None, 7, 3)), Err(Epoch(7)));
+    }
+
+    #[test]
+    fn older_copy_is_not_used_and_is_replaced_after_a_read() {
+        let mut topics = at_epoch_7();
+        assert_eq!(topics.handle_update(SEEDS[1], &push(None, 6, 2)), Ok(()));
+        assert_eq!(epoch(&topics), Some(7));
+        SEEDS.into_iter().for_each(|seed| topics.handle_history_read(seed));
+        assert_eq!(subscribe(&mut topics), [SEEDS[1]]);
+    }
+}

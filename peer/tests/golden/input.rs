@@ -1,5 +1,6 @@
 //! Parses script commands into the messages that neighbours and seeds send to the peer.
 
+use coterie_common::state::record::RecordKind;
 use coterie_common::{Change, Event};
 
 use super::*;
@@ -228,7 +229,10 @@ impl Player {
                 result: Err(parse_rejection(words.from(2))),
             },
             "shards" => shards::parse_owners(words.from(1)),
-            "record-updated" => shards::parse_answer(words.from(1)),
+            "record-updated" => records::parse_answer(RecordKind::ShardGroups, words.from(1)),
+            "instances" => records::parse_instances(words.from(1)),
+            "instances-updated" => records::parse_answer(RecordKind::Instances, words.from(1)),
+            "tolerance-updated" => records::parse_answer(RecordKind::PauseTolerance, words.from(1)),
             "renewal-answer" => {
                 SessionMessage::Renewal(coterie_common::wire::message::RenewalMessage::Answer {
                     sequence: number(words.at(1)),

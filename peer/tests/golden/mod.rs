@@ -24,6 +24,8 @@
 //! set-services web:80,api:81:unhealthy draining                  the application's services; needs max-version=4
 //! s0 catalog 9 & 6002#3 sequence=1 web:80 | s0 services-rejected 2 limit ...     services for the next view message
 //! services                           shows the catalog, and whether this peer's own services are committed
+//! set-instances web:80 | s0 tolerance-updated 5 | ...            the other records; see `records`
+//! show-claims                        from now on, each request of the peer also shows its claims
 //! s0 scope service=api election=b-* fixed=team:b allow=zone:*    the scope of the next admission
 //! s0 services-refused 2 web limit ... | s0 campaigns-refused 2 1 limit ...       one refused service or campaign
 //! moved 6009                         the peer now listens at that address
@@ -35,6 +37,7 @@
 //! `s0 auto-versions`, a seed states the peer's own versions on each new session, before its cluster ID.
 
 mod input;
+mod records;
 mod shards;
 mod show;
 
@@ -94,6 +97,7 @@ struct Player {
     scripted_reads: BTreeSet<usize>,
     /// The seeds that answer the peer's versions with the same range. The others' versions are in the script.
     echoing_versions: BTreeSet<usize>,
+    shows_claims: bool,
 }
 
 impl Player {
@@ -112,6 +116,7 @@ impl Player {
             unready_seeds: BTreeSet::new(),
             scripted_reads: BTreeSet::new(),
             echoing_versions: BTreeSet::new(),
+            shows_claims: false,
         }
     }
 
@@ -133,7 +138,7 @@ impl Player {
             ping_misses: 3,
             token: words.key("token-file").map(token),
             hand_over_timeout: Config::default().hand_over_timeout,
-            pause_tolerance: Duration::ZERO,
+            pause_tolerance: words.key("tolerance").map_or(Duration::ZERO, duration),
             token_file: words.key("token-file").map(|_| "join.token".into()),
             signs: words.key("signs").is_some(),
             max_version: version(words.key("max-version").unwrap_or("1")),
@@ -445,7 +450,13 @@ impl script::Player for Player {
             ("complain", ..) => Input::Complain { member: id(words.at(1)), reason: words.from(2).text() },
             ("set-tags", ..) => Input::SetTags(tags(words.at(1))),
             ("reads-services", ..) => Input::ReadsServices(words.at(1).parse().unwrap()),
-            ("set-services", ..) => Input::SetServices(advertisement(words.from(1)), Default::default()),
+            ("set-services", ..) => records::parse_set_services(words.from(1)),
+            ("set-instances", ..) => records::parse_set_instances(words.from(1)),
+            ("instances", ..) => return vec![format!("{:?}", self.core.instances_outcome())],
+            ("show-claims", ..) => {
+                self.shows_claims = true;
+                return Vec::new();
+            }
             ("services", ..) => return vec![show_services(&self.core)],
             ("counter", ..) => return vec![self.core.counters().get(words.at(1)).unwrap_or(&0).to_string()],
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! candidacy 1 join | candidacy 1 release 0@7 | candidacy 1 withdraw | candidacy 1 fail
+//! candidacy 1 join shards=0 | candidacy 1 taken 0@7 | candidacy 1 lease-expired 0@7
 //! s0 shards 7 0=6001#5.1@7 1=6001#5.1@6! needs-lease     all owners at an epoch; `!` requests the release
 //! s0 record-updated 2 | s0 record-updated 2 refused 1 superseded ...     the commit of that sequence number
+//! s0 record-updated 2 rejected bad_request ...           the rejection of that whole update
 //! ```
 
-use coterie_common::state::record::{
-    Record, RecordAnswer, RecordKind, RecordUpdate, Topic, TopicChanges, TopicUpdate,
-};
+use coterie_common::state::record::{Record, RecordUpdate, Topic, TopicChanges, TopicUpdate};
 use coterie_common::state::shard_group::{CandidateId, Grant, ShardChanges};
 use coterie_peer::core::{CandidacyId, CandidacyRequest};
 
@@ -22,8 +22,14 @@ pub(super) fn parse_request(words: Words<'_>) -> Input {
         let (shard, token) = text.split_once('@').unwrap();
         (number(shard) as u32, number(token))
     };
+    let shards = words.number("shards").map_or(SHARDS, |count| count as u32);
     let request = match words.at(1) {
-        "join" => CandidacyRequest::Join { group: GROUP.to_owned(), shards: SHARDS },
+        "join" => CandidacyRequest::Join { group: GROUP.to_owned(), shards },
+        "taken" => CandidacyRequest::Taken(words.from(2).0.iter().map(holding).collect()),
+        "lease-expired" => {
+            let (shard, token) = holding(&words.at(2));
+            CandidacyRequest::LeaseExpired { shard, token }
+        }
         "release" => CandidacyRequest::Release(words.from(2).0.iter().map(holding).collect()),
         "withdraw" => CandidacyRequest::Withdraw,
         "fail" => CandidacyRequest::Fail,
@@ -52,16 +58,6 @@ pub(super) fn parse_owners(words: Words<'_>) -> SessionMessage {
         needs_lease: words.has("needs-lease"),
         changes: TopicChanges::ShardGroup(ShardChanges { shards: SHARDS, owned, unowned: Vec::new() }),
     }))
-}
-
-pub(super) fn parse_answer(words: Words<'_>) -> SessionMessage {
-    let refused = words.has("refused").then(|| (number(words.at(2)), parse_rejection(words.from(3))));
-    let result = Ok(refused.into_iter().collect());
-    SessionMessage::RecordUpdated(RecordAnswer {
-        kind: RecordKind::ShardGroups,
-        sequence: number(words.at(0)),
-        result,
-    })
 }
 
 pub(super) fn show_record(update: &RecordUpdate) -> String {

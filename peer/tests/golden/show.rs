@@ -1,17 +1,14 @@
 //! Formats each effect of the peer as one line of a script.
 
-use coterie_common::state::record::RecordKind;
 use coterie_common::wire::message::{
-    CloseReason, LinkMessage, OwnAction, ProblemMessage, Relay, RumorId, SessionMessage,
+    CloseReason, LinkMessage, ProblemMessage, Relay, RumorId, SessionMessage,
 };
 use coterie_common::{Message, RunId};
 use coterie_peer::core::{CampaignState, ConnectionId, Effect, SeedSlot};
 
 use super::Player;
-use super::shards::show_record;
-use super::words::{
-    show_change, show_leaders, show_own_request, show_report, show_time, show_transfer, show_wire, strip_host,
-};
+use super::records::show_request;
+use super::words::{show_change, show_leaders, show_report, show_time, show_transfer, show_wire, strip_host};
 
 fn show_campaign_state(state: &CampaignState) -> String {
     match state {
@@ -196,12 +193,7 @@ impl Player {
                 format!("present token={} sequence={}", renewal.token.number, renewal.sequence)
             }
             SessionMessage::Report(report) => show_report(report),
-            SessionMessage::Own(request) => match &request.action {
-                OwnAction::Record(update) if update.record.kind() == RecordKind::ShardGroups => {
-                    show_record(update)
-                }
-                action => show_own_request(action),
-            },
+            SessionMessage::Own(request) => show_request(request, self.shows_claims),
             SessionMessage::Subscribe(topic) => format!("subscribe {}", topic.name),
             SessionMessage::Unsubscribe(topic) => format!("unsubscribe {}", topic.name),
             SessionMessage::Neighbours(links) => {

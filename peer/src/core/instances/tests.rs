@@ -216,3 +216,16 @@ fn basic_record_keeps_the_definition_that_a_larger_one_cannot_replace() {
     assert_eq!(record, [Arc::new(ServiceInstance::new("web", 80).with_health(false.into()))]);
     assert!(errors["web"].to_string().contains("above 8 KiB"));
 }
+
+#[test]
+fn basic_record_omits_an_instance_with_tagged_addresses() {
+    let tagged = coterie_common::TaggedAddress { address: "10.0.0.1".to_owned(), port: 80 };
+    let fields = coterie_common::ConsulFields {
+        tagged_addresses: [("lan".to_owned(), tagged)].into(),
+        ..Default::default()
+    };
+    let mut instance = ServiceInstance::new("web", 80);
+    instance.consul = Some(fields.into());
+    let (record, errors) = basic::record(&[Arc::new(instance)], &[]);
+    assert!(record.is_empty() && errors["web"].to_string().contains("tagged addresses"), "{errors:?}");
+}
