@@ -12,6 +12,18 @@ use crate::core::resend::Resend;
 /// How long a change waits for the answer to the update before it.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
 
+/// What an update may contain. Each form includes the ones before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Form {
+    /// What cluster version 5 can store.
+    #[default]
+    Basic,
+    /// Also the instances that need version 6. The seeds can decode them, but have not announced that version.
+    Tentative,
+    /// Also claims, the reasons of advertised services, and changes of single instances.
+    Full,
+}
+
 /// The progress of one kind of record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecordSender {

@@ -1,7 +1,6 @@
 //! Connects the campaigns to the membership, the lease and the sessions.
 
 use coterie_common::health::warnings::CANNOT_LEAD;
-use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant};
 
@@ -48,17 +47,15 @@ impl Peer {
         if !lacks_lease && !self.seeds.lacks_lease() {
             self.elections.submit(self.cx.now);
         }
-        if self.seeds.are_all_older_than(Feature::Elections) {
-            self.elections
-                .reject_unconfirmed(&mut self.cx, &seeds_too_old("elections", Feature::Elections.version()));
-        }
-        let seeds = self.seeds.recipients(Feature::Elections, self.elections.has_failures());
-        if !seeds.is_empty()
-            && let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me)
-        {
+        let Some(to) = self.recipients("elections", Feature::Elections, self.elections.has_failures()) else {
+            return;
+        };
+        if let Err(rejection) = &to.form {
+            self.elections.reject_unconfirmed(&mut self.cx, rejection);
+        } else if let Some((attempt, update)) = self.elections.poll_update(self.cx.now, me) {
             let failed = if self.seeds.accepts_failures() { self.elections.failed() } else { Vec::new() };
             self.send_own_request(
-                &seeds,
+                &to.seeds,
                 attempt,
                 OwnAction::campaigns(update, failed),
                 self.elections.claims(),

@@ -6,6 +6,7 @@ use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant, MemberId};
 
 use crate::core::Peer;
+use crate::core::record_sender::Form;
 
 const KIND: RecordKind = RecordKind::Instances;
 
@@ -16,24 +17,18 @@ impl Peer {
             self.instances.set_basic(false);
         }
         if let Some(me) = self.member_for_instances().filter(|me| self.cx.now >= self.instances.deadline(*me))
+            && let Some(to) = self.recipients(KIND.name(), KIND.feature(), false)
         {
-            let seeds = self.seeds.supporting(KIND.feature());
-            // A seed of an earlier release could not decode an extension, and its cluster is below version 6.
-            if seeds.iter().any(|seed| !self.seeds.version_of(*seed).supports(Feature::ConsulFields)) {
-                self.instances.set_basic(true);
-            }
-            if !seeds.is_empty() {
-                let allows_changes =
-                    seeds.iter().all(|seed| self.seeds.has_reached(*seed, Feature::InstanceChanges));
-                let (attempt, update) = self.instances.next_update(self.cx.now, me, allows_changes);
-                self.send_own_request(
-                    &seeds,
-                    attempt,
-                    OwnAction::Record(update),
-                    self.instances.claims.clone(),
-                );
-            } else if let Some(rejection) = self.unsupported(KIND) {
-                self.instances.handle_unsupported(self.cx.now, me, &rejection);
+            match to.form {
+                Ok(form) => {
+                    if form == Form::Basic {
+                        self.instances.set_basic(true);
+                    }
+                    let (attempt, update) = self.instances.next_update(self.cx.now, me, form == Form::Full);
+                    let claims = self.instances.claims.clone();
+                    self.send_own_request(&to.seeds, attempt, OwnAction::Record(update), claims);
+                }
+                Err(rejection) => self.instances.handle_unsupported(self.cx.now, me, &rejection),
             }
         }
         let reason = self.instances.first_error();

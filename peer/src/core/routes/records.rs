@@ -7,8 +7,38 @@ use coterie_common::{Feature, Instant, Message, Rejection};
 
 use crate::core::Peer;
 use crate::core::effect::{LossReason, SeedSlot};
+use crate::core::record_sender::Form;
+
+/// One of the features of [`Form::Full`]. They all have the same version.
+const FULL_FORM: Feature = Feature::Reasons;
+
+/// The seeds that can get an update.
+pub(super) struct Recipients {
+    pub(super) seeds: Vec<SeedSlot>,
+    /// The form that all of them accept. If the release of every connected seed is too old, this is the reason.
+    pub(super) form: Result<Form, Rejection>,
+}
 
 impl Peer {
+    /// Returns the recipients of an update of `feature`, or `None` if it must wait for a session. `name` is the
+    /// feature's name in a rejection.
+    pub(super) fn recipients(&self, name: &str, feature: Feature, has_failures: bool) -> Option<Recipients> {
+        let seeds = self.seeds.recipients(feature, has_failures);
+        let form =
+            if seeds.is_empty() { Err(self.too_old_for(name, feature)?) } else { Ok(self.form(&seeds)) };
+        Some(Recipients { seeds, form })
+    }
+
+    fn form(&self, seeds: &[SeedSlot]) -> Form {
+        if seeds.iter().all(|seed| self.seeds.has_reached(*seed, FULL_FORM)) {
+            Form::Full
+        } else if seeds.iter().all(|seed| self.seeds.version_of(*seed).supports(FULL_FORM)) {
+            Form::Tentative
+        } else {
+            Form::Basic
+        }
+    }
+
     /// Signs `action` and sends it to two of `seeds`, because one may have just failed or hung. The leader merges the
     /// duplicates. Each `attempt` starts at the next seed.
     pub(super) fn send_own_request(
@@ -22,16 +52,11 @@ impl Peer {
         if attempt > 0 && seeds.iter().any(|seed| self.seeds.is_uploading(self.cx.now, *seed)) {
             return;
         }
-        let claims = if self.accept_notes(seeds) { claims } else { Claims::default() };
+        let claims = if self.form(seeds) == Form::Full { claims } else { Claims::default() };
         let request = SessionMessage::Own(OwnRequest::with_claims(self.membership.key(), action, claims));
         for seed in seeds.iter().cycle().skip(attempt).take(seeds.len().min(2)) {
             self.seeds.send(&mut self.cx, *seed, Message::Session(request.clone()));
         }
-    }
-
-    /// Returns whether `seeds` accept claims and the reasons of advertised services.
-    pub(super) fn accept_notes(&self, seeds: &[SeedSlot]) -> bool {
-        seeds.iter().all(|seed| self.seeds.has_reached(*seed, Feature::Reasons))
     }
 
     /// Returns `deadline` if an update of `feature` can be sent. Otherwise the update waits for a session instead.
@@ -53,7 +78,11 @@ impl Peer {
 
     /// Returns the reason why no connected seed can serve `kind`, if their release is too old.
     pub(in crate::core) fn unsupported(&self, kind: RecordKind) -> Option<Rejection> {
-        self.seeds.are_all_older_than(kind.feature()).then(|| seeds_too_old(kind.name(), kind.version()))
+        self.too_old_for(kind.name(), kind.feature())
+    }
+
+    fn too_old_for(&self, name: &str, feature: Feature) -> Option<Rejection> {
+        self.seeds.are_all_older_than(feature).then(|| seeds_too_old(name, feature.version()))
     }
 
     pub(super) fn handle_record_answer(&mut self, RecordAnswer { kind, sequence, result }: RecordAnswer) {

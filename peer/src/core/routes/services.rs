@@ -1,11 +1,11 @@
 //! Connects this peer's advertisement to the membership and the sessions.
 
 use coterie_common::health::warnings::{SERVICE_REFUSED, SERVICES_NOT_ADVERTISED};
-use coterie_common::state::record::seeds_too_old;
 use coterie_common::wire::message::OwnAction;
 use coterie_common::{Feature, Instant, MemberId, ServiceError};
 
 use crate::core::Peer;
+use crate::core::record_sender::Form;
 
 impl Peer {
     /// Sends the advertisement if it is due, and warns while the seeds reject it or a part of it.
@@ -18,15 +18,24 @@ impl Peer {
             self.services.send_omitted_reasons();
         }
         let Some(me) = self.member_with_pending_services() else { return };
-        if self.seeds.are_all_older_than(Feature::Services) && self.services.rejection().is_none() {
-            self.services.reject(self.cx.now, seeds_too_old("services", Feature::Services.version()));
-        }
-        let seeds = self.seeds.supporting(Feature::Services);
-        let has_reasons = self.accept_notes(&seeds);
-        if !seeds.is_empty()
-            && let Some((attempt, update)) = self.services.poll_update(self.cx.now, me, has_reasons)
-        {
-            self.send_own_request(&seeds, attempt, OwnAction::Services(update), self.services.claims());
+        let Some(to) = self.recipients("services", Feature::Services, false) else { return };
+        match to.form {
+            Ok(form) => {
+                if let Some((attempt, update)) =
+                    self.services.poll_update(self.cx.now, me, form == Form::Full)
+                {
+                    self.send_own_request(
+                        &to.seeds,
+                        attempt,
+                        OwnAction::Services(update),
+                        self.services.claims(),
+                    );
+                }
+            }
+            Err(rejection) if self.services.rejection().is_none() => {
+                self.services.reject(self.cx.now, rejection)
+            }
+            Err(_) => {}
         }
     }
 
