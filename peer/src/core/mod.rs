@@ -13,8 +13,9 @@
 //! failure      detectors, suspicions, juries, probes           reads membership and overlay
 //! gossip       broadcasts sent and received                    reads membership and overlay
 //! elections    this peer's campaigns, and the known leaders
+//! advertisement this peer's services without an ID, and its drain
 //! instances    the instances that this peer registers
-//! services     this peer's advertisement, and the catalog
+//! services     the catalog
 //! topics       subscriptions, and the state that the seeds push
 //! shard_groups this peer's candidacies and shards              changes topics
 //! scope        the scope under which this member was admitted
@@ -29,6 +30,7 @@
 //! The core has no clock, entropy, sockets or `async`. Time arrives with each input and randomness comes from a seeded
 //! RNG, so the inputs determine the run.
 
+mod advertisement;
 pub mod config;
 mod console;
 mod context;
@@ -69,6 +71,7 @@ use coterie_common::{
     Rejection, Role, RunId, SecretKey, ServiceError, Tags, Timestamp, View,
 };
 
+pub use advertisement::AdvertisementProgress;
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
@@ -76,8 +79,8 @@ pub use effect::{
     DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
 };
 pub use instances::InstanceErrors;
-pub use services::AdvertisementProgress;
 
+use advertisement::OwnAdvertisement;
 use context::Context;
 use demo::Demo;
 use elections::Elections;
@@ -104,6 +107,7 @@ pub struct Peer {
     gossip: Gossip,
     elections: Elections,
     services: Services,
+    advertisement: OwnAdvertisement,
     instances: Instances,
     topics: Topics,
     shard_groups: ShardGroups,
@@ -142,6 +146,7 @@ impl Peer {
             gossip: Gossip::default(),
             elections: Elections::default(),
             services: Services::default(),
+            advertisement: OwnAdvertisement::default(),
             instances: Instances::default(),
             topics: Topics::default(),
             shard_groups: ShardGroups::default(),
@@ -279,26 +284,30 @@ impl Peer {
 
     /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.
     pub fn services_outcome(&self) -> Option<Result<(), ServiceError>> {
-        self.services.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
+        self.advertisement.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
     }
 
     /// Compares the catalog with the desired advertisement. While that keeps changing, this advances although there is no
     /// [outcome](Self::services_outcome).
     pub fn advertisement_progress(&self) -> AdvertisementProgress {
-        self.services.progress(self.member())
+        self.advertisement.progress(self.member(), self.services.catalog())
     }
 
     /// Returns the error of each service that the last committed advertisement lacks because of the token's scope or
     /// quota, by name. The [outcome](Self::services_outcome) of such an advertisement is `Ok`.
     pub fn refused_services(&self) -> BTreeMap<String, ServiceError> {
-        self.services.refused().iter().map(|(name, rejection)| (name.clone(), rejection.into())).collect()
+        self.advertisement
+            .refused()
+            .iter()
+            .map(|(name, rejection)| (name.clone(), rejection.into()))
+            .collect()
     }
 
     /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
     pub fn instances_outcome(&self) -> Option<InstanceErrors> {
         // Instances wait for a drain, so they share its rejection.
         self.instances.outcome(self.member()).or_else(|| {
-            let rejection = self.services.rejection().filter(|_| self.services.is_draining())?;
+            let rejection = self.advertisement.rejection().filter(|_| self.advertisement.is_draining())?;
             self.member_for_instances().is_none().then(|| self.instances.errors_from(rejection))
         })
     }

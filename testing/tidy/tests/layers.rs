@@ -6,14 +6,15 @@ use super::sources::{CORES, CRATES, before_tests, code_of, read, relative_path, 
 
 /// The modules of the cores and the simulator, each with the modules that it may use. A module gets any other
 /// information as an argument from its parent.
-const LAYERS: [(&str, &[&str]); 35] = [
+const LAYERS: [(&str, &[&str]); 36] = [
     ("peer/src/core/seeds", &["context"]),
     ("peer/src/core/membership", &["context", "resend"]),
     ("peer/src/core/overlay", &["context", "membership"]),
     ("peer/src/core/failure", &["context", "membership", "overlay"]),
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
     ("peer/src/core/elections", &["context", "failed_numbers", "lost_work", "pauses", "resend"]),
-    ("peer/src/core/services", &["context", "resend"]),
+    ("peer/src/core/services", &[]),
+    ("peer/src/core/advertisement", &["context", "resend"]),
     ("peer/src/core/instances", &["context", "record_sender", "resend"]),
     ("peer/src/core/record_sender", &["resend"]),
     ("peer/src/core/topics", &[]),

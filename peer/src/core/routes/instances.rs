@@ -40,7 +40,7 @@ impl Peer {
     /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
     pub(in crate::core) fn member_for_instances(&self) -> Option<MemberId> {
         let me = self.membership.id().filter(|_| self.membership.is_member())?;
-        let needs_drain = self.services.is_draining() && !self.services.is_mode_committed(me);
+        let needs_drain = self.advertisement.is_draining() && !self.advertisement.is_mode_committed(me);
         (!needs_drain || self.instances.is_in_catalog(me)).then_some(me)
     }
 

@@ -119,7 +119,7 @@ impl Peer {
                 if !advertisement.is_draining {
                     self.elections.resume();
                 }
-                self.services.set(advertisement, notes);
+                self.advertisement.set(advertisement, notes);
             }
             Input::ReadsServices(reads) => self.reads_services = reads,
             Input::SetInstances(instances, claims) => {
@@ -127,8 +127,8 @@ impl Peer {
                 self.instances.set(instances);
             }
             Input::ExplainCampaign(id, text) => self.elections.explain(id, text),
-            Input::PauseCampaigns if self.services.is_draining() => {
-                self.elections.pause(self.services.with_drain_cause("an operator has drained it"));
+            Input::PauseCampaigns if self.advertisement.is_draining() => {
+                self.elections.pause(self.advertisement.with_drain_cause("an operator has drained it"));
             }
             Input::PauseCampaigns => {}
             Input::Campaign(id, election) => self.campaign(id, election),

@@ -182,8 +182,11 @@ impl Peer {
         let from = self.seeds.name_of(seed);
         let delta = self.membership.apply_whole_view(&mut self.cx, from, roster, ended);
         if delta.is_some() {
-            self.services.replace(&mut self.cx, services, self.membership.view());
-            self.instances.handle_whole_catalog(&mut self.cx, services, self.membership.view().epoch);
+            let (none, view) = (CatalogUpdate::default(), self.membership.view());
+            let catalog = services.unwrap_or(&none);
+            self.services.replace(catalog, view);
+            self.advertisement.handle_whole_catalog(&mut self.cx, catalog, view.epoch);
+            self.instances.handle_whole_catalog(&mut self.cx, services, view.epoch);
         }
         if let Some(delta) = delta.as_ref().filter(|_| had_view) {
             delta.changes().iter().for_each(|change| self.count_change(change));
@@ -238,6 +241,7 @@ impl Peer {
         self.cut_off = CutOff::default();
         if !is_successor {
             self.services.forget_history();
+            self.advertisement.forget_history();
             self.instances.forget_history();
         }
     }

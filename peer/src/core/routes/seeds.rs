@@ -161,7 +161,7 @@ impl Peer {
             SessionMessage::ClusterVersion(version) => {
                 self.seeds.set_cluster_version(seed, version);
                 if version.supports(Feature::Services) {
-                    self.services.handle_upgraded();
+                    self.advertisement.handle_upgraded();
                 }
                 if version.supports(Feature::Instances) {
                     self.instances.handle_upgraded();
@@ -172,7 +172,7 @@ impl Peer {
             SessionMessage::InstanceChanges(changes) => self.services.pending(seed).handle_changes(changes),
             SessionMessage::Catalog(update) => self.services.pending(seed).handle_catalog(update),
             SessionMessage::ServicesRejected { sequence, rejection } => {
-                self.services.handle_rejected(self.cx.now, sequence, rejection);
+                self.advertisement.handle_rejected(self.cx.now, sequence, rejection);
             }
             SessionMessage::Leaders { leaders, needs_lease } => {
                 self.handle_leaders(seed, leaders, needs_lease);
@@ -188,7 +188,7 @@ impl Peer {
             }
             SessionMessage::ServicesRefused { sequence, refused } => {
                 self.scope.log_refusals(&mut self.cx, refused.iter().map(|(_, rejection)| rejection));
-                self.services.handle_refused(self.cx.now, sequence, refused);
+                self.advertisement.handle_refused(self.cx.now, sequence, refused);
             }
             SessionMessage::Topic(update) => self.handle_topic(seed, &update),
             SessionMessage::RecordUpdated(answer) => self.handle_record_answer(answer),
@@ -219,8 +219,8 @@ impl Peer {
         let delta = self.membership.apply_changes(epoch, changes);
         let services = services.or_else(|| self.services.implied_update(epoch, delta.changes()));
         if let Some(update) = services {
-            let has_own_services =
-                self.services.apply(&mut self.cx, &update, delta.changes(), self.membership.view());
+            self.services.apply(&update, delta.changes(), self.membership.view());
+            let has_own_services = self.advertisement.handle_catalog(&mut self.cx, &update, epoch);
             if self.instances.handle_catalog(&mut self.cx, &update, epoch) || has_own_services {
                 self.membership.handle_own_services_changed(self.cx.now);
             }

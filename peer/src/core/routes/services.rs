@@ -12,28 +12,29 @@ impl Peer {
     pub(super) fn poll_services(&mut self) {
         let reason = self.services_outcome().and_then(Result::err).map(|error| error.to_string());
         self.cx.set_warning(&SERVICES_NOT_ADVERTISED, reason);
-        let refusal = self.services.refused().values().next().map(|it| ServiceError::from(it).to_string());
+        let refusal =
+            self.advertisement.refused().values().next().map(|it| ServiceError::from(it).to_string());
         self.cx.set_warning(&SERVICE_REFUSED, refusal);
-        if self.services.has_omitted_reasons() && self.seeds.have_all_reached(Feature::Reasons) {
-            self.services.send_omitted_reasons();
+        if self.advertisement.has_omitted_reasons() && self.seeds.have_all_reached(Feature::Reasons) {
+            self.advertisement.send_omitted_reasons();
         }
         let Some(me) = self.member_with_pending_services() else { return };
         let Some(to) = self.recipients("services", Feature::Services, false) else { return };
         match to.form {
             Ok(form) => {
                 if let Some((attempt, update)) =
-                    self.services.poll_update(self.cx.now, me, form == Form::Full)
+                    self.advertisement.poll_update(self.cx.now, me, form == Form::Full)
                 {
                     self.send_own_request(
                         &to.seeds,
                         attempt,
                         OwnAction::Services(update),
-                        self.services.claims(),
+                        self.advertisement.claims(),
                     );
                 }
             }
-            Err(rejection) if self.services.rejection().is_none() => {
-                self.services.reject(self.cx.now, rejection)
+            Err(rejection) if self.advertisement.rejection().is_none() => {
+                self.advertisement.reject(self.cx.now, rejection)
             }
             Err(_) => {}
         }
@@ -42,12 +43,14 @@ impl Peer {
     fn member_with_pending_services(&self) -> Option<MemberId> {
         self.membership
             .id()
-            .filter(|me| self.membership.is_member() && self.services.deadline(*me) < Instant::NEVER)
+            .filter(|me| self.membership.is_member() && self.advertisement.deadline(*me) < Instant::NEVER)
     }
 
     /// Returns when the advertisement must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn services_deadline(&self) -> Instant {
         let me = self.member_with_pending_services();
-        me.map_or(Instant::NEVER, |me| self.deadline_of_update(self.services.deadline(me), Feature::Services))
+        me.map_or(Instant::NEVER, |me| {
+            self.deadline_of_update(self.advertisement.deadline(me), Feature::Services)
+        })
     }
 }

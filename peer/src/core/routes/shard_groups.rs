@@ -94,7 +94,7 @@ impl Peer {
             self.shard_groups.handle_unsupported(&mut self.cx, &mut self.topics, &rejection);
         }
         let me = self.membership.id().filter(|_| self.membership.is_member());
-        let hands_over = self.services.is_draining() || self.stop_deadline.is_some();
+        let hands_over = self.advertisement.is_draining() || self.stop_deadline.is_some();
         self.shard_groups.set_reports_failures(self.seeds.accepts_failures());
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);
         if self.stop_deadline.is_some() && self.poll_ready_to_leave() {
@@ -112,7 +112,7 @@ impl Peer {
             let cause = if self.stop_deadline.is_some() {
                 "it is stopping".to_owned()
             } else {
-                self.services.with_drain_cause("it is draining")
+                self.advertisement.with_drain_cause("it is draining")
             };
             let claims = if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
             self.send_own_request(&seeds, attempt, OwnAction::Record(update), claims);
