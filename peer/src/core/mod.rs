@@ -78,7 +78,7 @@ pub use effect::{
     Activity, CampaignId, CampaignState, CandidacyEvent, CandidacyId, CandidacyRequest, ConnectionId,
     DialFailure, Effect, Input, LossReason, MissCause, Missed, SeedSlot, ServiceNotes,
 };
-pub use instances::InstanceErrors;
+pub use record_sender::{ItemErrors, Outcomes};
 
 use advertisement::OwnAdvertisement;
 use context::Context;
@@ -301,21 +301,6 @@ impl Peer {
             .iter()
             .map(|(name, rejection)| (name.clone(), rejection.into()))
             .collect()
-    }
-
-    /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
-    pub fn instances_outcome(&self) -> Option<InstanceErrors> {
-        // Instances wait for a drain, so they share its rejection.
-        self.instances.outcome(self.member()).or_else(|| {
-            let rejection = self.advertisement.rejection().filter(|_| self.advertisement.is_draining())?;
-            self.member_for_instances().is_none().then(|| self.instances.errors_from(rejection))
-        })
-    }
-
-    /// Returns the number of [`Input::SetInstances`] since the last one that the seeds have decided, and the errors of
-    /// that one. While the instances keep changing, this advances although there is no [outcome](Self::instances_outcome).
-    pub fn last_instances_decision(&self) -> Option<(u64, &InstanceErrors)> {
-        self.instances.last_decision(self.member())
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

@@ -3,9 +3,15 @@
 use std::sync::Arc;
 
 use coterie_common::base::limits::INSTANCE_BYTES_MAX;
-use coterie_common::{ServiceError, ServiceInstance, find_instance};
+use coterie_common::{Feature, ServiceError, ServiceInstance, find_instance};
 
-use super::InstanceErrors;
+use crate::core::record_sender::{Form, ItemErrors};
+
+/// Returns the lowest form that has all of `instances`.
+pub(super) fn lowest_form(instances: &[Arc<ServiceInstance>]) -> Form {
+    let is_extended = instances.iter().any(|it| it.version().supports(Feature::ConsulFields));
+    if is_extended { Form::Tentative } else { Form::Basic }
+}
 
 /// Returns the record for `given`, and the errors of the instances that it cannot express.
 ///
@@ -13,8 +19,8 @@ use super::InstanceErrors;
 pub(super) fn record(
     given: &[Arc<ServiceInstance>],
     shown: &[Arc<ServiceInstance>],
-) -> (Vec<Arc<ServiceInstance>>, InstanceErrors) {
-    let (mut record, mut errors) = (Vec::new(), InstanceErrors::new());
+) -> (Vec<Arc<ServiceInstance>>, ItemErrors) {
+    let (mut record, mut errors) = (Vec::new(), ItemErrors::new());
     for instance in given {
         let Some(feature) = missing_feature(instance) else {
             record.push(instance.without_extension());

@@ -1,11 +1,14 @@
-//! Tests of the choice between changes and the whole record.
+//! Tests of the choice between changes, the whole record and the basic record.
 
-use coterie_common::{Address, Incarnation, MemberInstances};
+use std::time::Duration;
+
+use coterie_common::{Address, Incarnation, RejectReason};
 
 use super::*;
 use crate::core::Config;
 
 const NOW: Instant = Instant::START;
+const MINUTE: Duration = Duration::from_secs(60);
 
 fn me() -> MemberId {
     MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) }
@@ -16,37 +19,48 @@ fn pair(port: u16) -> Vec<Arc<ServiceInstance>> {
     [ServiceInstance::new("api", 1), ServiceInstance::new("web", port)].map(Arc::new).into()
 }
 
-fn show(own: &mut Instances, sequence: u64, instances: Vec<Arc<ServiceInstance>>) {
-    let mut cx = Context::new(me().address, Config::default(), [1; 32]);
-    let instances = vec![Arc::new(MemberInstances { member: me(), sequence, instances })];
-    own.handle_catalog(&mut cx, &CatalogUpdate { instances, ..CatalogUpdate::default() }, Epoch(9));
+fn set(own: &mut Instances, instances: Vec<Arc<ServiceInstance>>) {
+    own.set(instances, &Claims::default());
 }
 
 fn commit(own: &mut Instances, sequence: u64, instances: Vec<Arc<ServiceInstance>>, refused: Refusals) {
-    show(own, sequence, instances);
+    let mut cx = Context::new(me().address, Config::default(), [1; 32]);
+    let instances = vec![Arc::new(MemberInstances { member: me(), sequence, instances })];
+    own.handle_catalog(&mut cx, &CatalogUpdate { instances, ..CatalogUpdate::default() }, Epoch(9));
     own.handle_answer(NOW, sequence, Ok(refused));
 }
 
-fn assert_sends_whole(own: &mut Instances, sequence: u64, allows_changes: bool) {
-    let (_, update) = own.next_update(NOW, me(), allows_changes);
-    assert_eq!(update.sequence, sequence);
-    assert!(matches!(&update.record, Record::Instances(all) if all.len() == 2), "{update:?}");
+/// Returns the sequence number and the record of the update that is due within `wait`.
+fn next_within(own: &mut Instances, wait: Duration, form: Form) -> (u64, Record) {
+    match own.poll_update(own.sender.deadline().min(NOW + wait), me(), &Ok(form)) {
+        Some((_, OwnAction::Record(update))) => (update.sequence, update.record),
+        other => panic!("{other:?}"),
+    }
 }
 
-fn assert_sends_web(own: &mut Instances, now: Instant, base: u64) {
-    let changes = InstanceChanges { base, changed: pair(81).split_off(1), removed: Vec::new() };
-    assert_eq!(own.next_update(now, me(), true).1.record, Record::InstanceChanges(changes));
+fn next(own: &mut Instances, form: Form) -> (u64, Record) {
+    next_within(own, Duration::from_secs(1), form)
+}
+
+fn web_changes(base: u64) -> Record {
+    Record::InstanceChanges(InstanceChanges { base, changed: pair(81).split_off(1), removed: Vec::new() })
 }
 
 /// Returns a peer whose update 1 is complete, and whose update 2 moves `web` to port 81.
 fn with_changes_in_flight() -> Instances {
     let mut own = Instances::default();
-    own.set(pair(80));
-    assert_sends_whole(&mut own, 1, true);
+    set(&mut own, pair(80));
+    assert_eq!(next(&mut own, Form::Full), (1, whole(&pair(80))));
     commit(&mut own, 1, pair(80), Vec::new());
-    own.set(pair(81));
-    assert_sends_web(&mut own, NOW, 1);
+    set(&mut own, pair(81));
+    assert_eq!(next(&mut own, Form::Full), (2, web_changes(1)));
     own
+}
+
+/// Returns the last decided revision, and the IDs that have an error in it.
+fn decision(own: &Instances) -> (u64, Vec<&str>) {
+    let last = own.sender.outcomes().last();
+    (last.revision, last.errors.keys().map(String::as_str).collect())
 }
 
 #[test]
@@ -54,100 +68,45 @@ fn rejected_changes_are_replaced_by_the_whole_record_at_once() {
     for reason in [RejectReason::Superseded, RejectReason::BadRequest] {
         let mut own = with_changes_in_flight();
         own.handle_answer(NOW, 2, Err(reason.into()));
-        assert_eq!((own.deadline(me()), own.outcome(Some(me()))), (NOW, None));
-        assert_sends_whole(&mut own, 3, true);
+        assert_eq!(decision(&own), (1, vec![]));
+        assert_eq!(next_within(&mut own, Duration::ZERO, Form::Full), (3, whole(&pair(81))));
         own.handle_answer(NOW, 2, Err(reason.into()));
-        assert!(own.deadline(me()) > NOW, "the second seed's answer needs no further update");
+        assert!(own.sender.deadline() > NOW, "the second seed's answer needs no further update");
     }
 }
 
 #[test]
 fn changes_are_not_resent_to_older_seeds() {
     let mut own = with_changes_in_flight();
-    assert_sends_web(&mut own, NOW, 1);
-    assert_sends_whole(&mut own, 3, false);
+    assert_eq!(next(&mut own, Form::Full), (2, web_changes(1)));
+    assert_eq!(next(&mut own, Form::Tentative), (3, whole(&pair(81))));
 }
 
 #[test]
 fn update_after_an_undecided_one_is_whole() {
     let mut own = with_changes_in_flight();
-    own.set(pair(80));
-    assert_sends_whole(&mut own, 3, true);
+    set(&mut own, pair(80));
+    assert_eq!(next(&mut own, Form::Full), (3, whole(&pair(80))));
 }
 
 #[test]
 fn refused_change_names_its_instance_and_is_retried() {
     let mut own = with_changes_in_flight();
     commit(&mut own, 2, pair(80), vec![(0, RejectReason::Limit.into())]);
-    assert_eq!(own.outcome(Some(me())).unwrap().keys().collect::<Vec<_>>(), ["web"]);
-    assert_sends_web(&mut own, NOW + REJECTED_RESEND, 2);
-}
-
-/// Returns the number of changes since the last decision, and the IDs that it refused.
-fn decision(own: &Instances) -> Option<(u64, Vec<&str>)> {
-    own.last_decision(Some(me()))
-        .map(|(changes, errors)| (changes, errors.keys().map(String::as_str).collect()))
+    assert_eq!((decision(&own), own.sender.deadline()), ((2, vec!["web"]), NOW + MINUTE));
+    assert_eq!(next_within(&mut own, MINUTE, Form::Full), (3, web_changes(2)));
 }
 
 #[test]
 fn decision_names_the_refusals_of_its_own_update() {
     let mut own = with_changes_in_flight();
-    assert_eq!(decision(&own), Some((1, vec![])));
-    own.set(pair(82));
-    assert_sends_whole(&mut own, 3, true);
+    set(&mut own, pair(82));
+    assert_eq!(next(&mut own, Form::Full), (3, whole(&pair(82))));
     // Position 0 is `web` in update 2, and `api` in update 3.
     commit(&mut own, 2, pair(80), vec![(0, RejectReason::Limit.into())]);
-    assert_eq!(decision(&own), Some((1, vec!["web"])));
-    assert_eq!(own.last_decision(None), None, "the seeds may accept it after a rejoin");
+    assert_eq!(decision(&own), (2, vec!["web"]));
     commit(&mut own, 3, pair(82), Vec::new());
-    assert_eq!(decision(&own), Some((0, vec![])));
-}
-
-#[test]
-fn decisions_follow_a_catalog_that_trails_the_answers() {
-    for (lag, most) in [(1, 1), (5, 5), (60, 60), (100, 199)] {
-        let mut own = with_changes_in_flight();
-        own.handle_answer(NOW, 2, Ok(Vec::new()));
-        for (sequence, port) in (3..).zip(82..1_000) {
-            own.set(pair(port));
-            assert_sends_whole(&mut own, sequence, true);
-            own.handle_answer(NOW, sequence, Ok(Vec::new()));
-            if sequence > u64::from(lag) {
-                show(&mut own, sequence - u64::from(lag), pair(port - lag));
-                let changes = u16::try_from(decision(&own).unwrap().0).unwrap();
-                assert!((lag..=most).contains(&changes), "{changes} changes with a lag of {lag}");
-            }
-            assert!(own.open.len() <= OPEN_UPDATES_MAX);
-        }
-    }
-}
-
-#[test]
-fn answer_does_not_count_after_the_seeds_have_lost_its_update() {
-    let rejoin = |own: &mut Instances| own.sent_as = Some(MemberId { incarnation: Incarnation(4), ..me() });
-    let recover = |own: &mut Instances| {
-        own.handle_whole_catalog(&mut Context::new(me().address, Config::default(), [1; 32]), None, Epoch(9));
-    };
-    let recover_first_update = |own: &mut Instances| {
-        let instances = vec![Arc::new(MemberInstances { member: me(), sequence: 1, instances: pair(80) })];
-        let mut cx = Context::new(me().address, Config::default(), [1; 32]);
-        own.handle_whole_catalog(
-            &mut cx,
-            Some(&CatalogUpdate { instances, ..CatalogUpdate::default() }),
-            Epoch(9),
-        );
-        own.restart();
-    };
-    for lose in [rejoin, recover, recover_first_update, Instances::forget_history] {
-        let mut own = with_changes_in_flight();
-        own.handle_answer(NOW, 2, Ok(Vec::new()));
-        lose(&mut own);
-        assert_sends_whole(&mut own, 3, true);
-        show(&mut own, 3, pair(81)[..1].to_vec());
-        assert!(decision(&own).is_none_or(|(changes, _)| changes == 1));
-        own.handle_answer(NOW, 3, Ok(vec![(1, RejectReason::Limit.into())]));
-        assert_eq!(decision(&own), Some((0, vec!["web"])));
-    }
+    assert_eq!(decision(&own), (3, vec![]));
 }
 
 #[test]
@@ -156,57 +115,59 @@ fn record_is_basic_from_a_rejection_until_the_upgrade() {
     let mut given = pair(80);
     Arc::make_mut(&mut given[0]).consul = Some(spelled.into());
     given.push(Arc::new(ServiceInstance::new("x_y", 2)));
-    let record = |instances: &[Arc<ServiceInstance>]| {
-        Record::Instances(instances.iter().map(|it| ServiceInstance::clone(it)).collect())
-    };
     let mut own = Instances::default();
-    own.set(given.clone());
-    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&given));
+    set(&mut own, given.clone());
+    assert_eq!(next(&mut own, Form::Tentative), (1, whole(&given)));
     own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
-    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&pair(80)));
+    assert_eq!(next_within(&mut own, Duration::ZERO, Form::Tentative), (2, whole(&pair(80))));
     commit(&mut own, 2, pair(80), Vec::new());
-    let errors = own.outcome(Some(me())).unwrap();
-    assert!(matches!(errors["x_y"], ServiceError::NeedsUpgrade(_)) && errors.len() == 1, "{errors:?}");
-    assert_eq!((decision(&own), own.deadline(me())), (Some((0, vec!["x_y"])), Instant::NEVER));
+    assert!(matches!(own.sender.outcomes().of(1, Some("x_y")), Some(Err(ServiceError::NeedsUpgrade(_)))));
+    assert_eq!((decision(&own), own.sender.deadline()), ((1, vec!["x_y"]), Instant::NEVER));
 
-    own.set_basic(false);
-    assert_eq!(decision(&own), None);
-    assert_eq!(own.next_update(NOW, me(), false).1.record, record(&given));
+    assert!(own.sender.needs_poll(NOW));
+    let (_, record) = next(&mut own, Form::Full);
+    assert!(
+        matches!(&record, Record::InstanceChanges(it) if ids_of(&it.changed) == ["api", "x_y"]),
+        "{record:?}"
+    );
+    assert_eq!(own.sender.outcomes().of(1, Some("x_y")), None);
+}
+
+fn extended(port: u16) -> Vec<Arc<ServiceInstance>> {
+    vec![Arc::new(ServiceInstance::new("x_y", port))]
 }
 
 #[test]
 fn record_becomes_basic_although_it_has_changed_before_the_rejection() {
-    let extended = |port| vec![Arc::new(ServiceInstance::new("x_y", port))];
     let mut own = Instances::default();
-    own.set(extended(80));
-    own.next_update(NOW, me(), false);
-    own.set(extended(81));
+    set(&mut own, extended(80));
+    next(&mut own, Form::Tentative);
+    set(&mut own, extended(81));
     own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
-    assert!(own.is_basic());
+    assert_eq!(next(&mut own, Form::Tentative), (2, whole(&[])));
 }
 
 #[test]
 fn rejection_of_an_earlier_update_makes_the_record_basic_only_before_the_upgrade() {
     let mut own = Instances::default();
     for port in 80..83 {
-        own.set(vec![Arc::new(ServiceInstance::new("x_y", port))]);
-        own.next_update(NOW, me(), false);
+        set(&mut own, extended(port));
+        next(&mut own, Form::Tentative);
     }
     own.handle_answer(NOW, 1, Err(RejectReason::BadRequest.into()));
-    assert!(own.is_basic());
-    own.set_basic(false);
-    own.next_update(NOW, me(), true);
+    assert_eq!(next(&mut own, Form::Tentative), (4, whole(&[])));
+    assert_eq!(next(&mut own, Form::Full), (5, whole(&extended(82))));
     own.handle_answer(NOW, 2, Err(RejectReason::BadRequest.into()));
-    assert!(!own.is_basic());
+    assert_eq!(next(&mut own, Form::Tentative), (5, whole(&extended(82))));
 }
 
 #[test]
 fn rejection_of_earlier_changes_does_not_make_the_record_basic() {
     let mut own = with_changes_in_flight();
-    own.set(vec![Arc::new(ServiceInstance::new("x_y", 80))]);
-    own.next_update(NOW, me(), true);
+    set(&mut own, extended(80));
+    next(&mut own, Form::Full);
     own.handle_answer(NOW, 2, Err(RejectReason::BadRequest.into()));
-    assert!(!own.is_basic());
+    assert_eq!(next(&mut own, Form::Tentative).1, whole(&extended(80)));
 }
 
 #[test]

@@ -2,35 +2,24 @@
 
 use coterie_common::health::warnings::INSTANCE_REFUSED;
 use coterie_common::state::record::RecordKind;
-use coterie_common::wire::message::OwnAction;
-use coterie_common::{Feature, Instant, MemberId};
+use coterie_common::{Instant, MemberId, ServiceError};
 
 use crate::core::Peer;
-use crate::core::record_sender::Form;
+use crate::core::record_sender::{ItemErrors, Outcomes};
 
 const KIND: RecordKind = RecordKind::Instances;
 
 impl Peer {
     /// Sends the record if it is due, and warns while the seeds refuse a part of it.
     pub(super) fn poll_instances(&mut self) {
-        if self.instances.is_basic() && self.seeds.have_all_reached(Feature::ConsulFields) {
-            self.instances.set_basic(false);
-        }
-        if let Some(me) = self.member_for_instances().filter(|me| self.cx.now >= self.instances.deadline(*me))
+        if self.instances.sender.needs_poll(self.cx.now)
+            && let Some(me) = self.member_for_instances()
             && let Some(to) = self.recipients(KIND.name(), KIND.feature(), false)
+            && let Some((attempt, update)) = self.instances.poll_update(self.cx.now, me, &to.form)
         {
-            match to.form {
-                Ok(form) => {
-                    if form == Form::Basic {
-                        self.instances.set_basic(true);
-                    }
-                    let (attempt, update) = self.instances.next_update(self.cx.now, me, form == Form::Full);
-                    let claims = self.instances.claims.clone();
-                    self.send_own_request(&to.seeds, attempt, OwnAction::Record(update), claims);
-                }
-                Err(rejection) => self.instances.handle_unsupported(self.cx.now, me, &rejection),
-            }
+            self.send_own_request(&to.seeds, attempt, update, self.instances.claims());
         }
+        self.instances.poll_claims();
         let reason = self.instances.first_error();
         self.cx.set_warning(&INSTANCE_REFUSED, reason);
     }
@@ -38,15 +27,37 @@ impl Peer {
     /// Returns this peer's ID, if it may send its instances.
     ///
     /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
-    pub(in crate::core) fn member_for_instances(&self) -> Option<MemberId> {
+    fn member_for_instances(&self) -> Option<MemberId> {
         let me = self.membership.id().filter(|_| self.membership.is_member())?;
         let needs_drain = self.advertisement.is_draining() && !self.advertisement.is_mode_committed(me);
-        (!needs_drain || self.instances.is_in_catalog(me)).then_some(me)
+        (!needs_drain || self.instances.sender.shown() > 0).then_some(me)
+    }
+
+    /// Returns the results of the calls that have sent [`Input::SetInstances`](crate::core::Input::SetInstances).
+    pub fn instance_outcomes(&self) -> Outcomes {
+        match self.blocking_rejection() {
+            Some(error) => self.instances.outcomes_with(&error),
+            None => self.instances.sender.outcomes().clone(),
+        }
+    }
+
+    /// Returns the errors of the registered instances that the seeds have not accepted, or `None` while that is open.
+    pub fn instances_outcome(&self) -> Option<ItemErrors> {
+        let is_decided = self.instances.sender.decision().is_some() || self.blocking_rejection().is_some();
+        is_decided.then(|| self.instance_outcomes().last().errors.clone())
+    }
+
+    /// Returns the rejection of the drain for which the instances wait. They share it.
+    fn blocking_rejection(&self) -> Option<ServiceError> {
+        let rejection = self.advertisement.rejection().filter(|_| self.advertisement.is_draining())?;
+        (self.instances.sender.decision().is_none() && self.member_for_instances().is_none())
+            .then(|| rejection.into())
     }
 
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.
     pub(in crate::core) fn instances_deadline(&self) -> Instant {
-        let deadline = self.member_for_instances().map_or(Instant::NEVER, |me| self.instances.deadline(me));
+        let deadline =
+            self.member_for_instances().map_or(Instant::NEVER, |_| self.instances.sender.deadline());
         self.deadline_of_update(deadline, KIND.feature())
     }
 }

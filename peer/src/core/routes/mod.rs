@@ -122,10 +122,7 @@ impl Peer {
                 self.advertisement.set(advertisement, notes);
             }
             Input::ReadsServices(reads) => self.reads_services = reads,
-            Input::SetInstances(instances, claims) => {
-                self.instances.claims.extend(&claims);
-                self.instances.set(instances);
-            }
+            Input::SetInstances(instances, claims) => self.instances.set(instances, &claims),
             Input::ExplainCampaign(id, text) => self.elections.explain(id, text),
             Input::PauseCampaigns if self.advertisement.is_draining() => {
                 self.elections.pause(self.advertisement.with_drain_cause("an operator has drained it"));

@@ -3,7 +3,7 @@
 use coterie_common::history::Claims;
 use coterie_common::state::record::{RecordAnswer, RecordKind, seeds_too_old};
 use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Feature, Instant, Message, Rejection};
+use coterie_common::{Feature, Instant, Message, Rejection, Version};
 
 use crate::core::Peer;
 use crate::core::effect::{LossReason, SeedSlot};
@@ -102,6 +102,19 @@ impl Peer {
         }
     }
 
+    /// Sends the rejected records again that a cluster at `version` supports.
+    pub(super) fn retry_rejected_records(&mut self, version: Version) {
+        if version.supports(Feature::Services) {
+            self.advertisement.handle_upgraded();
+        }
+        if version.supports(Feature::Instances) {
+            self.instances.sender.handle_supported();
+        }
+        if version.supports(Feature::ShardGroups) {
+            self.shard_groups.sender.handle_supported();
+        }
+    }
+
     /// Subscribes on new sessions.
     pub(super) fn poll_topics(&mut self) {
         if self.topics.is_empty() {
@@ -119,5 +132,6 @@ impl Peer {
     pub(super) fn handle_records_dropped(&mut self) {
         self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
+        self.instances.sender.handle_removed();
     }
 }

@@ -88,7 +88,8 @@ impl Peer {
             Some(Comparison::Consistent) => {
                 self.topics.handle_history_read(seed);
                 self.elections.handle_history_read();
-                self.shard_groups.handle_history_read();
+                // A restore of all seeds can discard these records without changing the view.
+                self.shard_groups.sender.restart();
                 self.tolerance.repeat();
             }
             Some(Comparison::Removed) => self.handle_own_removal(epoch, member.incarnation, 1),
@@ -186,7 +187,7 @@ impl Peer {
             let catalog = services.unwrap_or(&none);
             self.services.replace(catalog, view);
             self.advertisement.handle_whole_catalog(&mut self.cx, catalog, view.epoch);
-            self.instances.handle_whole_catalog(&mut self.cx, services, view.epoch);
+            self.instances.handle_whole_catalog(&mut self.cx, catalog, view.epoch);
         }
         if let Some(delta) = delta.as_ref().filter(|_| had_view) {
             delta.changes().iter().for_each(|change| self.count_change(change));
@@ -242,7 +243,7 @@ impl Peer {
         if !is_successor {
             self.services.forget_history();
             self.advertisement.forget_history();
-            self.instances.forget_history();
+            self.instances.sender.handle_removed();
         }
     }
 }

@@ -7,7 +7,7 @@ use coterie_common::wire::message::{
     Class, CloseReason, CompactChange, Relay, SessionMessage, SilenceMessage, TransferMessage,
 };
 use coterie_common::wire::transfer::PROGRESS_NONCE;
-use coterie_common::{Change, Epoch, Event, Feature, Incarnation, Instant, MemberId, Message};
+use coterie_common::{Change, Epoch, Event, Incarnation, Instant, MemberId, Message};
 
 use crate::core::Counter;
 use crate::core::Peer;
@@ -160,12 +160,7 @@ impl Peer {
             }
             SessionMessage::ClusterVersion(version) => {
                 self.seeds.set_cluster_version(seed, version);
-                if version.supports(Feature::Services) {
-                    self.advertisement.handle_upgraded();
-                }
-                if version.supports(Feature::Instances) {
-                    self.instances.handle_upgraded();
-                }
+                self.retry_rejected_records(version);
                 self.token.renewal.repeat(self.cx.now);
             }
             SessionMessage::Instances(instances) => self.services.pending(seed).handle_instances(instances),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use coterie_common::Instant;
 use coterie_common::history::Claims;
 use coterie_common::state::record::RecordKind;
-use coterie_common::wire::message::OwnAction;
 
 use crate::core::Peer;
 use crate::core::effect::{CandidacyEvent, CandidacyId, Effect};
@@ -115,7 +114,7 @@ impl Peer {
                 self.advertisement.with_drain_cause("it is draining")
             };
             let claims = if hands_over { Claims::single(Claims::MEMBER, &cause) } else { Claims::default() };
-            self.send_own_request(&seeds, attempt, OwnAction::Record(update), claims);
+            self.send_own_request(&seeds, attempt, update, claims);
         }
     }
 

@@ -21,8 +21,9 @@ use coterie_common::base::limits::{
 use coterie_common::health::warnings::{
     CANDIDACY_REFUSED, CANNOT_OWN_SHARDS, RELEASE_HANGS, SHARD_FAILING, WORKER_FAILING,
 };
-use coterie_common::state::record::{Record, RecordUpdate, Refusals, Topic};
+use coterie_common::state::record::{Record, Refusals, Topic};
 use coterie_common::state::shard_group::{FailingCandidacies, ShardTable, check_group};
+use coterie_common::wire::message::OwnAction;
 use coterie_common::{EventLine, Instant, MemberId, RejectReason, Rejection};
 
 use crate::core::context::Context;
@@ -30,7 +31,7 @@ use crate::core::effect::{CandidacyEvent, CandidacyId, Effect, LossReason};
 use crate::core::failed_numbers::FailedNumbers;
 use crate::core::lost_work::LostWork;
 use crate::core::pauses::Pauses;
-use crate::core::record_sender::RecordSender;
+use crate::core::record_sender::{Contents, Form, RecordSender};
 use crate::core::topics::Topics;
 use candidacy::{OwnCandidacy, TableOutcome};
 
@@ -48,7 +49,8 @@ pub(crate) struct ShardGroups {
     /// Whether the updates name the declined shards and the failed candidacies.
     reports_failures: bool,
     last_number: u64,
-    sender: RecordSender,
+    /// The record is built from the candidacies, so the sender keeps no state.
+    pub(crate) sender: RecordSender<()>,
 }
 
 impl ShardGroups {
@@ -160,7 +162,7 @@ impl ShardGroups {
         sequence: u64,
         refused: Refusals,
     ) {
-        if !self.sender.confirm(sequence) {
+        if !self.sender.confirm(cx.now, sequence) {
             return;
         }
         self.failed.confirm(sequence);
@@ -178,9 +180,7 @@ impl ShardGroups {
         self.finish_ending(cx, sequence);
     }
 
-    /// Handles the rejection of the update with `sequence`. That of an earlier update may precede an upgrade.
-    ///
-    /// The sender continues, because another seed may have committed a copy that a later update must replace.
+    /// Handles the rejection of the update with `sequence`.
     pub(crate) fn handle_rejected(
         &mut self,
         cx: &mut Context,
@@ -188,7 +188,7 @@ impl ShardGroups {
         sequence: u64,
         rejection: &Rejection,
     ) {
-        if self.sender.is_current(sequence) {
+        if self.sender.handle_rejected(cx.now, sequence, rejection) {
             self.handle_unsupported(cx, topics, rejection);
         }
     }
@@ -229,11 +229,6 @@ impl ShardGroups {
         }
     }
 
-    /// Sends the record again, because a restore of all seeds can discard updates without changing the view.
-    pub(crate) fn handle_history_read(&mut self) {
-        self.sender.handle_history_read();
-    }
-
     // ---- interruptions ----
 
     /// Loses every shard, and withdraws the candidacies until they can be submitted again.
@@ -252,7 +247,7 @@ impl ShardGroups {
     /// Interrupts the candidacies after the seeds have dropped this peer's record, so that no update is needed.
     pub(crate) fn handle_removed(&mut self, cx: &mut Context, reason: LossReason) {
         self.interrupt(cx, reason);
-        self.sender.cancel();
+        self.sender.handle_removed();
         self.failed.confirm(u64::MAX);
         self.finish_ending(cx, u64::MAX);
     }
@@ -260,7 +255,7 @@ impl ShardGroups {
     /// Ends every candidacy for good, because this peer leaves or exits.
     pub(crate) fn stop(&mut self, cx: &mut Context, topics: &mut Topics) {
         self.interrupt(cx, LossReason::Left);
-        self.sender.cancel();
+        self.sender.handle_removed();
         self.failed.confirm(u64::MAX);
         let candidacies = std::mem::take(&mut self.candidacies);
         candidacies.values().for_each(|candidacy| topics.release(candidacy.topic()));
@@ -373,11 +368,10 @@ impl ShardGroups {
         cx.set_warning(&CANDIDACY_REFUSED, refusal.map(str::to_owned));
     }
 
-    /// Returns the attempt number and the update of `member`, if one is due.
+    /// Returns the attempt number and the update of `member`, if one is due. Call it from `update_deadline` on.
     #[must_use]
-    pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, RecordUpdate)> {
-        let is_due = now >= self.update_deadline();
-        let current = || {
+    pub(crate) fn poll_update(&mut self, now: Instant, member: MemberId) -> Option<(usize, OwnAction)> {
+        let mut current = || {
             let mut room = RELEASES_PER_UPDATE_MAX;
             let mut listed: Vec<_> =
                 self.candidacies.values_mut().filter_map(|it| it.list(&mut room)).collect();
@@ -388,7 +382,10 @@ impl ShardGroups {
             }
             Record::FailingShardGroups(Box::new(FailingCandidacies { candidacies: listed, declined, failed }))
         };
-        is_due.then(|| self.sender.next_update(now, member, current))
+        // The recipients are chosen to accept the record, so it has one form.
+        self.sender.poll_update(now, member, &Ok(Form::Basic), |(), header| {
+            (header.with(current()), Contents::default())
+        })
     }
 
     /// Returns when the application must have stopped working on the lost shards, if there are any.

@@ -9,7 +9,7 @@ use coterie_common::wire::message::DrainCause;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
-use crate::core::{AdvertisementProgress, Input, InstanceErrors, Peer, ServiceNotes};
+use crate::core::{AdvertisementProgress, Input, Outcomes, Peer, ServiceNotes};
 
 /// The services that the application wants.
 #[derive(Clone, Debug, Default)]
@@ -42,11 +42,9 @@ struct Progress {
     open_advertisement: Option<AdvertisementProgress>,
     /// The services that the committed advertisement lacks because of the token, by name.
     refused_services: BTreeMap<String, ServiceError>,
-    instances: Option<InstanceErrors>,
+    instances: Outcomes,
     /// The number of times that the core has received the instances.
     instance_inputs: u64,
-    /// The last of those times whose instances the seeds have decided, with their errors.
-    decided_input: Option<(u64, InstanceErrors)>,
     /// Whether the published catalog is kept while members rejoin.
     is_catalog_kept: bool,
 }
@@ -246,10 +244,7 @@ impl Services {
             if it.revisions.instances < revision {
                 return None;
             }
-            let input = *first_input.get_or_insert(it.instance_inputs);
-            let decided = it.decided_input.as_ref().filter(|(decided, _)| *decided >= input);
-            let errors = it.instances.as_ref().or(decided.map(|(_, errors)| errors))?;
-            Some(errors.get(id).cloned().map_or(Ok(()), Err))
+            it.instances.of(*first_input.get_or_insert(it.instance_inputs), Some(id))
         })
         .await
     }
@@ -361,11 +356,8 @@ impl ServiceChannels {
             open_advertisement: advertisement.is_none().then(|| core.advertisement_progress()),
             advertisement,
             refused_services: core.refused_services(),
-            instances: core.instances_outcome(),
+            instances: core.instance_outcomes(),
             instance_inputs: self.instance_inputs,
-            decided_input: core.last_instances_decision().and_then(|(inputs_since, errors)| {
-                Some((self.instance_inputs.checked_sub(inputs_since)?, errors.clone()))
-            }),
         };
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);
