@@ -68,10 +68,9 @@ use coterie_common::state::record::{Topic, TopicState};
 use coterie_common::wire::message::{ClusterId, LinkMessage};
 use coterie_common::{
     Address, Catalog, Epoch, Histogram, Incarnation, Instant, KnownLeaders, Leaders, MemberId, Message,
-    Rejection, Role, RunId, SecretKey, ServiceError, Tags, Timestamp, View,
+    Rejection, Role, RunId, SecretKey, Tags, Timestamp, View,
 };
 
-pub use advertisement::AdvertisementProgress;
 pub use config::{Config, OverlayKind};
 pub use counters::Counter;
 pub use effect::{
@@ -280,27 +279,6 @@ impl Peer {
         let is_served = || self.membership.is_member() && self.has_seed_quorum();
         let unknown = self.elections.ended_leaderships(self.cx.me, self.member(), has_lease, is_served);
         KnownLeaders { announced: Arc::clone(self.elections.leaders()), unknown }
-    }
-
-    /// Returns whether the seeds have committed or rejected the last [`Input::SetServices`], or `None` if that is open.
-    pub fn services_outcome(&self) -> Option<Result<(), ServiceError>> {
-        self.advertisement.outcome(self.member()).map(|outcome| outcome.map_err(ServiceError::from))
-    }
-
-    /// Compares the catalog with the desired advertisement. While that keeps changing, this advances although there is no
-    /// [outcome](Self::services_outcome).
-    pub fn advertisement_progress(&self) -> AdvertisementProgress {
-        self.advertisement.progress(self.member(), self.services.catalog())
-    }
-
-    /// Returns the error of each service that the last committed advertisement lacks because of the token's scope or
-    /// quota, by name. The [outcome](Self::services_outcome) of such an advertisement is `Ok`.
-    pub fn refused_services(&self) -> BTreeMap<String, ServiceError> {
-        self.advertisement
-            .refused()
-            .iter()
-            .map(|(name, rejection)| (name.clone(), rejection.into()))
-            .collect()
     }
 
     /// Returns the elections in which this peer campaigns, each with whether it leads.

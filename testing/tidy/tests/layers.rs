@@ -14,7 +14,7 @@ const LAYERS: [(&str, &[&str]); 36] = [
     ("peer/src/core/gossip", &["context", "membership", "overlay"]),
     ("peer/src/core/elections", &["context", "failed_numbers", "lost_work", "pauses", "resend"]),
     ("peer/src/core/services", &[]),
-    ("peer/src/core/advertisement", &["context", "resend"]),
+    ("peer/src/core/advertisement", &["context", "record_sender"]),
     ("peer/src/core/instances", &["context", "record_sender"]),
     ("peer/src/core/record_sender", &["resend"]),
     ("peer/src/core/topics", &[]),

@@ -41,6 +41,11 @@ impl Outcomes {
         self.rejected.as_ref().unwrap_or(&self.committed)
     }
 
+    /// Returns the items that the last committed update lacks.
+    pub(crate) fn refused(&self) -> &ItemErrors {
+        &self.committed.errors
+    }
+
     pub(super) fn is_rejected(&self) -> bool {
         self.rejected.is_some()
     }

@@ -28,15 +28,14 @@ impl Peer {
     ///
     /// A draining peer first commits its drain, unless the catalog already has its instances. They would otherwise get requests.
     fn member_for_instances(&self) -> Option<MemberId> {
-        let me = self.membership.id().filter(|_| self.membership.is_member())?;
-        let needs_drain = self.advertisement.is_draining() && !self.advertisement.is_mode_committed(me);
-        (!needs_drain || self.instances.sender.shown() > 0).then_some(me)
+        let needs_drain = self.advertisement.is_draining() && !self.advertisement.is_mode_committed();
+        self.sending_member().filter(|_| !needs_drain || self.instances.sender.shown() > 0)
     }
 
     /// Returns the results of the calls that have sent [`Input::SetInstances`](crate::core::Input::SetInstances).
     pub fn instance_outcomes(&self) -> Outcomes {
         match self.blocking_rejection() {
-            Some(error) => self.instances.outcomes_with(&error),
+            Some(error) => self.instances.outcomes_with(error),
             None => self.instances.sender.outcomes().clone(),
         }
     }
@@ -48,10 +47,13 @@ impl Peer {
     }
 
     /// Returns the rejection of the drain for which the instances wait. They share it.
-    fn blocking_rejection(&self) -> Option<ServiceError> {
-        let rejection = self.advertisement.rejection().filter(|_| self.advertisement.is_draining())?;
-        (self.instances.sender.decision().is_none() && self.member_for_instances().is_none())
-            .then(|| rejection.into())
+    fn blocking_rejection(&self) -> Option<&ServiceError> {
+        let is_blocked = || {
+            self.advertisement.is_draining()
+                && self.instances.sender.decision().is_none()
+                && self.member_for_instances().is_none()
+        };
+        self.advertisement.rejection().filter(|_| is_blocked())
     }
 
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.

@@ -3,7 +3,7 @@
 use coterie_common::history::Claims;
 use coterie_common::state::record::{RecordAnswer, RecordKind, seeds_too_old};
 use coterie_common::wire::message::{OwnAction, OwnRequest, SessionMessage};
-use coterie_common::{Feature, Instant, Message, Rejection, Version};
+use coterie_common::{Feature, Instant, MemberId, Message, Rejection, Version};
 
 use crate::core::Peer;
 use crate::core::effect::{LossReason, SeedSlot};
@@ -20,6 +20,11 @@ pub(super) struct Recipients {
 }
 
 impl Peer {
+    /// Returns this peer's ID, unless it is joining or leaving.
+    pub(super) fn sending_member(&self) -> Option<MemberId> {
+        self.membership.id().filter(|_| self.membership.is_member())
+    }
+
     /// Returns the recipients of an update of `feature`, or `None` if it must wait for a session. `name` is the
     /// feature's name in a rejection.
     pub(super) fn recipients(&self, name: &str, feature: Feature, has_failures: bool) -> Option<Recipients> {
@@ -105,7 +110,7 @@ impl Peer {
     /// Sends the rejected records again that a cluster at `version` supports.
     pub(super) fn retry_rejected_records(&mut self, version: Version) {
         if version.supports(Feature::Services) {
-            self.advertisement.handle_upgraded();
+            self.advertisement.sender.handle_supported();
         }
         if version.supports(Feature::Instances) {
             self.instances.sender.handle_supported();
@@ -132,6 +137,7 @@ impl Peer {
     pub(super) fn handle_records_dropped(&mut self) {
         self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
+        self.advertisement.sender.handle_removed();
         self.instances.sender.handle_removed();
     }
 }

@@ -167,7 +167,7 @@ impl Peer {
             SessionMessage::InstanceChanges(changes) => self.services.pending(seed).handle_changes(changes),
             SessionMessage::Catalog(update) => self.services.pending(seed).handle_catalog(update),
             SessionMessage::ServicesRejected { sequence, rejection } => {
-                self.advertisement.handle_rejected(self.cx.now, sequence, rejection);
+                self.advertisement.sender.handle_rejected(self.cx.now, sequence, &rejection);
             }
             SessionMessage::Leaders { leaders, needs_lease } => {
                 self.handle_leaders(seed, leaders, needs_lease);

@@ -92,7 +92,7 @@ impl Peer {
         {
             self.shard_groups.handle_unsupported(&mut self.cx, &mut self.topics, &rejection);
         }
-        let me = self.membership.id().filter(|_| self.membership.is_member());
+        let me = self.sending_member();
         let hands_over = self.advertisement.is_draining() || self.stop_deadline.is_some();
         self.shard_groups.set_reports_failures(self.seeds.accepts_failures());
         self.shard_groups.poll(&mut self.cx, &mut self.topics, me, hands_over);

@@ -43,11 +43,6 @@ impl SeedSessions {
         self.slots.lease()
     }
 
-    /// Returns whether some seed knows this member, and each that does [has reached](Self::has_reached) `feature`.
-    pub(crate) fn have_all_reached(&self, feature: Feature) -> bool {
-        self.introduced().next().is_some() && self.introduced().all(|seed| self.has_reached(seed, feature))
-    }
-
     /// Returns whether this peer can report failed work to the cluster.
     pub(crate) fn accepts_failures(&self) -> bool {
         self.accepts_failures

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use coterie_common::base::limits::CLAIMS_MAX;
 use coterie_common::history::Claims;
@@ -9,12 +10,13 @@ use coterie_common::wire::message::DrainCause;
 use coterie_common::{Advertisement, Catalog, ServiceError, ServiceInstance, check_instance_totals};
 use tokio::sync::watch;
 
-use crate::core::{AdvertisementProgress, Input, Outcomes, Peer, ServiceNotes};
+use crate::core::{Input, Outcomes, Peer, ServiceNotes};
 
 /// The services that the application wants.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct Desired {
-    revisions: Revisions,
+    advertisement_revision: Revision,
+    instances_revision: Revision,
     advertisement: Advertisement,
     /// The reasons of the advertisement, and the cause of the last change of its maintenance mode.
     notes: ServiceNotes,
@@ -26,25 +28,41 @@ struct Desired {
     reads_catalog: bool,
 }
 
-/// The number of changes so far to each of the two records.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Revisions {
-    advertisement: u64,
-    instances: u64,
+impl Desired {
+    fn has_untaken_changes(&self) -> bool {
+        self.advertisement_revision.is_untaken() || self.instances_revision.is_untaken()
+    }
 }
 
-/// The state of the last revisions that the core has received. A result is `None` until the seeds have decided.
+/// The revision of one record: the number of the input that brings its last change to the core.
+#[derive(Debug, Default)]
+struct Revision {
+    number: u64,
+    /// The number of inputs so far. The node counts them while it holds the read lock of the desired services.
+    taken: AtomicU64,
+}
+
+impl Revision {
+    /// Records a change. The changes between two inputs share a revision.
+    fn raise(&mut self) {
+        self.number = *self.taken.get_mut() + 1;
+    }
+
+    fn is_untaken(&self) -> bool {
+        self.taken.load(Ordering::Relaxed) != self.number
+    }
+
+    /// Returns whether the core needs an input, and counts that input.
+    fn take(&self) -> bool {
+        self.taken.swap(self.number, Ordering::Relaxed) != self.number
+    }
+}
+
+/// The results that the core has published.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Progress {
-    revisions: Revisions,
-    advertisement: Option<Result<(), ServiceError>>,
-    /// The progress of the advertisement while it has no result.
-    open_advertisement: Option<AdvertisementProgress>,
-    /// The services that the committed advertisement lacks because of the token, by name.
-    refused_services: BTreeMap<String, ServiceError>,
+    advertisement: Outcomes,
     instances: Outcomes,
-    /// The number of times that the core has received the instances.
-    instance_inputs: u64,
     /// Whether the published catalog is kept while members rejoin.
     is_catalog_kept: bool,
 }
@@ -127,8 +145,9 @@ impl Services {
             if advertisement.is_draining == desired.advertisement.is_draining && notes.claims.is_empty() {
                 notes.claims = desired.notes.claims.clone();
             }
-            desired.revisions.advertisement +=
-                u64::from(advertisement != desired.advertisement || notes != desired.notes);
+            if advertisement != desired.advertisement || notes != desired.notes {
+                desired.advertisement_revision.raise();
+            }
             (desired.advertisement, desired.notes) = (advertisement, notes);
             Ok(())
         })
@@ -165,12 +184,14 @@ impl Services {
             changed.try_for_each(|instance| instance.check_for_catalog())?;
             check_instance_totals(instances.values().map(Arc::as_ref))?;
             check_ids(&desired.advertisement, &instances)?;
-            desired.revisions.instances += u64::from(instances != desired.instances);
+            if instances != desired.instances {
+                desired.instances_revision.raise();
+            }
             desired.instances = instances;
             if let Some((id, text)) = claim {
                 let claims = &mut desired.instance_claims;
                 claims.drain(..claims.len().saturating_sub(CLAIMS_MAX - 1));
-                claims.push_back((desired.revisions.instances, id.to_owned(), text.to_owned()));
+                claims.push_back((desired.instances_revision.number, id.to_owned(), text.to_owned()));
             }
             Ok(())
         })
@@ -186,9 +207,10 @@ impl Services {
         }
         let mut result = Ok(());
         self.desired.send_if_modified(|desired| {
-            let before = desired.revisions;
+            let revisions = |it: &Desired| (it.advertisement_revision.number, it.instances_revision.number);
+            let before = revisions(desired);
             result = change(desired);
-            desired.revisions != before
+            revisions(desired) != before
         });
         result
     }
@@ -214,20 +236,8 @@ impl Services {
     }
 
     async fn advertisement_decided(&self, service: Option<&str>) -> Result<(), ServiceError> {
-        let revision = self.desired.borrow().revisions.advertisement;
-        let mut first_sequence = None;
-        self.wait_for_result(|it| {
-            if it.revisions.advertisement < revision {
-                return None;
-            }
-            if let Some(open) = &it.open_advertisement {
-                let result = open.result_of(*first_sequence.get_or_insert(open.sequence), service)?;
-                return Some(result.map_err(ServiceError::from));
-            }
-            let refusal = service.and_then(|name| it.refused_services.get(name));
-            Some(it.advertisement.clone()?.and(refusal.cloned().map_or(Ok(()), Err)))
-        })
-        .await
+        let revision = self.desired.borrow().advertisement_revision.number;
+        self.wait_for_result(|it| it.advertisement.of(revision, service)).await
     }
 
     /// Waits without a time limit until the seeds have decided about the desired instances, or later ones. If `id` is not
@@ -238,21 +248,14 @@ impl Services {
     /// Returns the reason if the seeds refuse the instance `id` or the peer stops. The peer retries as it does for an
     /// advertisement.
     pub async fn instance_committed(&self, id: &str) -> Result<(), ServiceError> {
-        let revision = self.desired.borrow().revisions.instances;
-        let mut first_input = None;
-        self.wait_for_result(|it| {
-            if it.revisions.instances < revision {
-                return None;
-            }
-            it.instances.of(*first_input.get_or_insert(it.instance_inputs), Some(id))
-        })
-        .await
+        let revision = self.desired.borrow().instances_revision.number;
+        self.wait_for_result(|it| it.instances.of(revision, Some(id))).await
     }
 
     /// Passes each new progress to `result_of`, until that returns a result or the peer stops.
     async fn wait_for_result(
         &self,
-        mut result_of: impl FnMut(&Progress) -> Option<Result<(), ServiceError>>,
+        result_of: impl Fn(&Progress) -> Option<Result<(), ServiceError>>,
     ) -> Result<(), ServiceError> {
         let mut progress = self.progress.clone();
         loop {
@@ -281,10 +284,6 @@ fn check_ids(
 #[derive(Debug)]
 pub(super) struct ServiceChannels {
     desired: watch::Receiver<Desired>,
-    /// The last revisions that the core has received.
-    revisions: Revisions,
-    /// The number of times that the core has received the instances.
-    instance_inputs: u64,
     /// Whether the core takes the application for a reader of the catalog.
     reads_catalog: bool,
     progress: watch::Sender<Progress>,
@@ -300,8 +299,6 @@ impl ServiceChannels {
         (
             ServiceChannels {
                 desired: desired.1,
-                revisions: Revisions::default(),
-                instance_inputs: 0,
                 reads_catalog: true,
                 progress: progress.0,
                 catalog: catalog.0,
@@ -312,7 +309,7 @@ impl ServiceChannels {
 
     /// Waits for the next change of the desired services. The caller must pass it to the core at once.
     pub(super) async fn next(&mut self) -> Option<Input> {
-        let is_new = |it: &Desired| it.revisions != self.revisions || it.reads_catalog != self.reads_catalog;
+        let is_new = |it: &Desired| it.has_untaken_changes() || it.reads_catalog != self.reads_catalog;
         drop(self.desired.wait_for(is_new).await.ok()?);
         self.try_next()
     }
@@ -320,25 +317,22 @@ impl ServiceChannels {
     /// Like [`next`](Self::next), but returns `None` in place of waiting.
     pub(super) fn try_next(&mut self) -> Option<Input> {
         let desired = self.desired.borrow();
-        if desired.revisions == self.revisions && desired.reads_catalog == self.reads_catalog {
-            return None;
-        }
         if desired.reads_catalog != self.reads_catalog {
             self.reads_catalog = desired.reads_catalog;
             return Some(Input::ReadsServices(self.reads_catalog));
         }
         // The advertisement goes first, because it may drain the instances.
-        Some(if desired.revisions.advertisement == self.revisions.advertisement {
+        if desired.advertisement_revision.take() {
+            return Some(Input::SetServices(desired.advertisement.clone(), desired.notes.clone()));
+        }
+        desired.instances_revision.take().then(|| {
             let mut claims = Claims::default();
-            let new =
-                desired.instance_claims.iter().filter(|(revision, ..)| *revision > self.revisions.instances);
+            let new = desired
+                .instance_claims
+                .iter()
+                .filter(|(number, ..)| *number == desired.instances_revision.number);
             new.for_each(|(_, id, text)| claims.set(id, text));
-            self.revisions.instances = desired.revisions.instances;
-            self.instance_inputs += 1;
             Input::SetInstances(desired.instances.values().cloned().collect(), claims)
-        } else {
-            self.revisions.advertisement = desired.revisions.advertisement;
-            Input::SetServices(desired.advertisement.clone(), desired.notes.clone())
         })
     }
 
@@ -349,15 +343,10 @@ impl ServiceChannels {
         {
             self.catalog.send_replace(Some(Arc::clone(catalog)));
         }
-        let advertisement = core.services_outcome();
         let progress = Progress {
-            is_catalog_kept: core.complete_catalog().is_none(),
-            revisions: self.revisions,
-            open_advertisement: advertisement.is_none().then(|| core.advertisement_progress()),
-            advertisement,
-            refused_services: core.refused_services(),
+            advertisement: core.service_outcomes().clone(),
             instances: core.instance_outcomes(),
-            instance_inputs: self.instance_inputs,
+            is_catalog_kept: core.complete_catalog().is_none(),
         };
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);
