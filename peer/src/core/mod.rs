@@ -116,7 +116,7 @@ pub struct Peer {
     report_deadline: Option<Instant>,
     rejoin: Rejoin,
     cut_off: cut_off::CutOff,
-    tolerance: tolerance::ToleranceSender,
+    tolerance: tolerance::Tolerance,
     own_pause: tolerance::OwnPause,
     /// Whether the application reads the catalog.
     reads_services: bool,
@@ -153,7 +153,7 @@ impl Peer {
             report_deadline: None,
             rejoin: Rejoin::default(),
             cut_off: cut_off::CutOff::default(),
-            tolerance: tolerance::ToleranceSender::default(),
+            tolerance: tolerance::Tolerance::new(cx.config.pause_tolerance),
             own_pause: tolerance::OwnPause::default(),
             reads_services: true,
             tag_claims: Claims::default(),
@@ -233,6 +233,7 @@ impl Peer {
         self.overlay.verify();
         self.failure.verify(&self.membership, &self.overlay);
         self.gossip.verify();
+        self.verify_records();
     }
 
     /// Sets or clears a health warning that the shell detected. It is emitted with the core's own warnings.

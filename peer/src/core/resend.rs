@@ -1,8 +1,8 @@
 //! The schedule on which a peer sends a record that it owns, until the seeds have committed it.
 //!
-//! Tags, campaigns, services, instances and candidacies each have a schedule, and each schedule is paced. An application
-//! that changes one of them in a loop therefore stays below the seeds' rate limit, which death reports need too. It
-//! delays no update of another kind.
+//! The tags, the campaigns and each `record_sender` have a schedule, and each schedule is paced. An application that
+//! changes one of them in a loop therefore stays below the seeds' rate limit, which death reports need too. It delays no
+//! update of another kind.
 
 use std::time::Duration;
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use coterie_common::base::limits::PAUSE_TOLERANCE_MAX;
-use coterie_common::state::record::{Record, RecordUpdate};
-use coterie_common::{Instant, MemberId};
+use coterie_common::state::record::{Record, Refusals};
+use coterie_common::wire::message::OwnAction;
+use coterie_common::{Instant, MemberId, Rejection};
 
-use crate::core::resend::Resend;
+use crate::core::record_sender::{Contents, Form, Header, RecordSender};
 
 /// The time after a pause within which a peer reconnects and learns of its removal.
 const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
@@ -15,46 +16,50 @@ const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(10);
 /// time.
 pub(crate) const LEASE_MARGIN: Duration = Duration::from_secs(2);
 
-/// The progress of the statement. Its value never changes, so a repeat has the same sequence number and costs no entry.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ToleranceSender {
-    sent_as: Option<MemberId>,
-    is_committed: bool,
-    resend: Resend,
+/// The statement of the tolerance.
+///
+/// Its value never changes, so every update has the member's incarnation as its sequence number. A repeat then costs
+/// no log entry, and an answer to any update of this member ID decides the last one.
+#[derive(Clone, Debug)]
+pub(crate) struct Tolerance {
+    pub(crate) sender: RecordSender<Duration>,
 }
 
-impl ToleranceSender {
-    /// Returns when the next update of `me` is due.
-    pub(crate) fn deadline(&self, me: MemberId) -> Instant {
-        match (self.sent_as == Some(me), self.is_committed) {
-            (false, _) => Instant::START,
-            (true, false) => self.resend.due_at(),
-            (true, true) => Instant::NEVER,
+impl Tolerance {
+    pub(crate) fn new(tolerance: Duration) -> Self {
+        let mut sender = RecordSender::default();
+        sender.set(tolerance);
+        Tolerance { sender }
+    }
+
+    /// Returns the tolerance if the seeds have accepted it, and otherwise zero.
+    pub(crate) fn accepted(&self) -> Duration {
+        let is_accepted = self.sender.outcomes().of(self.sender.revision(), None) == Some(Ok(()));
+        *self.sender.desired() * is_accepted.into()
+    }
+
+    pub(crate) fn handle_answer(&mut self, now: Instant, sequence: u64, result: Result<Refusals, Rejection>) {
+        if self.sender.sent_as().is_some_and(|member| member.incarnation.0 == sequence) {
+            let last = self.sender.next_sequence() - 1;
+            match result {
+                Ok(_) => self.sender.confirm(now, last),
+                Err(rejection) => self.sender.handle_rejected(now, last, &rejection),
+            };
         }
     }
 
-    /// Returns the attempt number and the update that is due.
-    pub(crate) fn next_update(
+    /// Returns the attempt number and the update of `me`, if one is due.
+    #[must_use]
+    pub(crate) fn poll_update(
         &mut self,
         now: Instant,
-        member: MemberId,
-        tolerance: Duration,
-    ) -> (usize, RecordUpdate) {
-        if self.sent_as != Some(member) {
-            *self = ToleranceSender { sent_as: Some(member), ..ToleranceSender::default() };
-        }
-        let record = Record::PauseTolerance(u32::try_from(tolerance.as_millis()).unwrap_or(u32::MAX));
-        // An answer names no member. The incarnation distinguishes it from the answer to an earlier one.
-        (self.resend.record_attempt(now), RecordUpdate { member, sequence: member.incarnation.0, record })
-    }
-
-    pub(crate) fn handle_committed(&mut self, sequence: u64) {
-        self.is_committed |= self.sent_as.is_some_and(|member| member.incarnation.0 == sequence);
-    }
-
-    /// Makes the update due again, because the seeds may have lost it.
-    pub(crate) fn repeat(&mut self) {
-        self.sent_as = None;
+        me: MemberId,
+        accepted: &Result<Form, Rejection>,
+    ) -> Option<(usize, OwnAction)> {
+        self.sender.poll_update(now, me, accepted, |tolerance, header| {
+            let record = Record::PauseTolerance(u32::try_from(tolerance.as_millis()).unwrap_or(u32::MAX));
+            (Header { sequence: me.incarnation.0, ..header }.with(record), Contents::default())
+        })
     }
 }
 

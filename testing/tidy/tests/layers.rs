@@ -26,7 +26,7 @@ const LAYERS: [(&str, &[&str]); 36] = [
     ("peer/src/core/token", &["context"]),
     ("peer/src/core/rejoin", &["context"]),
     ("peer/src/core/cut_off", &[]),
-    ("peer/src/core/tolerance", &["resend"]),
+    ("peer/src/core/tolerance", &["record_sender"]),
     ("peer/src/core/lost_work", &[]),
     ("peer/src/core/failed_numbers", &[]),
     ("peer/src/core/pauses", &[]),

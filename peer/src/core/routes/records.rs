@@ -100,9 +100,7 @@ impl Peer {
             (RecordKind::ShardGroups, Err(rejection)) => {
                 self.shard_groups.handle_rejected(cx, topics, sequence, &rejection);
             }
-            (RecordKind::PauseTolerance, Ok(_)) => self.tolerance.handle_committed(sequence),
-            // The update is valid, so a later attempt can succeed.
-            (RecordKind::PauseTolerance, Err(_)) => {}
+            (RecordKind::PauseTolerance, result) => self.tolerance.handle_answer(cx.now, sequence, result),
             (RecordKind::Instances, result) => self.instances.handle_answer(cx.now, sequence, result),
         }
     }
@@ -118,13 +116,22 @@ impl Peer {
         if version.supports(Feature::ShardGroups) {
             self.shard_groups.sender.handle_supported();
         }
+        if version.supports(Feature::PauseTolerance) {
+            self.tolerance.sender.handle_supported();
+        }
+    }
+
+    /// Checks that each sender has learned of the end of an earlier member ID.
+    pub(in crate::core) fn verify_records(&self) {
+        let (services, instances) = (self.advertisement.sender.sent_as(), self.instances.sender.sent_as());
+        let all = [services, instances, self.shard_groups.sender.sent_as(), self.tolerance.sender.sent_as()];
+        for member in all.into_iter().flatten().filter(|_| !self.membership.is_stopped()) {
+            assert_eq!(Some(member), self.membership.id(), "a record belongs to an earlier member ID");
+        }
     }
 
     /// Subscribes on new sessions.
     pub(super) fn poll_topics(&mut self) {
-        if self.topics.is_empty() {
-            return;
-        }
         let is_open = |seed| self.seeds.open().any(|open| open == seed);
         let messages =
             self.topics.poll_subscriptions(is_open, |topic| self.seeds.supporting(topic.kind.feature()));
@@ -139,5 +146,6 @@ impl Peer {
         self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
         self.advertisement.sender.handle_removed();
         self.instances.sender.handle_removed();
+        self.tolerance.sender.handle_removed();
     }
 }

@@ -90,7 +90,7 @@ impl Peer {
                 self.elections.handle_history_read();
                 // A restore of all seeds can discard these records without changing the view.
                 self.shard_groups.sender.restart();
-                self.tolerance.repeat();
+                self.tolerance.sender.restart();
             }
             Some(Comparison::Removed) => self.handle_own_removal(epoch, member.incarnation, 1),
             Some(Comparison::Diverged) => self.reset_epochs(epoch),
@@ -238,7 +238,7 @@ impl Peer {
         self.elections.handle_cluster_changed(&mut self.cx);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::ClusterChanged);
         self.topics.forget_history();
-        self.tolerance.repeat();
+        self.tolerance.sender.handle_removed();
         self.cut_off = CutOff::default();
         if !is_successor {
             self.services.forget_history();

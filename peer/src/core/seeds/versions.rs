@@ -29,15 +29,6 @@ impl SeedSessions {
         slot.session.version.min(slot.session.cluster_version).supports(feature)
     }
 
-    /// Returns the highest cluster version that a seed with a quorum has announced on its current session.
-    pub(crate) fn cluster_version(&self) -> Option<Version> {
-        self.open()
-            .map(|seed| self.slots.get(seed))
-            .filter(|slot| slot.session.is_ready)
-            .map(|slot| slot.session.cluster_version)
-            .max()
-    }
-
     /// Returns the shortest lease that a seed has announced on its latest session.
     pub(crate) fn lease(&self) -> Option<std::time::Duration> {
         self.slots.lease()
