@@ -153,14 +153,10 @@ impl<T: Default + PartialEq> RecordSender<T> {
         ) {
             return false;
         }
-        let is_current = sequence == self.sequence && !self.is_changed;
         let Some(update) = self.take_answer(sequence) else { return false };
         if update.contents.form == Form::Tentative {
             self.is_reduced = true;
             self.restart();
-            return false;
-        }
-        if !is_current {
             return false;
         }
         let error = ServiceError::from(rejection);

@@ -115,6 +115,11 @@ impl OwnCandidacy {
         self.submitted.as_ref().map(|it| it.number)
     }
 
+    /// Returns whether the update with `sequence` lists the current number.
+    pub(super) fn is_listed_in(&self, sequence: u64) -> bool {
+        self.submitted.as_ref().is_some_and(|it| it.listed_from <= sequence)
+    }
+
     pub(super) fn has_joined(&self) -> bool {
         self.has_joined
     }
@@ -271,7 +276,7 @@ impl OwnCandidacy {
 
     /// Handles the commit of an update in which the seeds have not refused this candidacy.
     pub(super) fn handle_committed(&mut self, cx: &mut Context, sequence: u64) {
-        if self.submitted.as_ref().is_some_and(|it| it.listed_from <= sequence) {
+        if self.is_listed_in(sequence) {
             self.announce_join(cx);
         }
     }

@@ -180,7 +180,7 @@ impl ShardGroups {
         self.finish_ending(cx, sequence);
     }
 
-    /// Handles the rejection of the update with `sequence`.
+    /// Handles the rejection of the update with `sequence`. It ends the joins and the withdrawals in that update.
     pub(crate) fn handle_rejected(
         &mut self,
         cx: &mut Context,
@@ -189,7 +189,8 @@ impl ShardGroups {
         rejection: &Rejection,
     ) {
         if self.sender.handle_rejected(cx.now, sequence, rejection) {
-            self.handle_unsupported(cx, topics, rejection);
+            self.reject(cx, topics, rejection, |it| !it.has_joined() && it.is_listed_in(sequence));
+            self.finish_ending(cx, sequence);
         }
     }
 
