@@ -6,5 +6,6 @@ mod conformance;
 mod golden;
 mod gossip;
 mod limits;
+mod own_records;
 mod program;
 mod released;
