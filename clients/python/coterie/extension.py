@@ -438,9 +438,9 @@ class Extension:
 
     def _on_candidacies_answer(self, message: wire.Json) -> None:
         if error := _error(message):
-            # The rejection of an earlier update may precede an upgrade.
-            if self.candidacies.sender.is_current(message["sequence"]):
-                self.candidacies.on_unsupported(error)
+            # The other reasons are temporary, and the request is repeated anyway.
+            if message["reason"] in ("limit", "bad_request", "not_allowed"):
+                self.candidacies.on_rejected(message["sequence"], error)
         else:
             refused = {it["number"]: None if it["reason"] == "ended" else _error(it) for it in message["refused"]}
             temporary = {it["number"] for it in message["refused"] if it["reason"] in ("superseded", "limit")}

@@ -251,8 +251,8 @@ class Features:
     ) -> None:
         own = self._extension.services
         call = own.set(services, is_draining, name)
-        await self._commit("the services", lambda: own.is_committed(call) or call.refusal or own.error, timeout)
-        if (error := call.refusal or own.error) is not None and not own.is_committed(call):
+        await self._commit("the services", lambda: own.is_committed(call) or call.refusal or call.rejection, timeout)
+        if (error := call.refusal or call.rejection) is not None and not own.is_committed(call):
             raise error
 
     # ---- instances ----
@@ -315,15 +315,14 @@ class Features:
 
     async def _put_instance(self, instance_id: str, instance: ServiceInstance | None, timeout: float | None) -> None:
         extension, own = self._extension, self._extension.instances
-        own.put(instance_id, instance)
-        sequence = own.sequence
+        call = own.put(instance_id, instance)
 
         def is_decided() -> bool:
-            return own.is_decided(instance_id, sequence)
+            return own.is_decided(call)
 
         def error() -> Exception | None:
             if is_decided():
-                return own.error(instance_id)
+                return call.error if call.answered else own.error(instance_id)
             return extension.services.error if instance is not None and extension.awaits_drain() else None
 
         # Concurrent calls share one update.

@@ -12,7 +12,9 @@ from __future__ import annotations
 import logging
 import math
 import time
+import weakref
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 
 from . import signing
 from .instance_changes import InstanceChanges, difference
@@ -26,7 +28,29 @@ KIND = RecordKind("instances", variant=1, version=5)
 CHANGES = RecordKind("instance_changes", variant=2, version=6)
 """The short form of a record of `KIND`. The seeds answer it under the name of `KIND`."""
 
+OPEN_UPDATES_MAX = 64
+"""The number of unanswered updates that are kept. Without a quorum, every change adds one."""
+
 _log = logging.getLogger("coterie")
+
+
+@dataclass(eq=False)
+class InstanceCall:
+    """A call that has changed one instance. The update with `sequence` is the first that contains it."""
+
+    instance_id: str
+    sequence: int
+    answered: int = 0
+    """The first update with the call that a seed has answered, or 0."""
+    is_rejected: bool = False
+    error: Exception | None = None
+
+
+@dataclass(frozen=True)
+class _OpenUpdate:
+    ids: list[str]
+    """The IDs of its items. The refusals are positions in them."""
+    is_whole: bool
 
 
 def record(instances: Mapping[str, ServiceInstance]) -> Record:
@@ -65,6 +89,9 @@ class OwnInstances:
         """Whether the present incarnation has sent an update. Until then the seeds have no instance of it."""
         self._sent_changes: InstanceChanges | None = None
         """The last update, if it has only changes. Its refusals are positions in them."""
+        self._open: dict[int, _OpenUpdate] = {}
+        """The unanswered updates by sequence number, oldest first."""
+        self._calls: weakref.WeakSet[InstanceCall] = weakref.WeakSet()
         self._answer: tuple[int, Mapping[int, Exception]] = (0, {})
         """The highest sequence number that a seed has answered as committed, with the refusals by position."""
         self._retry_at = math.inf
@@ -74,7 +101,7 @@ class OwnInstances:
 
     # ---- the program ----
 
-    def put(self, instance_id: str, instance: ServiceInstance | None) -> None:
+    def put(self, instance_id: str, instance: ServiceInstance | None) -> InstanceCall:
         """Replaces or removes one instance. Repeating an instance that the seeds have refused tries it again."""
         if not is_same(instance, self.desired.get(instance_id)) or self.error(instance_id) is not None:
             others = {key: it for key, it in self.desired.items() if key != instance_id}
@@ -83,6 +110,8 @@ class OwnInstances:
             if instance is not None:
                 self._sizes[instance_id] = len(signing.instance(instance))
             self._restart()
+        self._calls.add(call := InstanceCall(instance_id, self.sequence))
+        return call
 
     def sizes_with(self, instance: ServiceInstance) -> Collection[int]:
         """Returns the sizes that the instances would have after a `put` of this valid one."""
@@ -91,13 +120,15 @@ class OwnInstances:
     def error(self, instance_id: str) -> Exception | None:
         return (self.errors or {}).get(instance_id)
 
-    def is_decided(self, instance_id: str, sequence: int) -> bool:
-        """Returns whether the seeds have committed or refused an instance, as the update with `sequence` has it."""
-        desired = self.desired.get(instance_id)
-        if self.errors is not None or (desired is None and not self._has_sent):
+    def is_decided(self, call: InstanceCall) -> bool:
+        """Returns whether the seeds have committed or refused the instance of `call`."""
+        desired = self.desired.get(call.instance_id)
+        if self.errors is not None or call.is_rejected or (desired is None and not self._has_sent):
             return True
-        # While other instances keep changing, the answered update may never be the latest.
-        return self.shown.sequence >= sequence and self.shown.instances.get(instance_id) == desired
+        # While the instances keep changing, the answered update may never be the latest.
+        if 0 < call.answered <= self.shown.sequence:
+            return True
+        return self.shown.sequence >= call.sequence and self.shown.instances.get(call.instance_id) == desired
 
     def _restart(self) -> None:
         self._retry_at = math.inf
@@ -114,17 +145,41 @@ class OwnInstances:
         """Starts again, because a new incarnation has no instances."""
         self._has_sent, self._sent_changes, self.shown = False, None, Registration()
         self._sender.cancel()
+        self._forget_answers()
         self._restart()
 
     def on_catalog(self, shown: Registration) -> None:
         """Records what the catalog shows. A recovered cluster may lack an update that was committed."""
         before, self.shown = self.shown, shown
         if shown.sequence < before.sequence:
+            self._forget_answers()
             self._restart()
         elif shown.sequence > before.sequence:
             self._complete()
 
+    def _forget_answers(self) -> None:
+        self._open.clear()
+        for call in self._calls:
+            if not call.is_rejected:
+                call.answered, call.error = 0, None
+
+    def _take_open(self, sequence: int) -> _OpenUpdate | None:
+        """Returns an unanswered update. Its answer replaces the missing ones of the updates before it."""
+        update = self._open.get(sequence)
+        if sequence < self._sender.next_sequence:
+            self._open = {later: it for later, it in self._open.items() if later > sequence}
+        return update
+
+    def _answer_calls(self, sequence: int, errors: Mapping[str, Exception], is_rejected: bool) -> None:
+        for call in self._calls:
+            if not call.answered and call.sequence <= sequence:
+                call.answered, call.is_rejected, call.error = sequence, is_rejected, errors.get(call.instance_id)
+
     def on_committed(self, sequence: int, refused: Mapping[int, Exception]) -> None:
+        if update := self._take_open(sequence):
+            self._answer_calls(
+                sequence, {key: refused[at] for at, key in enumerate(update.ids) if at in refused}, False
+            )
         if self._answer[0] < sequence < self._sender.next_sequence:
             self._answer = sequence, refused
             self._complete()
@@ -139,7 +194,9 @@ class OwnInstances:
 
     def on_rejected(self, sequence: int, reason: str, error: Exception) -> None:
         """Handles the rejection of an update. A temporary failure is left to the next resend."""
-        # The rejection of an earlier update may precede an upgrade.
+        if reason == "bad_request" and (update := self._take_open(sequence)) and update.is_whole:
+            self._answer_calls(sequence, dict.fromkeys(update.ids, error), True)
+        # The rejection of an earlier update does not stop the later ones, because it may precede an upgrade.
         if sequence <= self._answer[0] or sequence != self._sender.next_sequence - 1:
             return
         if self._sent_changes is not None and reason in ("superseded", "bad_request"):
@@ -186,4 +243,9 @@ class OwnInstances:
         # An update that the catalog does not show may still be committed, so the seeds' record is unknown.
         has_base = allows_changes and self.shown.sequence == self._sender.next_sequence - 1
         self._sent_changes = difference(self.shown, self.desired) if has_base else None
+        if len(self._open) == OPEN_UPDATES_MAX:
+            # The oldest updates stay, because they are answered first.
+            self._open.popitem()
+        ids = sorted(self.desired if self._sent_changes is None else self._sent_changes.changed)
+        self._open[self._sender.next_sequence] = _OpenUpdate(ids, self._sent_changes is None)
         return record(self.desired) if self._sent_changes is None else _changes_record(self._sent_changes)

@@ -36,6 +36,8 @@ class ServiceCall:
     name: str | None
     sequence: int
     refusal: Exception | None = None
+    rejection: Exception | None = None
+    """Why the seeds have rejected a whole update that contains the call."""
 
 
 class OwnTags:
@@ -106,6 +108,9 @@ class OwnServices:
         self.sequence = 0
         self.confirmed = 0
         self.error: Exception | None = None
+        """Why the seeds have rejected the last update that they have decided about."""
+        self._rejected = 0
+        """The sequence number of that update. The rejection of an earlier one is outdated."""
         self.resend = Resend()
         self.retry_at = math.inf
         """When the services beyond the token's quota are tried again."""
@@ -120,7 +125,7 @@ class OwnServices:
         """Replaces the state. Repeating a service `name` that the seeds have refused tries it again."""
         if is_draining != self.is_draining:
             self.claims = {}
-        is_retry = self.error is not None or name in self._refused
+        is_retry = (self.error is not None and self._rejected == self.sequence) or name in self._refused
         if (services, is_draining) != (self.services, self.is_draining) or is_retry:
             self.services, self.is_draining = services, is_draining
             self._change()
@@ -144,10 +149,11 @@ class OwnServices:
         """Repeats the state, because a new incarnation has none."""
         if self.sequence:
             self._change()
+            self.error, self._rejected = None, self.sequence
 
     def _change(self) -> None:
         self.sequence += 1
-        self.error, self._refused, self.retry_at = None, (), math.inf
+        self._refused, self.retry_at = (), math.inf
         self.resend.start()
 
     def on_catalog(self, shown: Advertisement) -> None:
@@ -158,8 +164,10 @@ class OwnServices:
         self._shown, self.confirmed = shown, max(self.confirmed, shown.sequence)
         self._logged = {name for name in self._logged if name not in shown.services}
         is_explained = all(name in shown.services or name in self._refused for name in self.services)
+        if shown.sequence >= self._rejected:
+            self.error = None
         if shown.sequence == self.sequence and is_explained:
-            self.error, self.claims = None, self.claims if self.is_draining else {}
+            self.claims = self.claims if self.is_draining else {}
             self.resend.stop()
         elif self.resend.due_at == math.inf:
             self.resend.start()
@@ -185,9 +193,14 @@ class OwnServices:
             self._change()
 
     def on_rejected(self, sequence: int, error: Exception) -> None:
-        if sequence == self.sequence:
-            self.error = error
-            self.resend.start(REJECTED_RETRY)
+        """Ends the calls that the rejected update contains, even if later updates are in flight."""
+        if max(self._rejected, self._shown.sequence + 1) <= sequence <= self.sequence:
+            self.error, self._rejected = error, sequence
+            for call in self._calls:
+                if call.sequence <= sequence:
+                    call.rejection = error
+            if sequence == self.sequence:
+                self.resend.start(REJECTED_RETRY)
 
     def request(self, own: MemberId) -> signing.Request:
         request = signing.set_services(own, self.sequence, self.services, self.is_draining)

@@ -45,7 +45,9 @@ class ShardSession(Session):
         items = failing["candidacies"] if failing else request["record"]["shard_groups"]
         self.seeds.failures.append(failing and (failing["declined"], failing["failed"]))
         self.seeds.updates.append((time.monotonic(), request["sequence"], items))
-        if self.seeds.answers:
+        if self.seeds.rejection:
+            self.send([("RECORD_UPDATED", {**GROUP, "sequence": request["sequence"], **self.seeds.rejection})])
+        elif self.seeds.answers:
             refused = [it for it in self.seeds.refused if it["number"] in [item["number"] for item in items]]
             self.send([("RECORD_UPDATED", {**GROUP, "sequence": request["sequence"], "refused": refused})])
 
@@ -62,7 +64,7 @@ class ShardSeeds(Seeds):
         super().__init__()
         self.version, self.answers, self.grants_leases = 5, True, True
         self.shards, self.epoch, self.owners, self.refused = 4, 100, {}, []
-        self.updates, self.requests = [], []
+        self.updates, self.requests, self.rejection = [], [], None
         self.failures = []
         """The declined shards and the failed numbers of each update, or None if it has the plain form."""
         self.campaigns = []

@@ -125,6 +125,13 @@ class Candidacies:
                 candidacy.on_accepted()
         self._finish_ending(sequence)
 
+    def on_rejected(self, sequence: int, error: Exception) -> None:
+        """Ends the joins and the withdrawals that the rejected update contains, even if later ones are in flight."""
+        for candidacy in [it for it in self.candidacies if not it.has_joined]:
+            if candidacy.submission is not None and candidacy.submission.listed_from <= sequence:
+                self._reject(candidacy, error)
+        self._finish_ending(sequence)
+
     def on_unsupported(self, error: Exception) -> None:
         """Rejects the candidacies that the seeds have never accepted, because the cluster does not support them."""
         for candidacy in [it for it in self.candidacies if not it.has_joined]:
