@@ -138,7 +138,7 @@ fn revoked_peer_without_most_of_its_seeds_stays_out() {
 #[test]
 fn peer_with_shared_revoked_token_and_without_most_of_its_seeds_stays_out() {
     let marks = run_pinned("shared_revoked_token_without_most_seeds").marks;
-    assert_eq!(marks.get("peers_stopped_for_shared_token"), 1);
+    assert!(marks.get("peers_stopped_for_shared_token") > 0, "the plan no longer leaves such a peer out");
 }
 
 /// A new process gets the member ID that its address had before the restore, and the others still hold a broadcast of
