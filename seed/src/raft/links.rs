@@ -211,7 +211,10 @@ impl Links {
     /// Returns the time that `seed` would need for a commit. For an older seed, its distance from this one is the estimate.
     pub(super) fn commit_time(&self, seed: SeedId) -> Duration {
         let link = self.state().links.get(&seed).copied().unwrap_or_default();
-        link.quorum_round_trip.unwrap_or(link.round_trip())
+        // A seed of 0.3.0 sends no report, and that of 0.4.0 can be 16 s old. A seed beside this one is hardly nearer to a
+        // quorum.
+        let at_least = self.quorum_round_trip(None).unwrap_or_default().saturating_sub(link.round_trip());
+        link.quorum_round_trip.unwrap_or(link.round_trip()).max(at_least)
     }
 
     /// Returns the reply to another seed's ping.
@@ -325,6 +328,32 @@ mod tests {
             });
             reply
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn neighbour_of_a_distant_seed_counts_as_distant() {
+        // Each other seed has a round trip and a reported one to a quorum, in milliseconds.
+        let commit_times = |others: &[(u64, Option<u64>)]| {
+            let links = Links::new(SeedId(0), Options::default(), Arc::new(Delayed::default()));
+            links.state().voter_sets = vec![(0..=others.len() as u64).collect()];
+            for (id, (ms, report)) in (1..).zip(others) {
+                let mut round_trip = RoundTrip::default();
+                (0..2).for_each(|_| round_trip.add_sample(links.clock.now(), Duration::from_millis(*ms)));
+                let link = Link {
+                    answered_at: links.clock.now(),
+                    round_trip,
+                    quorum_round_trip: report.map(Duration::from_millis),
+                    ..Link::default()
+                };
+                links.state().links.insert(SeedId(id), link);
+            }
+            [1, 2].map(|id| links.commit_time(SeedId(id)).as_millis())
+        };
+        let far = (80, Some(1));
+        assert_eq!(commit_times(&[(1, Some(1)), far, far, far]), [79, 1], "an outdated report");
+        assert_eq!(commit_times(&[(1, None), far, far, far]), [79, 1], "an older seed");
+        assert_eq!(commit_times(&[(40, Some(40)), far, far, far]), [40, 1], "a seed halfway");
+        assert_eq!(commit_times(&[(1, Some(1)), (80, Some(80))]), [1, 80], "a quorum of two neighbours");
     }
 
     /// Returns the links of a seed that pings the only other one.
