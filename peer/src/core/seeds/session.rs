@@ -98,7 +98,7 @@ pub(super) struct Session {
     pub(super) view_requests: ViewRequests,
     /// Whether the seed's last `PONG` was ready.
     pub(super) is_ready: bool,
-    /// Whether the seed is known,, to have the history of this peer's view.
+    /// Whether the seed is known to have the history of this peer's view.
     pub(super) is_verified: bool,
     /// Whether this peer sent the ID of a former incarnation while `is_verified` was false.
     pub(super) names_unverified_incarnation: bool,

@@ -35,7 +35,7 @@ pub(super) enum ViewRequest {
 pub(super) struct ViewRequests {
     /// Oldest first, so that neither kind starves the other. Invariant: it has each kind at most once.
     queue: VecDeque<ViewRequest>,
-    /// `Changes` is no longer needed once the view has reached this epoch.
+    /// The waiting `Changes` is no longer needed once the view has reached this epoch.
     wanted: Epoch,
     /// The earliest time of the next request.
     not_before: Instant,
@@ -54,7 +54,7 @@ impl SeedSessions {
     /// Requests the missing changes from `seed`, unless the view reaches `wanted` before the request is due.
     pub(crate) fn request_changes(&mut self, seed: SeedSlot, wanted: Epoch) {
         let requests = self.view_requests(seed);
-        requests.wanted = wanted;
+        requests.wanted = wanted.max(requests.wanted);
         requests.push(ViewRequest::Changes);
     }
 
@@ -70,11 +70,10 @@ impl SeedSessions {
         while let Some((seed, _)) = self.next_view_request().filter(|(_, at)| cx.now >= *at) {
             let requests = self.view_requests(seed);
             let message = match requests.queue.pop_front() {
-                Some(ViewRequest::Changes) if requests.wanted > known => {
-                    Some(SessionMessage::ChangesSince(known))
-                }
+                Some(ViewRequest::Changes) => (std::mem::take(&mut requests.wanted) > known)
+                    .then_some(SessionMessage::ChangesSince(known)),
                 Some(ViewRequest::Comparison) => self.begin_comparison(cx.now, seed),
-                Some(ViewRequest::Changes) | None => None,
+                None => None,
             };
             if let Some(message) = message {
                 self.view_requests(seed).not_before = cx.now + request_interval();
