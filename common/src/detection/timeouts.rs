@@ -29,10 +29,9 @@ pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 /// retransmission on a new connection follows after three.
 pub(crate) const PROBE_ROUND_TRIPS: u32 = 6;
 
-/// The maximum probe timeout of a near member before scaling, whatever the packet loss. It must not cut the
-/// failure timeout short.
-const PROBE_TIMEOUT_MAX: Knob<Duration> =
-    Knob::new("PROBE_TIMEOUT_MAX", Duration::from_millis(1500)).at_least(DEFAULT);
+/// The maximum probe timeout of a near member before scaling, whatever the packet loss. It is no knob, because
+/// the minimums of `BALLOT_TIME_MAX` and `EVIDENCE_AGE_MAX` must cover it.
+pub const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1500);
 
 /// The probe timeout of a healthy prober without recent packet loss: six round trips of 100 ms.
 ///
@@ -177,7 +176,7 @@ impl Timeouts {
     /// Returns `base`, extended for loss and leniency, limited to `PROBE_TIMEOUT_MAX` and then scaled.
     fn stretched(self, base: Duration, conditions: ProbeConditions) -> Duration {
         let leniency = if conditions.lenient { LENIENT_FACTOR } else { 1.0 };
-        self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX.get()))
+        self.scale(base.mul_f64((1.0 + conditions.loss) * leniency).min(PROBE_TIMEOUT_MAX))
     }
 }
 

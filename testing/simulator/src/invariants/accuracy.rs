@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use coterie_common::base::knob::max_scaled;
 use coterie_common::base::limits::EVIDENCE_AGE_MAX;
+use coterie_common::detection::timeouts::PROBE_TIMEOUT_MAX;
 use coterie_common::wire::message::BallotId;
 use coterie_common::{Event, Instant, MemberId, Timeouts, majority};
 use coterie_seed::core::Payload;
@@ -21,9 +22,6 @@ use crate::check::invariant::Invariant;
 use crate::check::observed::Observed;
 use crate::check::truth::Truth;
 use crate::model::host::Host;
-
-/// The longest probe timeout.
-const PROBE_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 
 /// The allowance for clock drift.
 const DRIFT: Duration = Duration::from_millis(500);

@@ -154,7 +154,6 @@ pub(super) const LATER: &[&str] = &[
     "MEASURE_INTERVAL",
     "MEASURE_INTERVAL_PER_MEMBER",
     "NEAR_MAX",
-    "PROBE_TIMEOUT_MAX",
     "RESAMPLE_AFTER",
     "RETURN_INTERVAL_MIN",
     "TIMER_SLACK",
