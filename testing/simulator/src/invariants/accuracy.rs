@@ -62,11 +62,13 @@ impl Accuracy {
         timeouts.scale(EVIDENCE_AGE_MAX.get() + PROBE_TIMEOUT_MAX) + 2 * extension + DRIFT
     }
 
-    /// Returns whether the member's connection broke before the seeds could measure a new delay.
-    fn broke_unmeasured(&self, now: Instant, record: &DeathRecord) -> bool {
-        let is_new =
-            |site: &Site| site.since > Instant::START && now.since(site.since) < max_scaled(MEASURED_AFTER);
-        record.cause.is_break() && self.sites_of(record.dead).any(is_new)
+    /// Returns whether a site that is too new to be measured lies between `member` and the seed at `seed`.
+    fn is_unmeasured(&self, now: Instant, member: MemberId, seed: &str) -> bool {
+        self.sites.iter().any(|site| {
+            let has = |address: &str| site.hosts.iter().any(|host| host.address().to_string() == address);
+            let is_new = site.since > Instant::START && now.since(site.since) < max_scaled(MEASURED_AFTER);
+            is_new && has(seed) != has(&member.address.to_string())
+        })
     }
 }
 
@@ -82,11 +84,16 @@ impl Invariant for Accuracy {
                 for record in records {
                     let Some(member) = truth.registry().member(record.dead) else { continue };
                     let window = self.evidence_window(member.id);
-                    let reached = truth.reached_by(member.id.address, member.life, now, window);
+                    let mut reached = truth.reached_by(member.id.address, member.life, now, window);
+                    if record.cause.is_break() {
+                        let seeds = truth.registry().seeds();
+                        reached.retain(|seed| {
+                            !seeds.get(seed).is_some_and(|it| self.is_unmeasured(now, member.id, &it.address))
+                        });
+                    }
                     let enough =
                         |set: &BTreeSet<_>| set.intersection(&reached).count() >= majority(set.len());
-                    if truth.registry().voter_sets().iter().all(enough) && !self.broke_unmeasured(now, record)
-                    {
+                    if truth.registry().voter_sets().iter().all(enough) {
                         self.wrong.insert((record.dead, record.ballot), reached.len());
                     } else if self.discarded.remove(&(record.dead, record.ballot)) {
                         self.wrong.remove(&(record.dead, record.ballot));

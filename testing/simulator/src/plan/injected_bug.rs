@@ -197,7 +197,7 @@ pub enum InjectedBug {
     LeaderForgesRenewals,
     /// The entries that record a member's new token are dropped.
     RenewalsDropped,
-    /// Seeds vote for the death of a marked member without waiting for its pause tolerance.
+    /// Seeds vote for the death of a member without waiting for its pause tolerance.
     VotesIgnoreTolerance,
     /// The leader repeats a ballot every 25 ms while voters wait for a lease that it does not know.
     NoLeaseBackoff,
