@@ -197,7 +197,7 @@ impl Services {
         })
     }
 
-    /// Runs `change`, and wakes the node if it has raised a revision.
+    /// Runs `change`, and wakes the node and `drain_ended` if a change is waiting. Several changes can share a revision.
     fn modify(
         &self,
         change: impl FnOnce(&mut Desired) -> Result<(), ServiceError>,
@@ -207,10 +207,8 @@ impl Services {
         }
         let mut result = Ok(());
         self.desired.send_if_modified(|desired| {
-            let revisions = |it: &Desired| (it.advertisement_revision.number, it.instances_revision.number);
-            let before = revisions(desired);
             result = change(desired);
-            revisions(desired) != before
+            desired.has_untaken_changes()
         });
         result
     }
@@ -351,5 +349,19 @@ impl ServiceChannels {
         if *self.progress.borrow() != progress {
             self.progress.send_replace(progress);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_change_of_a_revision_wakes_its_watchers() {
+        let (_node, services) = ServiceChannels::new();
+        services.update(|it| it.is_draining = true).unwrap();
+        let watcher = services.desired.subscribe();
+        services.update(|it| it.is_draining = false).unwrap();
+        assert!(watcher.has_changed().unwrap());
     }
 }
