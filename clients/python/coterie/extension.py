@@ -632,7 +632,7 @@ class Extension:
             return False
         records = records_of(self.sync.catalog, self.own)
         # If the seeds reject the drain, the instances in the catalog must still be able to become unhealthy.
-        return not records.advertised.is_draining and not (self.services.error and records.registered.instances)
+        return not records.advertised.is_draining and not (self.services.mode_error and records.registered.instances)
 
     def _poll_instances(self, own: MemberId) -> float:
         """Sends the record of instances if it is due, and returns when to repeat."""

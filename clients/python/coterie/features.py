@@ -323,7 +323,7 @@ class Features:
         def error() -> Exception | None:
             if is_decided():
                 return call.error if call.answered else own.error(instance_id)
-            return extension.services.error if instance is not None and extension.awaits_drain() else None
+            return extension.services.mode_error if instance is not None and extension.awaits_drain() else None
 
         # Concurrent calls share one update.
         extension.poll_soon()

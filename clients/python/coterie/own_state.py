@@ -111,6 +111,8 @@ class OwnServices:
         """Why the seeds have rejected the last update that they have decided about."""
         self._rejected = 0
         """The sequence number of that update. The rejection of an earlier one is outdated."""
+        self._mode_sequence = 0
+        """The first update that has the present maintenance mode."""
         self.resend = Resend()
         self.retry_at = math.inf
         """When the services beyond the token's quota are tried again."""
@@ -124,7 +126,7 @@ class OwnServices:
     def set(self, services: Mapping[str, Service], is_draining: bool, name: str | None = None) -> ServiceCall:
         """Replaces the state. Repeating a service `name` that the seeds have refused tries it again."""
         if is_draining != self.is_draining:
-            self.claims = {}
+            self.claims, self._mode_sequence = {}, self.sequence + 1
         is_retry = (self.error is not None and self._rejected == self.sequence) or name in self._refused
         if (services, is_draining) != (self.services, self.is_draining) or is_retry:
             self.services, self.is_draining = services, is_draining
@@ -150,6 +152,11 @@ class OwnServices:
         if self.sequence:
             self._change()
             self.error, self._rejected = None, self.sequence
+
+    @property
+    def mode_error(self) -> Exception | None:
+        """The `error`, if its update had the present maintenance mode."""
+        return self.error if self._rejected >= self._mode_sequence else None
 
     def _change(self) -> None:
         self.sequence += 1

@@ -18,6 +18,7 @@ from test_simulated import simulated
 import coterie
 import coterie.aio
 from coterie import ServiceInstance
+from coterie.own_state import OwnServices
 
 ANSWER_DELAY = 0.5
 """Seconds that an answer takes. The member has sent a later update by then."""
@@ -33,6 +34,17 @@ def delay_answers(session: Session):
             send(messages)
 
     session.send = send_late
+
+
+class DrainTest(unittest.TestCase):
+    def test_earlier_rejection_is_not_that_of_the_drain(self):
+        own, error = OwnServices(), ValueError("too many")
+        own.set({"api": coterie.Service(81)}, False, "api")
+        own.on_rejected(1, error)
+        own.set({}, True, None)
+        self.assertIsNone(own.mode_error)
+        own.on_rejected(2, error)
+        self.assertIs(own.mode_error, error)
 
 
 class ConstantChangesTest(unittest.TestCase):

@@ -23,6 +23,8 @@ pub(crate) struct OwnAdvertisement {
     claims: Claims,
     /// The first update after that change.
     mode_sequence: u64,
+    /// The revision of that change.
+    mode_revision: u64,
 }
 
 impl OwnAdvertisement {
@@ -30,6 +32,7 @@ impl OwnAdvertisement {
     pub(crate) fn set(&mut self, advertisement: Advertisement, notes: ServiceNotes) {
         if advertisement.is_draining != self.is_draining() {
             (self.claims, self.mode_sequence) = (notes.claims, self.sender.next_sequence());
+            self.mode_revision = self.sender.revision() + 1;
         } else if advertisement.is_draining && !notes.claims.is_empty() && notes.claims != self.claims {
             self.claims = notes.claims;
             self.sender.mark_changed();
@@ -62,6 +65,11 @@ impl OwnAdvertisement {
     /// Returns why the seeds have rejected the last update that they have decided about.
     pub(crate) fn rejection(&self) -> Option<&ServiceError> {
         self.sender.outcomes().last().rejection.as_ref()
+    }
+
+    /// Returns that rejection, if its update had the desired maintenance mode.
+    pub(crate) fn mode_rejection(&self) -> Option<&ServiceError> {
+        self.rejection().filter(|_| self.sender.outcomes().last().revision >= self.mode_revision)
     }
 
     /// Returns the desired services that the last committed update lacks, by name.

@@ -53,7 +53,7 @@ impl Peer {
                 && self.instances.sender.decision().is_none()
                 && self.member_for_instances().is_none()
         };
-        self.advertisement.rejection().filter(|_| is_blocked())
+        self.advertisement.mode_rejection().filter(|_| is_blocked())
     }
 
     /// Returns when the record must next be sent. Without a suitable session, it waits for one instead.
