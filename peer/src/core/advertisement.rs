@@ -106,6 +106,12 @@ impl OwnAdvertisement {
         self.handle_catalog(cx, update, epoch);
     }
 
+    /// Handles the end of the member ID. A call returns only once the catalog shows its services, even if it changes nothing.
+    pub(crate) fn handle_removed(&mut self) {
+        self.sender.forget_acceptance();
+        self.sender.handle_removed();
+    }
+
     /// Handles a seed's list of the services that the update with `sequence` was committed without.
     pub(crate) fn handle_refused(&mut self, now: Instant, sequence: u64, refused: Vec<(String, Rejection)>) {
         let errors = refused.into_iter().map(|(name, rejection)| (name, (&rejection).into())).collect();

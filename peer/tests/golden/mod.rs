@@ -457,6 +457,9 @@ impl script::Player for Player {
                 self.shows_claims = true;
                 return Vec::new();
             }
+            ("service-call", ..) => {
+                return vec![format!("{:?}", self.core.service_outcomes().of(number(words.at(1)), None))];
+            }
             ("services", ..) => return vec![show_services(&self.core)],
             ("counter", ..) => return vec![self.core.counters().get(words.at(1)).unwrap_or(&0).to_string()],
             ("campaign", ..) => Input::Campaign(CampaignId(number(words.at(1))), words.from(2).text()),

@@ -190,6 +190,7 @@ impl<T: Default + PartialEq> RecordSender<T> {
     pub(crate) fn check_for_loss(&mut self, sequence: u64) {
         if sequence < self.shown || self.open.iter().any(|it| it.is_committed && sequence < it.sequence) {
             self.shown = 0;
+            self.forget_acceptance();
             self.restart();
         }
     }
@@ -222,6 +223,11 @@ impl<T: Default + PartialEq> RecordSender<T> {
         self.restart();
         (self.sent_as, self.shown) = (None, 0);
         self.skip_needless_update();
+    }
+
+    /// Makes a call that changes nothing wait for the next commit.
+    pub(crate) fn forget_acceptance(&mut self) {
+        self.outcomes.forget_acceptance();
     }
 
     /// Forgets the open updates and all errors, and makes a new update due.

@@ -72,6 +72,10 @@ impl Outcomes {
         }
     }
 
+    pub(super) fn forget_acceptance(&mut self) {
+        self.committed = Decision::default();
+    }
+
     pub(super) fn revisions_mut(&mut self) -> impl Iterator<Item = &mut u64> {
         [&mut self.committed].into_iter().chain(&mut self.rejected).map(|it| &mut it.revision)
     }

@@ -122,3 +122,15 @@ fn temporary_failure_decides_nothing() {
     assert!(!sender.handle_rejected(NOW, 1, &RejectReason::NoQuorum.into()));
     assert_eq!((sender.outcomes.of(1, None), send(&mut sender)), (None, 1));
 }
+
+#[test]
+fn repeated_call_waits_for_a_lost_record() {
+    let mut sender = after_updates(1);
+    sender.confirm(NOW, 1);
+    assert_eq!(sender.outcomes().of(1, None), Some(Ok(())));
+    sender.check_for_loss(0);
+    assert_eq!(sender.outcomes().of(1, None), None);
+    let sequence = send(&mut sender);
+    sender.confirm(NOW, sequence);
+    assert_eq!(sender.outcomes().of(1, None), Some(Ok(())));
+}

@@ -144,7 +144,7 @@ impl Peer {
     pub(super) fn handle_records_dropped(&mut self) {
         self.elections.handle_all_ended(&mut self.cx, LossReason::Removed);
         self.shard_groups.handle_removed(&mut self.cx, LossReason::Removed);
-        self.advertisement.sender.handle_removed();
+        self.advertisement.handle_removed();
         self.instances.sender.handle_removed();
         self.tolerance.sender.handle_removed();
     }

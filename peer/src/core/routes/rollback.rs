@@ -242,7 +242,7 @@ impl Peer {
         self.cut_off = CutOff::default();
         if !is_successor {
             self.services.forget_history();
-            self.advertisement.sender.handle_removed();
+            self.advertisement.handle_removed();
             self.instances.sender.handle_removed();
         }
     }
