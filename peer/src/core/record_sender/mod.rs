@@ -154,7 +154,7 @@ impl<T: Default + PartialEq> RecordSender<T> {
             return false;
         }
         let Some(update) = self.take_answer(sequence) else { return false };
-        if update.contents.form == Form::Tentative {
+        if update.is_tentative {
             self.is_reduced = true;
             self.restart();
             return false;
@@ -314,6 +314,7 @@ impl<T: Default + PartialEq> RecordSender<T> {
             sequence: self.sequence,
             revision: self.revision,
             is_empty: self.desired == T::default(),
+            is_tentative: form == Form::Tentative && contents.form == Form::Tentative,
             is_committed: false,
             contents,
         });

@@ -134,3 +134,15 @@ fn repeated_call_waits_for_a_lost_record() {
     sender.confirm(NOW, sequence);
     assert_eq!(sender.outcomes().of(1, None), Some(Ok(())));
 }
+
+#[test]
+fn rejection_by_a_new_cluster_ends_the_call_whatever_its_contents() {
+    let mut sender = RecordSender::default();
+    sender.set(1);
+    let member = MemberId { address: Address::new([127, 0, 0, 1].into(), 1), incarnation: Incarnation(5) };
+    let contents = Contents { form: Form::Tentative, ..Contents::default() };
+    let build = |value: &u32, header: Header| (header.with(Record::PauseTolerance(*value)), contents);
+    assert!(sender.poll_update(NOW, member, &Ok(Form::Full), build).is_some());
+    assert!(sender.handle_rejected(NOW, 1, &RejectReason::BadRequest.into()));
+    assert_eq!(sender.deadline(), NOW + REJECTED_RESEND);
+}

@@ -56,6 +56,8 @@ pub(super) struct OpenUpdate {
     pub(super) revision: u64,
     /// Whether the record was that of a new member.
     pub(super) is_empty: bool,
+    /// Whether it has contents of a version that its recipients had not announced.
+    pub(super) is_tentative: bool,
     /// Whether a seed has answered that it is committed. The errors of `contents` then include its refusals.
     pub(super) is_committed: bool,
     pub(super) contents: Contents,
