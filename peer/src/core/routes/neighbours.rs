@@ -77,7 +77,7 @@ impl Peer {
             Message::Versions(build) => {
                 match VersionRange::up_to(self.cx.config.max_version).negotiate(build.versions) {
                     Ok(version) if version.supports(Feature::BroadcastRepair) => {
-                        self.overlay.mark_syncing(connection)
+                        self.overlay.mark_syncing(connection);
                     }
                     Ok(_) => {}
                     Err(reason) => self.reject_connection(connection, &CloseReason::Rejected(reason)),

@@ -202,8 +202,8 @@ impl Clusters {
         if let Some(successor) = others.values().find(|claim| claim.successor_of == Some(own)) {
             return Some(ClusterSwitch { cluster: successor.cluster, is_successor: true, from });
         }
-        let counts = self.count(others.into_keys());
-        let (cluster, _) = counts.into_iter().find(|(_, count)| *count >= majority(seeds.clone().count()))?;
+        let (counts, quorum) = (self.count(others.into_keys()), majority(seeds.count()));
+        let (cluster, _) = counts.into_iter().find(|(_, count)| *count >= quorum)?;
         Some(ClusterSwitch { cluster, is_successor: false, from })
     }
 }

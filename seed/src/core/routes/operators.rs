@@ -12,7 +12,7 @@ impl Seed {
         match message {
             // A seed that lags may not know of the token's revocation.
             OperatorMessage::PermitRequest(request) => {
-                self.sessions.begin_read(&mut self.cx, id, Query::Permit(request))
+                self.sessions.begin_read(&mut self.cx, id, Query::Permit(request));
             }
             OperatorMessage::DrainsRequest => {
                 let answer = OperatorMessage::Drains(self.registry.drains().clone());
