@@ -1,8 +1,8 @@
 """Parses a seed list by the rules of docs/reference/seed-list.md.
 
-The nodes' parser is in common/src/identity/seed_list, and both are tested with common/tests/seed_lists.json. This one also lets
-a caller mix the `host:port` and `host,port` formats, and accepts `key@host:port` wherever it accepts `host:port`.
-In a list without a header, it ignores the columns after the key.
+The nodes' parser is in common/src/identity/seed_list, and both are tested with common/tests/seed_lists.json. This one
+also lets a caller mix the `host:port` and `host,port` formats, and accepts `key@host:port` wherever it accepts
+`host:port`. In a list without a header, it ignores the columns after the key.
 """
 
 from __future__ import annotations
