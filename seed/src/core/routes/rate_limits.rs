@@ -34,7 +34,16 @@ impl Seed {
             self.sessions.close(&mut self.cx, id, CloseReason::Rejected(reason));
             return None;
         }
-        Some(message)
+        match message {
+            // A linearizable listing also needs Raft.
+            SessionMessage::Observe { linearizable: true }
+            | SessionMessage::BackupRequest { linearizable: true }
+                if limit == RateLimit::Listings =>
+            {
+                self.apply_rate_limit(id, RateLimit::Requests, message)
+            }
+            _ => Some(message),
+        }
     }
 
     /// Returns the cost of the answer to `message`, in entries of a member list.
