@@ -36,6 +36,11 @@ impl Received {
         Received { kind, key: key.to_owned(), name, text: text.to_owned() }
     }
 
+    /// Returns the text for a seed's status. Programs split it at the first colon, so it has a detail even if that is private.
+    pub fn status_text(self) -> String {
+        if self.text == self.key { format!("{}: see the seed's log", self.key) } else { self.text }
+    }
+
     /// Returns whether this is the warning of `kind` about `name`.
     pub fn is_about(&self, kind: &Kind, name: &str) -> bool {
         self.kind == Some(kind) && self.name.as_deref() == Some(name)

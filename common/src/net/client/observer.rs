@@ -184,7 +184,10 @@ impl Observer {
                     }
                     Message::Session(SessionMessage::Status(mut status)) => {
                         // A seed before 0.5.0 sends a hook's command, which this client must not show or pass on.
-                        status.warnings.iter_mut().for_each(|(text, _)| *text = Received::new(text).text);
+                        status
+                            .warnings
+                            .iter_mut()
+                            .for_each(|(text, _)| *text = Received::new(text).status_text());
                         return Ok(Some(SessionMessage::Status(status)));
                     }
                     Message::Session(message) => {
