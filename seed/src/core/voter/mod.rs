@@ -273,14 +273,28 @@ impl Voter {
         leader: SeedId,
         proposal: ReachabilityProposal,
     ) {
+        self.probe_for_clearing(cx, registry, leader, proposal, true);
+    }
+
+    /// Orders the probe for `proposal`. If it `may_repeat` and shares a running probe, silence leads to one more probe.
+    fn probe_for_clearing(
+        &mut self,
+        cx: &mut Context,
+        registry: &Registry,
+        leader: SeedId,
+        proposal: ReachabilityProposal,
+        may_repeat: bool,
+    ) {
         let ReachabilityProposal { change, .. } = proposal;
         if let Some(member) = registry.member(change.member)
             && change.is_reachable
             && change == registry.marks().next_change(member.id)
         {
             let order = self.probe_order(cx, target_of(member), member.wire, ProbeConditions::NORMAL);
+            let is_shared = may_repeat && self.probes.is_running(order.target());
             // If too many probes are running, the leader asks again.
-            let _ = self.probe(cx, registry, order, ProbePurpose::Reachability(leader, proposal));
+            let _ =
+                self.probe(cx, registry, order, ProbePurpose::Reachability { leader, proposal, is_shared });
         }
     }
 
@@ -446,6 +460,14 @@ impl Voter {
         while let Some((order, purpose)) = self.probes.next_joiner(now, |joiner| cx.ballot_time(joiner)) {
             self.probe(cx, registry, order, purpose);
         }
+        for purpose in &purposes {
+            // The probe began before the proposal, and so possibly before the member's return.
+            if let ProbePurpose::Reachability { leader, proposal, is_shared: true } = *purpose
+                && found.finding == Finding::Silent
+            {
+                self.probe_for_clearing(cx, registry, leader, proposal, false);
+            }
+        }
         let outcome = |purpose| match purpose {
             ProbePurpose::Registration(leader, proposal) => {
                 let draft = vote_on_joiner(now, me, &proposal, found, None).into();
@@ -455,7 +477,9 @@ impl Voter {
                 let found = found.unless_received(self.last_traffic(now, inputs, &proposal));
                 Some(ProbeOutcome::Vote { leader, draft: self.vote_on_death(cx, inputs, &proposal, found) })
             }
-            ProbePurpose::Reachability(leader, ReachabilityProposal { ballot, change }) => {
+            ProbePurpose::Reachability {
+                leader, proposal: ReachabilityProposal { ballot, change }, ..
+            } => {
                 let draft = || vote(now, me, ballot, Subject::Reachability(change), found, None).into();
                 (found.finding == Finding::Alive).then(|| ProbeOutcome::Vote { leader, draft: draft() })
             }

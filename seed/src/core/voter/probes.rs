@@ -119,8 +119,9 @@ pub(super) enum ProbePurpose {
     Registration(SeedId, RegisterProposal),
     /// A vote on a death, for this leader.
     Death(SeedId, DeathProposal),
-    /// A vote on clearing the mark of an unreachable member, for this leader.
-    Reachability(SeedId, ReachabilityProposal),
+    /// A vote on clearing the mark of an unreachable member, for this leader. `is_shared` is whether the probe was
+    /// already running when the proposal arrived.
+    Reachability { leader: SeedId, proposal: ReachabilityProposal, is_shared: bool },
     /// A hint, or a liveness check of a quiet JSON member.
     Result,
 }
@@ -131,7 +132,7 @@ impl ProbePurpose {
         match self {
             ProbePurpose::Registration(..) => None,
             ProbePurpose::Death(..) => Some(allowance),
-            ProbePurpose::Result | ProbePurpose::Reachability(..) => {
+            ProbePurpose::Result | ProbePurpose::Reachability { .. } => {
                 Some(Allowance { probes: allowance.probes * 3 / 4, ..allowance })
             }
         }
