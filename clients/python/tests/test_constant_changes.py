@@ -18,6 +18,7 @@ from test_simulated import simulated
 import coterie
 import coterie.aio
 from coterie import ServiceInstance
+from coterie.catalog import Service
 from coterie.own_state import OwnServices
 
 ANSWER_DELAY = 0.5
@@ -39,7 +40,7 @@ def delay_answers(session: Session):
 class DrainTest(unittest.TestCase):
     def test_earlier_rejection_is_not_that_of_the_drain(self):
         own, error = OwnServices(), ValueError("too many")
-        own.set({"api": coterie.Service(81)}, False, "api")
+        own.set({"api": Service(81, is_healthy=True)}, False, "api")
         own.on_rejected(1, error)
         own.set({}, True, None)
         self.assertIsNone(own.mode_error)
