@@ -38,23 +38,25 @@ fn readers_see_only_the_option_of_a_failing_hook() {
     let mut cluster = TestCluster::form_secure_with(2, 2, options.as_flattened());
     let token = write_restricted_token(&cluster, "dashboard", Rights::ReadOnly);
     file("template", &format!("{{% {SECRET} %}}"));
-    cluster.kill(3);
 
-    let options = ["--on-event", "--on-file-change", "--on-death", "--template"];
+    let options = ["--on-event", "--on-file-change", "--template", "--on-death"];
     let warnings = options.map(|option| format!("{option} is failing"));
-    let mut expected =
-        Vec::from_iter(warnings.iter().map(|it| format!("{} warns: {it}", cluster.address(2))));
-    for seed in cluster.seeds() {
-        expected.extend(warnings.iter().map(|it| format!("seed {}: {it}", cluster.address(seed))));
-    }
-    let read = |node, path: &str| {
+    let addresses = [0, 1, 2].map(|node| http_address(&cluster, node));
+    let read = |node: usize, path: &str| {
         let head = format!("GET {path} HTTP/1.1\r\nVia: proxy\r\nAuthorization: Bearer reader");
-        http_request(http_address(&cluster, node), &head, "").2
+        http_request(addresses[node], &head, "").2
     };
-    wait_until("every warning", || {
-        let problems = read(0, "/v1/problems");
-        expected.iter().all(|it| problems.contains(it))
-    });
+    let mut sources = vec![format!("{} warns", cluster.address(2))];
+    sources.extend(cluster.seeds().map(|seed| format!("seed {}", cluster.address(seed))));
+    let wait_for = |warnings: &[String]| {
+        for text in sources.iter().flat_map(|it| warnings.iter().map(move |text| format!("{it}: {text}"))) {
+            wait_until(&text, || read(0, "/v1/problems").contains(&text));
+        }
+    };
+    // `--on-death` skips the deaths before its node's first view. The other warnings show that each node has one.
+    wait_for(&warnings[..3]);
+    cluster.kill(3);
+    wait_for(&warnings);
 
     let assert_public = |source: &str, text: &str, lists_warnings: bool| {
         assert!(!text.contains(SECRET) && !text.contains("exit status"), "{source}: {text}");
