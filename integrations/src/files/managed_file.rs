@@ -102,7 +102,7 @@ impl ManagedFile {
         Ok(ManagedFile { path: path.into(), format: Format::Template(Box::new(template)), text: None })
     }
 
-    /// Returns the command-line option that configures the file, and the words that tell it from the option's other files.
+    /// Returns the command-line option that configures the file, and a text that distinguishes it from the option's other files.
     pub(crate) fn option(&self) -> (&'static str, String) {
         match self.format {
             Format::Hosts => ("--hosts-file", String::new()),

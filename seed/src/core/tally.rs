@@ -27,7 +27,7 @@ impl<Yes, No> VoteTally<Yes, No> {
         has_majorities(sets, |seed| self.yes.contains_key(&seed))
     }
 
-    /// Returns whether so many seeds have voted no that one of the voter `sets` has no majority left.
+    /// Returns whether the no votes leave one of the voter `sets` without a majority.
     pub(crate) fn has_failed(&self, sets: &[BTreeSet<SeedId>]) -> bool {
         blocks_majority(sets, |seed| self.no.contains_key(&seed))
     }

@@ -4,7 +4,7 @@
 //! token=2 | token=2 expired | token=2 scoped=NAME        a reusable token that s0 has signed, by its number
 //! token=2 operator                                       an operator's token
 //! 1 register 6001 run_id=7 TOKEN                         a join with that token; `as=6001#4s` gives it that member's key
-//! token-read TOKEN                                       a read by a client that is no member
+//! token-read TOKEN                                       a read by a client that is not a member
 //! 1 present 6001#3 sequence=1 TOKEN                      a renewal; the member must be given as `6001#3s`
 //! s1 renewal request 6001#3 sequence=1 TOKEN             a renewal that s1 passes on
 //! s1 renewal yes 6001#3 ... | s1 renewal no 6001#3 ...   a vote on that renewal

@@ -83,7 +83,7 @@ features! {
         FailedWork,
         /// A member replaces its join token.
         TokenRenewals,
-        /// The seeds keep a history of events, with the operator who caused each.
+        /// The seeds keep a history of events, and name the operator behind each.
         History,
         /// A member states why it made a change, and why a service is unhealthy.
         Reasons,
@@ -99,8 +99,8 @@ features! {
         RollbackDigests,
         /// A client compares the seeds' state.
         StateDigests,
-        /// A member may pause without being removed. Peers tell a timeout from a broken link, and seeds report a
-        /// member's return.
+        /// A member may pause without being removed. Peers distinguish a timeout from a broken link, and seeds
+        /// report a member's return.
         PauseTolerance,
         /// A seed sends the number of marked members to its peers.
         MarkCounts,

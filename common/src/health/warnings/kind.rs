@@ -13,7 +13,7 @@ pub struct Kind {
     pub key: &'static str,
     /// The nodes that raise the warning.
     pub nodes: Nodes,
-    /// Who may see the text after the key.
+    /// The readers that may see the text after the key.
     pub detail: Detail,
     /// What is wrong, in Markdown.
     pub meaning: &'static str,
@@ -38,7 +38,7 @@ pub enum Nodes {
     All,
 }
 
-/// Who may see the detail of a warning. The node's own log always has it.
+/// The readers that may see the detail of a warning. The node's own log always has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     /// Every reader of the cluster. The detail must never quote a command or a file's content.

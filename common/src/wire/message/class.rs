@@ -1,4 +1,4 @@
-//! The class of each message of a session: who sends it, and which rate limit applies to it.
+//! The class of each message of a session: its direction, and which rate limit applies to it.
 
 use super::history::HistoryMessage;
 use super::{

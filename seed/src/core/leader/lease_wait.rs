@@ -26,7 +26,7 @@ pub(super) fn pause(cx: &Context, registry: &Registry) -> Duration {
 /// The consecutive rounds of one ballot in which seeds withheld their votes.
 ///
 /// A voter may have a longer lease than the leader knows of, for example while an operator enables leases seed by seed.
-/// The leader cannot tell when that lease ends, so the pause doubles once the known lease has passed.
+/// The leader does not know when that lease ends, so the pause doubles once the known lease has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaseWait {
     /// When the first of these rounds ended.

@@ -1,4 +1,4 @@
-//! Routes that list the services, elections and shards that nobody serves, where only a seed can see it.
+//! Routes that list the services, elections and shards that no member serves, in the cases that only a seed can see.
 
 use coterie_common::Feature;
 use coterie_common::wire::message::{Failures, Outages, SessionMessage};
